@@ -56,6 +56,8 @@ pub struct Observed {
     /// Whether the API server refused our budget recently. The refusal is reported, and nothing
     /// waits for the budget.
     pub budget_refused: bool,
+    /// Writes to pods and claims that the API server refused recently, with its messages.
+    pub refused: BTreeMap<Write, String>,
     /// Whether this operator builds the pods differently from the previous version, and other
     /// clusters are rolled first.
     pub waits_turn: bool,
@@ -67,6 +69,28 @@ pub struct Observed {
     pub failed_creates: Vec<String>,
     /// The existing nodes, by name; `None` if the operator may not read them.
     pub nodes: Option<BTreeMap<String, NodeFacts>>,
+}
+
+/// A write to the pod or the claim of an ordinal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Write {
+    /// Labels the pod.
+    Label(u32),
+    /// Evicts or deletes the pod.
+    Stop(u32),
+    /// Marks, retires or deletes the claim.
+    Claim(u32),
+}
+
+impl Write {
+    /// The key under which a refusal is remembered, and the UID of the object: the next one of that name is tried at once.
+    pub(crate) fn key(self, observed: &Observed) -> (String, &str) {
+        let uid = match self {
+            Write::Label(ordinal) | Write::Stop(ordinal) => observed.pods.get(&ordinal).map(|p| &p.uid),
+            Write::Claim(ordinal) => observed.claims.get(&ordinal).map(|c| &c.uid),
+        };
+        (format!("{self:?}"), uid.map_or("", String::as_str))
+    }
 }
 
 /// A node.

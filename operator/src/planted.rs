@@ -85,6 +85,8 @@ bugs! {
     GoingLogAdopted = "log-adopted-whose-disks-are-being-deleted",
     UnheardIsBroken = "members-out-of-reach-taken-for-broken",
     UnknownDiskShrunk = "silent-disk-shrunk-away-beside-a-silent-member",
+    RefusedStepRepeated = "refused-step-stops-the-rest",
+    MiscountIgnored = "budget-ignores-a-refused-label",
 }
 
 thread_local! {

@@ -8,6 +8,7 @@ mod certificates;
 mod claims;
 pub(crate) mod finalizer;
 mod objects;
+mod recount;
 mod steps;
 
 use crate::context::Context;
@@ -31,6 +32,8 @@ pub enum Outcome {
     Nothing,
     /// The StatefulSet was written, and must be read again before the next action.
     Again,
+    /// The API server refused the step, or a part of it. The next plan knows that, and goes on with other steps.
+    Deferred,
     /// The disruption budget does not allow an eviction now. This is an answer, not a failure.
     Refused(String),
 }
@@ -62,6 +65,7 @@ pub async fn carry_out(
     objects::surroundings(&mut desk, plan.size).await?;
     let budget = ctx.refused(&desired.name.uid, &budget_key(desired), "");
     desk.refusals.extend(budget.filter(|_| read.observed.budget_refused));
+    recount::recount(&mut desk, &read.observed, &[]).await?;
     let put = objects::stateful_set(&mut desk, read, plan.size).await?;
     let Some(step) = &plan.step else {
         return Ok(if put == Put::Changed { Outcome::Again } else { Outcome::Nothing });
@@ -79,8 +83,11 @@ pub async fn carry_out(
         _ => match steps::take(&mut desk, read, plan, step).await {
             Err(error) => match error.refusal() {
                 Some(refusal) => {
-                    desk.refusals.push(refusal);
-                    Ok(Outcome::Nothing)
+                    desk.refusals.push(refusal.clone());
+                    let Some(write) = step.write() else { return Ok(Outcome::Nothing) };
+                    let (key, uid) = write.key(&read.observed);
+                    ctx.note_refusal(&desired.name.uid, &key, uid, refusal);
+                    Ok(Outcome::Deferred)
                 }
                 None => Err(error),
             },

@@ -1,27 +1,26 @@
 //! Carries out one step.
 
-use std::collections::BTreeSet;
-
+use futures::future::{join_all, ready};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
-use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::Api;
-use kube::api::ResourceExt as _;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use serde_json::{Value, json};
 
 use crate::build;
 use crate::context::Context;
-use crate::dereference::{Dereferenced, owned, target};
+use crate::dereference::{Dereferenced, target};
 use crate::error::{Error, code, gone_is_fine};
 use crate::members::{Ask, MemberError};
 use crate::names::{
-    ANNOTATION_CLUSTER, ANNOTATION_COUNTED, ANNOTATION_MEMBER, ANNOTATION_VOLUME, FIELD_MANAGER,
-    LABEL_COUNTED, LABEL_RETIRED, LABEL_ROLE, MemberId,
+    ANNOTATION_CLUSTER, ANNOTATION_MEMBER, ANNOTATION_VOLUME, FIELD_MANAGER, LABEL_COUNTED, LABEL_RETIRED,
+    LABEL_ROLE, MemberId,
 };
+use crate::observed::Write;
 use crate::plan::{ClaimMark, Plan, RoleLabel, Step};
 use crate::settings::Settings;
 use crate::validate::Desired;
 
+use super::recount::recount;
 use super::{Desk, Outcome, claims, objects};
 
 /// Carries out a step. Scaling is already done, because the set was applied with the plan's size, and the
@@ -50,21 +49,7 @@ pub(super) async fn take(
             }
         }
         Step::Tighten { labels, marks, budget } => {
-            for label in labels {
-                hand.label(label).await?;
-            }
-            hand.recount(labels).await?;
-            for mark in marks {
-                hand.mark(mark).await?;
-            }
-            if *budget {
-                let work = hand.budget(plan.budget);
-                if !desk.attempt(&objects::budget_key(desired), "", work).await? {
-                    // The labels are written without waiting for their effect: the step that depends
-                    // on them comes next.
-                    return Ok(Outcome::Again);
-                }
-            }
+            return tighten(desk, &hand, labels, marks, budget.then_some(plan)).await;
         }
         Step::Join { ordinal, cluster, digest } => {
             hand.ask(*ordinal, Ask::Join { cluster: *cluster, digest: digest.clone() }).await?;
@@ -106,6 +91,36 @@ pub(super) async fn take(
     Ok(Outcome::Done)
 }
 
+/// Writes each label and each mark by itself, and then the budget of a plan, if one is given.
+async fn tighten(
+    desk: &mut Desk<'_>,
+    hand: &Hand<'_>,
+    labels: &[RoleLabel],
+    marks: &[ClaimMark],
+    budget: Option<&Plan>,
+) -> Result<Outcome, Error> {
+    let observed = &hand.read.observed;
+    let mut written = Vec::new();
+    // All at once: a webhook that hangs takes seconds for each refusal, and the first would be forgotten before the last.
+    for (label, result) in labels.iter().zip(join_all(labels.iter().map(|label| hand.label(label))).await) {
+        let (key, uid) = Write::Label(label.ordinal).key(observed);
+        if desk.attempt(&key, uid, ready(result)).await? {
+            written.push(label.clone());
+        }
+    }
+    recount(desk, observed, &written).await?;
+    let mut complete = written.len() == labels.len();
+    for (mark, result) in marks.iter().zip(join_all(marks.iter().map(|mark| hand.mark(mark))).await) {
+        let (key, uid) = Write::Claim(mark.ordinal).key(observed);
+        complete &= desk.attempt(&key, uid, ready(result)).await?;
+    }
+    // After a refusal the next plan has the right budget: this one relies on all labels.
+    if let Some(plan) = budget.filter(|_| complete) {
+        complete = desk.attempt(&objects::budget_key(hand.desired), "", hand.budget(plan.budget)).await?;
+    }
+    Ok(if complete { Outcome::Done } else { Outcome::Deferred })
+}
+
 /// What every step needs.
 struct Hand<'a> {
     ctx: &'a Context,
@@ -142,39 +157,6 @@ impl Hand<'_> {
         let patch = json!({ "metadata": { "uid": label.uid, "labels": labels } });
         let patched = self.pods().patch(&pod, &merging(), &Patch::Merge(&patch)).await;
         gone_is_fine(patched).map_err(Error::api(format!("labelling pod {pod}")))?;
-        Ok(())
-    }
-
-    /// Makes Kubernetes recalculate the budget. It does so when a pod that the budget selects changes,
-    /// but not when a pod stops being selected: until then it would allow one disruption too many.
-    /// Writing an annotation triggers it.
-    async fn recount(&self, labels: &[RoleLabel]) -> Result<(), Error> {
-        let (name, uid) = (&self.desired.name.name, &self.desired.name.uid);
-        let pods = self.read.observed.pods.iter().filter(|(_, pod)| pod.counted);
-        let before: BTreeSet<u32> = pods.map(|(ordinal, _)| *ordinal).collect();
-        let mut counted = before.clone();
-        for label in labels {
-            match label.counted {
-                true => counted.insert(label.ordinal),
-                false => counted.remove(&label.ordinal),
-            };
-        }
-        if counted == before || planted!(BudgetNotRecounted) {
-            return Ok(());
-        }
-        let budgets: Api<PodDisruptionBudget> =
-            Api::namespaced(self.ctx.client.clone(), &self.desired.name.namespace);
-        let failed = || Error::api(format!("having the disruption budget {name} counted anew"));
-        let live = budgets.get_opt(name).await.map_err(failed())?;
-        // The budget may not exist yet, or may belong to someone else.
-        let Some(live) = live.filter(|live| owned(&live.metadata, uid)) else {
-            return Ok(());
-        };
-        let names: Vec<String> = counted.iter().map(|ordinal| self.desired.name.pod(*ordinal)).collect();
-        let annotations = json!({ ANNOTATION_COUNTED: names.join(",") });
-        let patch = json!({ "metadata": { "uid": live.uid(), "annotations": annotations } });
-        let patched = budgets.patch(name, &merging(), &Patch::Merge(&patch)).await;
-        gone_is_fine(patched).map_err(failed())?;
         Ok(())
     }
 

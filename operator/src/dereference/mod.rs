@@ -26,7 +26,9 @@ use crate::names::{
     ANNOTATION_APPLIED, ANNOTATION_REPLACE, ANNOTATION_ROTATE, ANNOTATION_TRANSFER, ClusterName, FINALIZER,
     LABEL_COUNTED, MemberId,
 };
-use crate::observed::{ClaimFacts, NodeFacts, Observed, PodFacts, Report, SetFacts, TroubleKind, Trust};
+use crate::observed::{
+    ClaimFacts, NodeFacts, Observed, PodFacts, Report, SetFacts, TroubleKind, Trust, Write,
+};
 use crate::status::Refusal;
 use crate::tls::Pair;
 use crate::validate::Desired;
@@ -138,7 +140,7 @@ pub async fn read(ctx: &Context, desired: &Desired) -> Result<Raw, Error> {
 /// observation, not an error.
 pub async fn dereference(ctx: &Context, cluster: &PaxosCluster, desired: &Desired, raw: Raw) -> Dereferenced {
     let name = &desired.name;
-    let Raw { set, is_foreign, set_hash, mut pods, mut claims, budget, access, refusals } = raw;
+    let Raw { set, is_foreign, set_hash, mut pods, mut claims, budget, access, mut refusals } = raw;
     let now = ctx.now();
     let (reports, mut silent) = ask(ctx, desired, &pods, &access).await;
     let short = set.as_ref().filter(|s| usize::try_from(s.replicas).unwrap_or(0) > pods.len());
@@ -167,7 +169,7 @@ pub async fn dereference(ctx: &Context, cluster: &PaxosCluster, desired: &Desire
         }
     }
     let annotation = |key: &str| cluster.annotations().get(key);
-    let observed = Observed {
+    let mut observed = Observed {
         now,
         watched_since: ctx.watched_since(&name.uid),
         fresh_id: ctx.outside.fresh_id(),
@@ -186,13 +188,28 @@ pub async fn dereference(ctx: &Context, cluster: &PaxosCluster, desired: &Desire
         silent,
         budget,
         budget_refused: ctx.refused_lately(&name.uid, &crate::apply::budget_key(desired)),
+        refused: BTreeMap::new(),
         waits_turn: ctx.waits_turn(&name.uid),
         cut_off: BTreeSet::new(),
         template_refused: ctx.refused_lately(&name.uid, &crate::apply::set_key(desired)),
         failed_creates,
         nodes: nodes.map(|n| (*n).clone()),
     };
+    for (write, refusal) in refused_writes(ctx, name, &observed) {
+        observed.refused.insert(write, refusal.message.clone());
+        refusals.push(refusal);
+    }
     Dereferenced { observed, set_hash, access, refusals }
+}
+
+/// The recent refusals of writes to the pods and claims that exist now.
+fn refused_writes(ctx: &Context, name: &ClusterName, observed: &Observed) -> Vec<(Write, Refusal)> {
+    let pods = observed.pods.keys().flat_map(|ordinal| [Write::Label(*ordinal), Write::Stop(*ordinal)]);
+    let refused = |write: Write| {
+        let (key, uid) = write.key(observed);
+        Some((write, ctx.refused(&name.uid, &key, uid)?))
+    };
+    pods.chain(observed.claims.keys().copied().map(Write::Claim)).filter_map(refused).collect()
 }
 
 /// Whether the deletion of a PaxosCluster leaves the other objects in place. Kubernetes takes its own finalizer for this

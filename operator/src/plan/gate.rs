@@ -44,6 +44,8 @@ pub enum GateKind {
     ClaimTerminating,
     /// The StatefulSet controller has not processed the last write.
     RevisionUnknown,
+    /// The API server refuses a write that the step needs.
+    Refused,
 }
 
 impl GateKind {
@@ -83,8 +85,12 @@ impl Gate {
         matches!(self.kind, GateKind::Deleting | GateKind::Paused)
     }
 
-    /// Whether the following classes may continue once the deadline has passed.
-    pub(super) fn yields(&self) -> bool {
-        !matches!(self.kind, GateKind::ChangePending | GateKind::Retiring | GateKind::ForeignDisks)
+    /// Whether the following classes may continue; `overdue` says whether the deadline has passed.
+    pub(super) fn yields(&self, overdue: bool) -> bool {
+        match self.kind {
+            GateKind::Refused => true,
+            GateKind::ChangePending | GateKind::Retiring | GateKind::ForeignDisks => false,
+            _ => overdue,
+        }
     }
 }

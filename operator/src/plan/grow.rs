@@ -13,11 +13,13 @@ use super::{Change, GateKind, Step, Verdict, View, operation_id};
 pub(super) fn verdict(view: &View<'_>) -> Verdict {
     let mut starting = None;
     for ordinal in 0..view.size().min(view.desired.replicas) {
-        match admit(view, ordinal) {
+        match view.unless_refused(admit(view, ordinal)) {
             Verdict::Idle => {}
-            // The pod does not start, so its member cannot be admitted. That must not block the
-            // members of other pods.
-            Verdict::Wait(gate, operation) if gate.kind == GateKind::PodsStarting => {
+            // The pod does not start or its claim is refused, so its member cannot be admitted. That must not
+            // block the members of other pods.
+            Verdict::Wait(gate, operation)
+                if matches!(gate.kind, GateKind::PodsStarting | GateKind::Refused) =>
+            {
                 starting.get_or_insert(Verdict::Wait(gate, operation));
             }
             other => return other,

@@ -21,13 +21,15 @@
 //! ```
 //!
 //! Class 4 needs a leader to ask, so it comes after 7. Each class returns [`Verdict::Idle`], a step, or the
-//! reason why it waits. A class that has waited past its deadline gives way to the next ones (rule 12).
+//! reason why it waits. A class that has waited past its deadline gives way to the next ones (rule 12), and one
+//! whose step the API server refuses does so at once (refused).
 
 mod claims;
 mod form;
 mod gate;
 mod grow;
 mod lead;
+mod refused;
 mod repair;
 mod replace;
 mod roll;
@@ -379,7 +381,7 @@ fn held_size(view: &View<'_>, verdict: &Verdict) -> u32 {
 /// Evaluates the classes in their order; the first one that has something to do or to wait for decides.
 fn decide(view: &View<'_>) -> Verdict {
     let mended = repair::verdict(view);
-    match form::verdict(view) {
+    match view.unless_refused(form::verdict(view)) {
         Verdict::Idle => {}
         // Otherwise, a first pod with a bad image would block the formation forever.
         Verdict::Wait(gate, _) if gate.kind.is_about_members() && mended != Verdict::Idle => return mended,
@@ -405,10 +407,10 @@ fn decide(view: &View<'_>) -> Verdict {
     ];
     let mut stuck: Option<(Gate, Option<Operation>)> = None;
     for class in classes {
-        match class(view) {
+        match view.unless_refused(class(view)) {
             Verdict::Idle => {}
             Verdict::Wait(gate, operation)
-                if stuck.is_none() && view.overdue(operation.as_ref()) && gate.yields() =>
+                if stuck.is_none() && gate.yields(view.overdue(operation.as_ref())) =>
             {
                 stuck = Some((gate, operation));
             }

@@ -28,7 +28,10 @@ pub(super) fn verdict(view: &View<'_>) -> Verdict {
         let abandoned = abandoned(view, *ordinal, pod);
         if outdated || abandoned {
             let step = Step::DeletePod { ordinal: *ordinal, uid: pod.uid.clone(), force: abandoned };
-            return Verdict::step(step, OperationType::Repair, *ordinal);
+            let verdict = view.unless_refused(Verdict::step(step, OperationType::Repair, *ordinal));
+            if !verdict.is_refused() {
+                return verdict;
+            }
         }
     }
     Verdict::Idle

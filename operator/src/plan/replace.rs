@@ -2,6 +2,8 @@
 //! ordinals start again with new ids. The removal acts as the fence: a claim or a pod is deleted only
 //! afterwards. docs: operator-rules.md, rule 8.
 
+use std::collections::BTreeSet;
+
 use k8s_openapi::jiff::Timestamp;
 
 use crate::crd::{OperationType, ReplacePolicy};
@@ -15,14 +17,15 @@ const KIND: OperationType = OperationType::Replace;
 /// Continues a replacement that has begun: at an ordinal that stays, cleans up after the removed member, then
 /// admits the new disk until it votes. No other member is removed before that.
 pub(super) fn under_way(view: &View<'_>) -> Verdict {
-    for ordinal in 0..view.size().min(view.desired.replicas) {
-        match leftover(view, ordinal) {
-            Verdict::Idle => {}
-            other => return other,
-        }
-    }
+    let leftovers = (0..view.size().min(view.desired.replicas)).map(|ordinal| leftover(view, ordinal));
+    view.first_of(leftovers.chain([admit_new_disk(view)]))
+}
+
+/// Admits the new disk of the recorded replacement.
+fn admit_new_disk(view: &View<'_>) -> Verdict {
     let ordinal = view.running_operation().filter(|op| op.kind == KIND).and_then(|op| op.ordinal);
-    match ordinal {
+    // There is no new disk to wait for while the old one may not go.
+    match ordinal.filter(|ordinal| !view.unless_refused(leftover(view, *ordinal)).is_refused()) {
         // Wait until the old member is removed: two members at one ordinal would be one too many for its pod.
         Some(ordinal)
             if ordinal < view.size().min(view.desired.replicas) && !awaits_removal(view, ordinal) =>
@@ -62,7 +65,14 @@ fn awaits_removal(view: &View<'_>, ordinal: u32) -> bool {
 
 /// Removes the next lost member.
 pub(super) fn begin(view: &View<'_>) -> Verdict {
-    let Some((cause, member, ordinal)) = lost(view) else { return Verdict::Idle };
+    let removals =
+        lost(view).into_iter().map(|(cause, member, ordinal)| remove(view, cause, member, ordinal));
+    // A member that lets other classes go first does so for the members after it, too.
+    view.first_of(removals.take_while(|verdict| *verdict != Verdict::Idle))
+}
+
+/// Removes a lost member, unless other steps must come first.
+fn remove(view: &View<'_>, cause: Cause, member: MemberId, ordinal: u32) -> Verdict {
     // If the member takes no part, whoever reported it as lost, its removal need not wait
     // for any other member.
     if cause != Cause::Gone && view.live.contains(&member) {
@@ -145,9 +155,9 @@ enum Cause {
     Going,
 }
 
-/// A configured member that will not recover by itself, with the reason and its ordinal.
+/// The configured members that will not recover by themselves, each with the reason and its ordinal.
 /// The leader comes last.
-fn lost(view: &View<'_>) -> Option<(Cause, MemberId, u32)> {
+fn lost(view: &View<'_>) -> Vec<(Cause, MemberId, u32)> {
     let leader = view.leader.map(|(_, r)| r.member);
     let members = view.config.map(|c| c.members.as_slice()).unwrap_or_default();
     let found = members.iter().filter_map(|m| {
@@ -155,7 +165,8 @@ fn lost(view: &View<'_>) -> Option<(Cause, MemberId, u32)> {
         let cause = cause(view, m.member, ordinal)?;
         Some((cause, leader == Some(m.member), ordinal, m.member))
     });
-    found.min().map(|(cause, _, ordinal, member)| (cause, member, ordinal))
+    let ordered: BTreeSet<_> = found.collect();
+    ordered.into_iter().map(|(cause, _, ordinal, member)| (cause, member, ordinal)).collect()
 }
 
 fn cause(view: &View<'_>, member: MemberId, ordinal: u32) -> Option<Cause> {

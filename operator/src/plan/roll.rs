@@ -7,7 +7,7 @@ use crate::observed::PodFacts;
 use crate::validate::Part;
 
 use super::form::absence;
-use super::{GateKind, Step, Verdict, View, grow};
+use super::{GateKind, Operation, Step, Verdict, View, grow};
 
 /// Seconds for which a pod with an application must have been ready before the next one is restarted.
 const MIN_READY_SECONDS: i64 = 10;
@@ -115,7 +115,14 @@ fn restart(view: &View<'_>, ordinal: u32, pod: &PodFacts) -> Verdict {
         // already counts this pod as down, and the quorum was checked above.
         return Verdict::step(Step::DeletePod { ordinal, uid, force: false }, kind, ordinal);
     }
-    Verdict::step(Step::Evict { ordinal, uid }, kind, ordinal)
+    // A budget may never allow the eviction. docs: operator-rules.md, rule 12.
+    let operation = Operation { kind, ordinal: Some(ordinal) };
+    if view.overdue(Some(&operation))
+        && let Verdict::Do(step, _) = grow::verdict(view)
+    {
+        return Verdict::Do(step, operation);
+    }
+    Verdict::Do(Step::Evict { ordinal, uid }, operation)
 }
 
 fn has_begun(view: &View<'_>) -> bool {

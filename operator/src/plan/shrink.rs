@@ -5,6 +5,7 @@
 
 use crate::crd::{OperationType, WhenScaled};
 use crate::names::MemberId;
+use crate::observed::Write;
 
 use super::{Change, GateKind, Step, Verdict, View, operation_id};
 
@@ -101,7 +102,7 @@ fn leftovers(view: &View<'_>) -> Verdict {
         if claim.deleting || claim.retired.is_some() || config.get(member).is_some() {
             continue;
         }
-        if view.may_hold(*ordinal).is_some() {
+        if view.may_hold(*ordinal).is_some() || view.is_refused(Write::Claim(*ordinal)) {
             continue;
         }
         let (ordinal, uid, version) = (*ordinal, claim.uid.clone(), claim.version.clone());

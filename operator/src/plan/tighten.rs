@@ -3,7 +3,7 @@
 
 use crate::crd::Budget;
 use crate::names::MemberId;
-use crate::observed::{MemberState, Report};
+use crate::observed::{MemberState, Report, Write};
 
 use super::view::majority;
 use super::{ClaimMark, RoleLabel, Step, View};
@@ -35,13 +35,28 @@ pub(super) fn budget(view: &View<'_>, leaving: Option<MemberId>, rolling: bool) 
         majority(voters.len().max(target))
     };
     let quorum = if planted!(BudgetTooLow) { quorum.saturating_sub(1) } else { quorum };
-    u32::try_from(quorum).ok()
+    // Only a leader can say that a pod which was counted wrongly is back.
+    let floor = view.observed.budget.filter(|_| view.leader.is_none()).and_then(|b| u32::try_from(b).ok());
+    u32::try_from(quorum + miscounted(view, leaving)).ok().max(floor)
 }
 
-/// The labels, marks and budget that must be written before the plan's step; `None` if all are up to date.
+/// The number of pods that the budget counts only because their new labels are refused. It asks for one more for each.
+fn miscounted(view: &View<'_>, leaving: Option<MemberId>) -> usize {
+    let counts = |label: &&RoleLabel| {
+        let counted = view.observed.pods.get(&label.ordinal).is_some_and(|pod| pod.counted);
+        counted
+            && !label.counted
+            && view.is_refused(Write::Label(label.ordinal))
+            && !planted!(MiscountIgnored)
+    };
+    labels(view, leaving).iter().filter(counts).count()
+}
+
+/// The labels, marks and budget that must be written before the plan's step; `None` if all are up to date or refused.
 pub(super) fn due(view: &View<'_>, leaving: Option<MemberId>, budget: Option<u32>) -> Option<Step> {
-    let labels = labels(view, leaving);
-    let marks = marks(view);
+    let (mut labels, mut marks) = (labels(view, leaving), marks(view));
+    labels.retain(|label| !view.is_refused(Write::Label(label.ordinal)));
+    marks.retain(|mark| !view.is_refused(Write::Claim(mark.ordinal)));
     let standing = view.observed.budget.and_then(|b| u32::try_from(b).ok());
     let budget_due = view.observed.set.is_some() && standing != budget && !view.observed.budget_refused;
     if labels.is_empty() && marks.is_empty() && !budget_due {

@@ -120,6 +120,10 @@ fn operation(
     plan: &Plan,
     outcome: &Outcome,
 ) -> Option<OperationStatus> {
+    // A refused step is tried again and again. The operation that goes on in between keeps its record and its deadline.
+    if *outcome == Outcome::Deferred {
+        return observed.status.operation.clone();
+    }
     let Operation { kind, ordinal } = plan.operation.clone()?;
     let member = ordinal.map(|o| desired.name.pod(o));
     let waiting_for = match (outcome, &plan.gate, &plan.step) {

@@ -116,10 +116,19 @@ impl Rules {
             // Facts about the previous spec say nothing about this one.
             self.true_at.remove("Ready");
         }
-        for (what, holds) in [("Ready", is_ready(world).is_ok()), ("Available", is_available(world))] {
+        let leads = world.log().is_some_and(|id| world.members.leading(id).is_some());
+        for (what, holds) in
+            [("Ready", is_ready(world).is_ok()), ("Available", is_available(world)), ("quorum", leads)]
+        {
             if holds {
                 self.true_at.insert(what, now);
             }
+        }
+        // A full disk may get space just after the quorum was lost, and before its leader can know of the loss (seed 301).
+        if let Some(at) =
+            self.true_at.get("quorum").copied().filter(|_| !leads && truth::leader_has_space(world))
+        {
+            self.true_at.insert("Available", at);
         }
         self.one_log(world);
     }

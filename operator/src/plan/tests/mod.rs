@@ -8,6 +8,7 @@ mod gates;
 mod leading;
 mod losses;
 mod random;
+mod refusals;
 mod swapped;
 mod unhindered;
 mod volumes;

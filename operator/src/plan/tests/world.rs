@@ -55,6 +55,7 @@ pub(crate) fn nothing() -> Observed {
         silent: Default::default(),
         budget: None,
         budget_refused: false,
+        refused: BTreeMap::new(),
         waits_turn: false,
         cut_off: BTreeSet::new(),
         template_refused: false,

@@ -13,6 +13,12 @@ pub fn is_available(world: &World) -> bool {
     leading.is_some_and(|(_, p)| world.members.disks.get(&p.volume).is_some_and(|d| !d.full))
 }
 
+/// Whether a member takes itself for the leader, and has space on its disk.
+pub(super) fn leader_has_space(world: &World) -> bool {
+    let mut leaders = world.members.processes.values().filter(|p| p.leads.is_some());
+    leaders.any(|p| world.members.disks.get(&p.volume).is_some_and(|d| !d.full))
+}
+
 /// Whether everything matches the spec.
 ///
 /// # Errors

@@ -1,0 +1,167 @@
+//! O7: the API server refuses a write to one pod or claim. docs: decisions/0100.
+
+use k8s_openapi::jiff::SignedDuration;
+
+use super::gates::gate;
+use super::world::World;
+use crate::apply::Outcome;
+use crate::observed::{Trouble, TroubleKind, Write};
+use crate::plan::{GateKind, Step};
+use crate::status;
+
+fn refusing(members: u32, writes: &[Write]) -> World {
+    let mut world = World::formed(members);
+    world.o.refused.extend(writes.iter().map(|write| (*write, "a policy forbids it".to_owned())));
+    world
+}
+
+#[test]
+fn a_refused_label_holds_up_no_member() {
+    let mut world = refusing(3, &[Write::Label(3)]);
+    world.want(5);
+    assert_eq!(world.settle().gate, None);
+    assert!(world.votes(3) && world.votes(4), "{:?}", world.taken);
+    assert_eq!((world.o.pods[&3].counted, world.o.pods[&4].counted), (false, true));
+}
+
+/// O9: otherwise a drain could take one of the two voters that are left.
+#[test]
+fn the_budget_makes_up_for_a_pod_that_it_should_not_count() {
+    let mut world = refusing(3, &[Write::Label(2)]);
+    world.cut(2);
+    world.settle();
+    assert_eq!((world.o.pods[&2].counted, world.o.budget), (true, Some(3)));
+    world.o.refused.clear();
+    world.settle();
+    assert_eq!((world.o.pods[&2].counted, world.o.budget), (false, Some(2)));
+}
+
+#[test]
+fn the_budget_is_not_lowered_while_no_leader_answers() {
+    let mut world = refusing(3, &[Write::Label(2)]);
+    world.cut(2);
+    world.settle();
+    world.hide_leader(0, false);
+    assert_eq!(world.plan().budget, Some(3));
+}
+
+#[test]
+fn a_voter_stays_if_neither_its_label_nor_the_budget_can_be_written() {
+    let mut world = refusing(5, &[Write::Label(4)]);
+    world.want(4);
+    world.o.budget_refused = true;
+    assert_eq!(gate(&mut world), Some(GateKind::Refused));
+    world.o.budget_refused = false;
+    assert!(matches!(world.next().step, Some(Step::RemoveMember(_))));
+    assert_eq!(world.o.budget, Some(4));
+}
+
+#[test]
+fn a_log_hibernates_although_a_claim_is_refused() {
+    let mut world = refusing(3, &[Write::Claim(1)]);
+    world.want(0);
+    assert_eq!(world.next().step, Some(Step::Scale { from: 3, to: 0 }));
+}
+
+#[test]
+fn a_damaged_disk_that_may_not_be_deleted_holds_up_no_other_replacement() {
+    let mut world = World::formed(5);
+    let member = world.corrupt(1);
+    world.o.replace.insert(member);
+    world.next();
+    world.steps(1);
+    assert!(matches!(world.next().step, Some(Step::DeleteClaim { ordinal: 1, .. })), "{:?}", world.taken);
+    world.o.refused.insert(Write::Claim(1), String::new());
+    world.empty(3);
+    world.settle();
+    assert!(world.votes(3), "{:?}", world.taken);
+}
+
+#[test]
+fn claims_that_may_not_be_deleted_hold_up_no_shrinking_and_no_roll() {
+    let mut world = World::formed(5);
+    world.want(3);
+    world.new_revision("r2");
+    for _ in 0..100 {
+        match world.next().step {
+            Some(Step::DeleteClaim { ordinal, .. }) => {
+                world.o.refused.insert(Write::Claim(ordinal), String::new());
+            }
+            _ => world.steps(1),
+        }
+    }
+    assert_eq!((world.o.pods.len(), world.o.claims.len()), (3, 5), "{:?}", world.taken);
+    assert!(world.o.pods.values().all(|pod| pod.revision == "r2"), "{:?}", world.taken);
+    world.o.refused.clear();
+    world.settle();
+    assert_eq!(world.o.claims.len(), 3);
+}
+
+#[test]
+fn a_disk_whose_claim_cannot_be_marked_gets_no_member_and_others_are_replaced() {
+    let mut world = refusing(5, &[Write::Claim(1)]);
+    world.empty(1);
+    world.empty(3);
+    // Not by `settle`, which would blame the plan for two empty disks at once.
+    for _ in 0..10 {
+        let plan = world.next();
+        plan.step.iter().for_each(|step| world.take(step, &plan));
+    }
+    assert_eq!(world.settle().gate.map(|gate| gate.kind), Some(GateKind::Refused));
+    assert!(world.votes(3) && world.o.reports[&1].cluster.is_none(), "{:?}", world.taken);
+    world.o.refused.clear();
+    world.settle();
+    assert!(world.votes(1), "{:?}", world.taken);
+}
+
+/// The claim would then name a removed member, and would be deleted as soon as its pod is silent.
+#[test]
+fn a_member_is_not_removed_while_the_claim_of_another_one_names_it() {
+    let mut world = refusing(5, &[Write::Claim(1)]);
+    world.o.claims.get_mut(&1).unwrap().member = Some(world.o.reports[&4].member);
+    world.want(4);
+    assert_eq!(gate(&mut world), Some(GateKind::Refused));
+}
+
+#[test]
+fn a_broken_pod_that_may_not_be_deleted_holds_up_no_replacement() {
+    let mut world = refusing(5, &[Write::Stop(4)]);
+    world.silence(4);
+    let trouble = Trouble { kind: TroubleKind::Unschedulable, message: String::new() };
+    world.o.pods.get_mut(&4).unwrap().trouble = Some(trouble);
+    world.new_revision("r2");
+    world.empty(2);
+    for _ in 0..20 {
+        // After each step the refusal expires, and the deletion is refused again.
+        world.steps(1);
+        let refused = std::mem::take(&mut world.o.refused);
+        let status = status::compose(&world.desired, &world.o, &world.plan(), &Outcome::Deferred, &[]);
+        (world.o.status.operation, world.o.refused) = (status.operation, refused);
+    }
+    assert!(world.votes(2) && world.o.pods[&4].revision != "r2", "{:?}", world.taken);
+}
+
+#[test]
+fn a_refused_eviction_holds_up_no_growth() {
+    let mut world = refusing(3, &[Write::Stop(2)]);
+    world.new_revision("r2");
+    world.want(5);
+    assert_eq!(world.settle().gate.map(|gate| gate.kind), Some(GateKind::Refused));
+    assert!(world.votes(4), "{:?}", world.taken);
+}
+
+/// Rule 12. A budget may never allow the eviction: somebody else's, or one that lacks the label of a voter.
+#[test]
+fn an_eviction_that_is_overdue_lets_the_log_grow() {
+    let mut world = World::formed(3);
+    world.new_revision("r2");
+    world.want(4);
+    let plan = world.next();
+    assert!(matches!(plan.step, Some(Step::Evict { .. })), "{plan:?}");
+    let outcome = Outcome::Refused(String::new());
+    world.o.status.operation = status::compose(&world.desired, &world.o, &plan, &outcome, &[]).operation;
+    world.o.now += SignedDuration::from_secs(world.desired.deadline_seconds + 1);
+    assert_eq!(world.next().step, Some(Step::Scale { from: 3, to: 4 }));
+    world.want(3);
+    assert_eq!(world.next().step, plan.step);
+}

@@ -1,0 +1,79 @@
+//! The last part of some runs: an admission policy refuses one kind of write for good, and everything else must go on.
+//! The refusals among the faults cannot show this, since they end by themselves. docs: decisions/0100.
+
+use serde_json::{Value, json};
+
+use super::Run;
+use super::peace::PEACE;
+use crate::api::{CLUSTER, PODS};
+use crate::director::Refusal;
+
+/// The requests that a policy refuses: the method, and a part of the path.
+const POLICIES: [(&str, &str); 5] = [
+    LABELS,
+    ("PATCH", "/pods/demo-2"),
+    ("PATCH", "/pods/demo-3"),
+    ("POST", "/eviction"),
+    ("DELETE", "/persistentvolumeclaims/"),
+];
+/// The policy that refuses all labels.
+const LABELS: (&str, &str) = ("PATCH", "/pods/");
+/// Permille of the runs that end with a policy.
+const ODDS: u64 = 150;
+
+impl Run {
+    /// Scales and rolls a log that is as its spec says under a policy, and then lifts the policy.
+    pub(super) async fn under_a_policy(&mut self) {
+        let replicas = self.world.spec()["replicas"].as_u64().unwrap_or(0);
+        if replicas < 3 || !self.world.random.chance(ODDS) {
+            return;
+        }
+        let Some((method, path)) = self.world.random.pick(&POLICIES).copied() else { return };
+        self.say(vec![format!("a policy refuses {method} {path}")]);
+        self.director.refusals.push(Refusal { method, path, code: 422, until: i64::MAX });
+        if (method, path) == LABELS {
+            self.drain_beside_a_cut_voter().await;
+        }
+        let wanted = if replicas < 5 { 5 } else { 3 };
+        let patch = json!({ "spec": { "replicas": wanted, "image": "sidecar:policy" } });
+        self.say(vec![format!("a person edits: {patch}")]);
+        self.world.server.edit(CLUSTER, &patch);
+        self.rules.note(&self.world);
+        let end = self.world.now + PEACE * 1_000;
+        while self.rules.broken.is_none() && self.members() != wanted {
+            if self.world.now >= end {
+                let evidence =
+                    format!("{} of {wanted} members while {method} {path} is refused", self.members());
+                self.fail("a refusal stops nothing else", evidence);
+            }
+            self.live_until(self.world.now + 5_000, false).await;
+        }
+        self.director.refusals.pop();
+        self.live_until(self.world.now + PEACE * 1_000, true).await;
+        self.expect_whole();
+    }
+
+    fn members(&self) -> u64 {
+        let log = self.world.log().and_then(|id| self.world.members.logs.get(&id));
+        log.map_or(0, |log| log.config().members.len() as u64)
+    }
+
+    /// Cuts a follower off whose pod stays Ready, and evicts as many other pods as the budget allows.
+    async fn drain_beside_a_cut_voter(&mut self) {
+        let follower = self.world.members.processes.iter().find(|(_, process)| process.leads.is_none());
+        let Some((uid, cut)) = follower.map(|(uid, process)| (uid.clone(), process.pod.clone())) else {
+            return;
+        };
+        self.say(vec![format!("{cut} is cut off from its peers")]);
+        self.world.members.cut.insert(uid);
+        self.live_until(self.world.now + 100_000, false).await;
+        for (path, _) in self.world.server.under(PODS).into_iter().filter(|(path, _)| !path.ends_with(&cut)) {
+            let before = self.rules.before(&self.world);
+            if self.world.server.evict(&path, &Value::Null).is_ok() {
+                self.rules.note(&self.world);
+                self.rules.drained(&self.world, &before, &path);
+            }
+        }
+        self.world.members.cut.clear();
+    }
+}
