@@ -12,6 +12,8 @@ use crate::nodes::Gone;
 const FIVE: [&str; 5] = ["log-0", "log-1", "log-2", "log-3", "log-4"];
 /// Time after a short step in which its gap is looked for.
 const AFTERWARDS: Duration = Duration::from_secs(2);
+/// Hand-overs in each round. One is so short that a single slow sync near it decides its gap.
+const HAND_OVERS: usize = 5;
 /// `replaceLost.after`: how long the operator waits for a lost node before it replaces the member on it.
 const LOST_AFTER: Duration = Duration::from_secs(20);
 
@@ -109,7 +111,7 @@ pub fn measure(rounds: usize) -> Vec<Figure> {
         test.wait_log("log", 3);
         ready.measured.push(began.elapsed().as_secs_f64());
         let load = Load::start(&test, &FIVE[..2]);
-        hand.take(&load, || hand_over(&test));
+        (0..HAND_OVERS).for_each(|_| hand.take(&load, || hand_over(&test)));
         grow.take(&load, || scale(&test, 5));
         roll.take(&load, || restart_all(&test));
         back.measured.push(lose_a_service(&test));
