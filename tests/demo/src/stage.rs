@@ -44,7 +44,7 @@ impl Stage {
     /// The place for a writer in a pod.
     pub(crate) fn place(&self, pod: &str) -> Place {
         let (namespace, container) = (NAMESPACE.to_owned(), APPLICATION.to_owned());
-        Place { cluster: self.cluster.clone(), namespace, pod: pod.to_owned(), container }
+        Place { cluster: self.cluster.clone(), namespace, pod: pod.to_owned(), container: Some(container) }
     }
 
     /// Like [`Stage::exec`], with `input` on its standard input.

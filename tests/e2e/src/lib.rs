@@ -78,9 +78,12 @@ impl Test {
         test
     }
 
-    /// Sets the test's row in the report, except for its name, duration and verdict.
-    pub fn note(&self, row: Row) {
-        *self.row.lock().unwrap_or_else(PoisonError::into_inner) = row;
+    /// Adds the results of a load to the test's row in the report.
+    fn note(&self, judged: &load::Judged) {
+        let mut row = self.row.lock().unwrap_or_else(PoisonError::into_inner);
+        row.longest_gap_ms = row.longest_gap_ms.max(Some(judged.longest_gap_ms));
+        *row.acknowledged.get_or_insert(0) += judged.acknowledged;
+        *row.lost.get_or_insert(0) += judged.lost + judged.duplicated;
     }
 
     /// Runs kubectl in the test's namespace, and returns its output.

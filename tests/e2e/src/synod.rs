@@ -160,6 +160,13 @@ impl Test {
         self.exec(pod, "synod", &["synod-sidecar", "tail", "--from", "1"])
     }
 
+    /// The entries of a pod's log in their order, without those of a load's writers.
+    pub fn own_entries(&self, pod: &str) -> Vec<String> {
+        let log = self.log(pod);
+        let entries = log.lines().map(|line| line.split_once('\t').map_or(line, |(_, entry)| entry));
+        entries.filter(|entry| !entry.starts_with("writer=")).map(str::to_owned).collect()
+    }
+
     /// Runs the kubectl plugin for the tests' cluster, and returns its output.
     ///
     /// # Panics
@@ -324,6 +331,20 @@ impl Test {
     pub fn hibernate(&self) {
         self.kubectl(&["scale", "paxos/log", "--replicas=0"]);
         self.wait_told("Ready", "Hibernated", "");
+    }
+
+    /// Waits up to four minutes until the log has this many voters, whether or not it is Ready.
+    pub fn wait_voters(&self, voters: u64) {
+        self.wait(&format!("{voters} voters"), 240, || {
+            (self.get("paxos", "log")["status"]["voters"] == voters).then_some(())
+        });
+    }
+
+    /// Waits up to a minute until the log's budget allows this many disruptions.
+    pub fn wait_budget(&self, allowed: u64) {
+        self.wait(&format!("a budget that allows {allowed} disruptions"), 60, || {
+            (self.get("pdb", "log")["status"]["disruptionsAllowed"] == allowed).then_some(())
+        });
     }
 
     /// Deletes a pod, and waits until it was replaced and the log of three is Ready.

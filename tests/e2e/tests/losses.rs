@@ -5,6 +5,7 @@ use std::path::Path;
 
 use serde_json::json;
 use synod_e2e::Test;
+use synod_e2e::load::Load;
 use synod_e2e::synod::{PODS, log_manifest, volume};
 
 /// O1: users who want to keep the disks say so and delete the resource at once, even if the log is hibernated, paused or
@@ -24,17 +25,20 @@ fn o1_the_disks_follow_what_the_resource_says_when_it_is_deleted() {
     };
     let states: [(&str, &dyn Fn()); 3] =
         [("hibernated", &|| test.hibernate()), ("paused", &pause), ("without a quorum", &isolate)];
-    for (index, (state, bring)) in (1..).zip(states) {
-        test.apply(&fleeting);
-        test.wait_log("log", 3);
-        assert_eq!(test.append("log-0", &[state]), [index]);
+    test.apply(&fleeting);
+    test.wait_log("log", 3);
+    let load = Load::at_sockets(&test, &PODS[..1]);
+    for (state, bring) in states {
+        test.append("log-0", &[state]);
         bring();
         test.patch("paxos", "log", &json!({"spec": {"storage": {"whenDeleted": "Retain"}}}));
         test.kubectl(&["delete", "paxos", "log", "--wait=true"]);
+        test.apply(&fleeting);
+        test.wait_log("log", 3);
+        load.goes_on(&test);
     }
-    test.apply(&fleeting);
-    test.wait_log("log", 3);
-    assert_eq!(test.log("log-1"), "1\thibernated\n2\tpaused\n3\twithout a quorum\n");
+    load.judge(&test, &PODS).nothing_was_lost();
+    assert_eq!(test.own_entries("log-1"), ["hibernated", "paused", "without a quorum"]);
     // As `kubectl replace --force` does it: the old pods and claims are still there when the new resource comes.
     test.kubectl(&["delete", "paxos", "log", "--wait=true"]);
     test.apply(&fleeting);
@@ -53,6 +57,7 @@ fn o2_o37_a_member_with_a_damaged_disk_is_replaced_by_hand() {
     test.apply(&manual);
     test.wait_log("log", 3);
     assert_eq!(test.append("log-0", &["one", "two"]), [1, 2]);
+    let load = Load::at_sockets(&test, &PODS[..1]);
     let (old, claim) = (test.members("log")["log-2"].clone(), test.get("pvc", "data-log-2"));
     let folder = volume(&test, "data-log-2");
     let damaged = damage(&folder);
@@ -68,8 +73,9 @@ fn o2_o37_a_member_with_a_damaged_disk_is_replaced_by_hand() {
     test.wait_another_member("log-2", &old, 180);
     test.wait_log("log", 3);
     assert_ne!(test.get("pvc", "data-log-2")["metadata"]["uid"], claim["metadata"]["uid"]);
-    assert_eq!(test.log("log-2"), "1\tone\n2\ttwo\n");
-    assert_eq!(test.append("log-2", &["three"]), [3]);
+    assert_eq!(test.append("log-2", &["three"]).len(), 1);
+    assert_eq!(test.own_entries("log-2"), ["one", "two", "three"]);
+    load.ends(&test, &PODS);
 }
 
 /// O9: while a voter is cut off from its peers, no drain may evict another one: the eviction is
@@ -80,27 +86,17 @@ fn o9_a_drain_beside_a_voter_that_is_cut_off_is_refused() {
     test.install_operator();
     test.apply_log("log", 3, "");
     test.wait_log("log", 3);
-    assert_eq!(test.append("log-0", &["before"]), [1]);
-    test.wait("a budget that allows one disruption", 60, || {
-        (test.get("pdb", "log")["status"]["disruptionsAllowed"] == 1).then_some(())
-    });
+    let load = Load::at_sockets(&test, &PODS[..1]);
+    test.wait_budget(1);
     test.cluster.pod_isolate(&test.namespace, "log-2").unwrap();
-    test.wait("a budget that allows none", 60, || {
-        (test.get("pdb", "log")["status"]["disruptionsAllowed"] == 0).then_some(())
-    });
+    test.wait_budget(0);
     let refused = test.evict("log-1").unwrap_err().to_string();
     assert!(refused.contains("disruption budget"), "{refused}");
-    let appended = test.wait("an append", 30, || {
-        let append = ["exec", "log-0", "-c", "synod", "--", "synod-sidecar", "append", "meanwhile"];
-        test.try_kubectl(&append).ok()
-    });
-    assert!(!appended.trim().is_empty());
+    load.goes_on(&test);
     test.cluster.pod_rejoin(&test.namespace, "log-2").unwrap();
-    test.wait("a budget that allows one again", 60, || {
-        (test.get("pdb", "log")["status"]["disruptionsAllowed"] == 1).then_some(())
-    });
+    test.wait_budget(1);
     test.wait_log("log", 3);
-    assert!(test.log("log-2").contains("meanwhile"));
+    load.ends(&test, &PODS);
 }
 
 /// Overwrites every file below a directory, and returns their number.

@@ -8,7 +8,8 @@ use std::process::Command;
 
 use serde_json::{Value, json};
 use synod_e2e::Test;
-use synod_e2e::synod::{condition, volume};
+use synod_e2e::load::Load;
+use synod_e2e::synod::{PODS, condition, volume};
 
 fn copy(from: &Path, to: &Path) {
     assert!(Command::new("cp").arg("-a").arg(from.join(".")).arg(to).status().unwrap().success());
@@ -47,6 +48,10 @@ fn o21_two_of_three_volumes_are_destroyed_and_every_entry_is_there() {
     test.apply_log("log", 3, "");
     test.wait_log("log", 3);
     assert_eq!(test.append("log-0", &["one", "two", "three"]), [1, 2, 3]);
+    // The writers end before the loss: an entry that only the two lost members have is lost with them.
+    Load::at_sockets(&test, &PODS).ends(&test, &PODS);
+    let kept = test.log("log-0");
+    let last = kept.lines().count() as u64;
     let (members, old) = (test.members("log"), test.get("paxos", "log")["status"]["clusterId"].clone());
     test.hibernate();
     let copied = Path::new(env!("CARGO_TARGET_TMPDIR")).join("recovery");
@@ -69,7 +74,7 @@ fn o21_two_of_three_volumes_are_destroyed_and_every_entry_is_there() {
 
     test.apply(&recovery(&old).to_string());
     let report = reaches(&test, "Reported")["report"].clone();
-    assert_eq!((&report["lastIndex"], &report["lostSlots"]), (&json!(3), &json!(0)), "{report}");
+    assert_eq!((&report["lastIndex"], &report["lostSlots"]), (&json!(last), &json!(0)), "{report}");
     let mut lost = vec![members["log-1"].clone(), members["log-2"].clone()];
     lost.sort();
     assert_eq!(report["mustBeDestroyed"], json!(lost));
@@ -88,9 +93,10 @@ fn o21_two_of_three_volumes_are_destroyed_and_every_entry_is_there() {
     let voters = test.members("log");
     assert!(voters.values().all(|id| !members.values().any(|old| old == id)), "{voters:?} {members:?}");
     for pod in ["log-0", "log-1", "log-2"] {
-        assert_eq!(test.log(pod), "1\tone\n2\ttwo\n3\tthree\n", "{pod}");
+        assert_eq!(test.log(pod), kept, "{pod}");
     }
-    assert_eq!(test.append("log-1", &["four"]), [4]);
+    assert_eq!(test.append("log-1", &["four"]), [last + 1]);
+    let load = Load::at_sockets(&test, &PODS[..1]);
 
     // The member that was said to be destroyed comes back with its disk.
     test.empty_volume("log-2");
@@ -101,7 +107,8 @@ fn o21_two_of_three_volumes_are_destroyed_and_every_entry_is_there() {
         (now != members["log-2"] && now != voters["log-2"]).then_some(())
     });
     test.wait_log("log", 3);
-    assert_eq!(test.log("log-2"), "1\tone\n2\ttwo\n3\tthree\n4\tfour\n");
+    assert_eq!(test.own_entries("log-2"), ["one", "two", "three", "four"]);
+    load.ends(&test, &PODS);
 }
 
 /// The same with `kubectl synod recover`, as a person types it, wrong things first. Each answer says what to do, and

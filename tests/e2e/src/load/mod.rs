@@ -1,18 +1,20 @@
 //! Load on a log during a test: writers in its pods, their outcomes, and the comparison with the log.
 
 mod ledger;
+mod place;
 mod writers;
 
 use std::collections::{HashMap, HashSet};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::Deserialize;
+use synod_cluster::run;
 
 pub use ledger::{Acknowledged, Ledger, Outcomes};
-pub use writers::{Once, Place, Writer};
+pub use place::Place;
+pub use writers::{Once, Writer};
 
 use crate::Test;
-use crate::report::Row;
 use crate::synod::PODS;
 
 /// The container of the example application.
@@ -33,6 +35,8 @@ pub struct Load {
     writers: Vec<Writer>,
     ledger: Ledger,
     began_ms: u64,
+    /// The container in which they run; `None` for this machine.
+    container: Option<&'static str>,
 }
 
 /// The results of a load.
@@ -59,6 +63,22 @@ struct Line {
     sha256: String,
 }
 
+fn place(test: &Test, pod: &str, container: Option<&str>) -> Place {
+    let (cluster, namespace) = (test.cluster.clone(), test.namespace.clone());
+    Place { cluster, namespace, pod: pod.to_owned(), container: container.map(str::to_owned) }
+}
+
+/// The whole log in a pod, as `journal cat -o json` prints it.
+fn read(test: &Test, pod: &str, container: Option<&str>) -> synod_cluster::Result<String> {
+    let cat = ["cat", "-o", "json"];
+    match container {
+        Some(container) => {
+            test.try_kubectl(&[&["exec", pod, "-c", container, "--", "journal"][..], &cat].concat())
+        }
+        None => run::output(&mut place(test, pod, None).journal(&cat)?.command),
+    }
+}
+
 impl Load {
     /// Starts a writer in each of the pods, whose application must be the journal, and waits
     /// until entries are acknowledged.
@@ -66,19 +86,23 @@ impl Load {
     /// # Panics
     /// If no entry is acknowledged within a minute.
     pub fn start(test: &Test, pods: &[&str]) -> Load {
+        Load::begin(test, pods, Some(APPLICATION))
+    }
+
+    /// As [`Load::start`], for pods without an application that works: the writers run on this machine, and connect to the
+    /// sockets in the pods.
+    pub fn at_sockets(test: &Test, pods: &[&str]) -> Load {
+        Load::begin(test, pods, None)
+    }
+
+    fn begin(test: &Test, pods: &[&str], container: Option<&'static str>) -> Load {
         let ledger = Ledger::default();
         let began_ms = now_ms();
         let writers = pods.iter().map(|pod| {
-            let place = Place {
-                cluster: test.cluster.clone(),
-                namespace: test.namespace.clone(),
-                pod: (*pod).to_owned(),
-                container: APPLICATION.to_owned(),
-            };
             // Keys, because the writers' pods may be deleted while they run.
-            Writer::start(place, pod, Once::Keys { minted_at: 0 }, &ledger)
+            Writer::start(place(test, pod, container), pod, Once::Keys { minted_at: 0 }, &ledger)
         });
-        let load = Load { writers: writers.collect(), ledger, began_ms };
+        let load = Load { writers: writers.collect(), ledger, began_ms, container };
         load.goes_on(test);
         load
     }
@@ -140,9 +164,8 @@ impl Load {
         for pod in pods {
             // An application that failed while there was no log waits for its kubelet to restart it, and a pod may just
             // be replaced.
-            let cat = ["exec", pod, "-c", APPLICATION, "--", "journal", "cat", "-o", "json"];
             let text = test.wait(&format!("the log in {pod}"), 300, || {
-                test.try_kubectl(&cat).inspect_err(|error| eprintln!("{error}")).ok()
+                read(test, pod, self.container).inspect_err(|error| eprintln!("{error}")).ok()
             });
             let lines = text.lines().map(|line| serde_json::from_str(line).expect("an entry a line"));
             let log: Vec<Line> = lines.collect();
@@ -152,12 +175,7 @@ impl Load {
             let mut seen = HashSet::new();
             judged.duplicated += log.iter().filter(|line| !seen.insert(line.sha256.as_str())).count();
         }
-        test.note(Row {
-            longest_gap_ms: Some(judged.longest_gap_ms),
-            acknowledged: Some(judged.acknowledged),
-            lost: Some(judged.lost + judged.duplicated),
-            ..Row::default()
-        });
+        test.note(&judged);
         println!("{judged:?}");
         judged
     }

@@ -1,24 +1,27 @@
-//! Writers inside the pods, which stream their outcomes to the test as they happen.
+//! Writers, which stream their outcomes to the test as they happen.
 //!
-//! Each writer is `journal write` in the application's container. It is started through its node's own
+//! Each writer is `journal write` at a [`Place`]. In a container, it is started through its node's own
 //! socket, so that it can be followed during a partition of the node. When its container ends, the writer is
 //! restarted in the next one, beginning with the first entry without a reported outcome.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
-use std::process::{Child, Command, Stdio};
+use std::process::{ChildStdout, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use synod_cluster::{Cluster, Exec, Result};
+use synod_cluster::Result;
 
+use super::place::{Journal, Place};
 use super::{Ledger, now_ms};
 
 /// Entries per second of each writer. The log remembers 100,000 keys, each for an hour: at this rate two
 /// writers can run for a quarter of an hour before a new key is refused.
 const RATE: &str = "50";
+/// The same for a writer on this machine. Most tests have one, and several tests share the processors.
+const RATE_AT_A_SOCKET: &str = "20";
 /// Largest number of unanswered appends of each writer.
 const IN_FLIGHT: &str = "4";
 /// Seconds for which a writer retries each append: longer than any fault of the job lasts, so that it always
@@ -35,19 +38,6 @@ pub enum Once {
         /// An index that the log had before the writer began.
         minted_at: u64,
     },
-}
-
-/// The place where a writer runs.
-#[derive(Debug, Clone)]
-pub struct Place {
-    /// The Kubernetes cluster.
-    pub cluster: Cluster,
-    /// The pod's namespace.
-    pub namespace: String,
-    /// The pod, which may be replaced by another one with the same name.
-    pub pod: String,
-    /// The application's container, which contains the program `journal`.
-    pub container: String,
 }
 
 /// A writer that runs until it is stopped.
@@ -136,7 +126,8 @@ impl Course {
     /// reported. Returns whether it ended by itself with all outcomes reported.
     fn start(&mut self, last: bool, running: &Mutex<Option<Command>>) -> Result<bool> {
         let first = (self.told.through + 1).to_string();
-        let mut args = vec!["journal", "write", "--id", &self.name, "--rate", RATE];
+        let rate = if self.place.container.is_some() { RATE } else { RATE_AT_A_SOCKET };
+        let mut args = vec!["write", "--id", &self.name, "--rate", rate];
         args.extend(["--in-flight", IN_FLIGHT, "--timeout", TIMEOUT]);
         let minted_at;
         match self.once {
@@ -148,19 +139,29 @@ impl Course {
             }
         }
         args.extend(if last { &["--count", IN_FLIGHT][..] } else { &["--until-signal"] });
-        let Place { cluster, namespace, pod, container } = &self.place;
-        let exec = cluster.exec_on_node(namespace, pod, container, &args)?;
-        let Exec { mut command, terminate } = exec;
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null());
-        let Ok(mut child) = command.spawn() else { return Ok(false) };
-        set(running, Some(terminate));
-        self.read(&mut child);
+        let Journal { mut command, terminate, sidecar } = self.place.journal(&args)?;
+        let Ok(mut child) = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn() else {
+            return Ok(false);
+        };
+        let mut kill = Command::new("sh");
+        kill.args(["-c", &format!("kill {}", child.id())]);
+        set(running, Some(terminate.unwrap_or(kill)));
+        let stdout = child.stdout.take();
+        std::thread::scope(|scope| {
+            let reader = scope.spawn(|| stdout.map(|stdout| self.read(stdout)));
+            // A writer on this machine ends with the container, too: the next one has its socket at another path.
+            while let Some(sidecar) = sidecar.as_ref().filter(|_| !reader.is_finished()) {
+                if !sidecar.exists() {
+                    let _ = child.kill();
+                }
+                std::thread::sleep(Duration::from_millis(100));
+            }
+        });
         set(running, None);
         Ok(child.wait().is_ok_and(|status| status.success()))
     }
 
-    fn read(&mut self, child: &mut Child) {
-        let Some(stdout) = child.stdout.take() else { return };
+    fn read(&mut self, stdout: ChildStdout) {
         let mut reader = BufReader::new(stdout);
         let mut line = String::new();
         // A killed writer may leave an incomplete line, whose outcome does not count as reported.
