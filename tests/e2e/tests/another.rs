@@ -5,6 +5,7 @@ use std::path::Path;
 use serde_json::Value;
 use synod_cluster::{Cluster, Inside, Options, Progress, images};
 use synod_e2e::Test;
+use synod_e2e::load::Load;
 use synod_e2e::synod::{PODS, SYSTEM};
 
 const DOMAIN: &str = "example.internal";
@@ -60,10 +61,12 @@ fn o22_o35_a_log_on_ipv6_under_a_domain_that_was_told_late() {
     test.wait_log("log", 3);
 
     assert_eq!(test.append("log-0", &["one"]), [1]);
+    let load = Load::at_sockets(&test, &PODS[..1]);
     test.kubectl(&["scale", "paxos/log", "--replicas=4"]);
     test.wait_log("log", 4);
-    assert_eq!(test.append("log-3", &["two"]), [2]);
-    assert_eq!(test.log("log-1"), "1\tone\n2\ttwo\n");
+    assert_eq!(test.append("log-3", &["two"]).len(), 1);
+    assert_eq!(test.own_entries("log-1"), ["one", "two"]);
+    load.ends(&test, &PODS);
     for pod in PODS {
         let pod = test.get("pod", pod);
         assert!(

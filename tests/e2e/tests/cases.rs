@@ -7,7 +7,7 @@ use std::io::{self, ErrorKind, Read};
 
 use serde_json::{Value, json};
 use synod_e2e::Test;
-use synod_e2e::lent::Lent;
+use synod_e2e::lent::{FORBIDDEN, Lent};
 use synod_e2e::load::Load;
 use synod_e2e::synod::{PODS, condition, journal, log, lose_the_disk_of, wait_event};
 use synod_e2e::volumes::OwnVolume;
@@ -31,24 +31,67 @@ fn starts(test: &Test, pods: &[&str]) -> Vec<Value> {
 #[test]
 fn o7_a_refused_object_is_told_and_holds_up_nothing() {
     let test = log("refusal");
+    let load = Load::at_sockets(&test, &PODS[..1]);
     let twice = json!([{"name": "one", "port": 80}, {"name": "two", "port": 80}]);
     test.patch("paxos", "log", &json!({"spec": {"service": {"ports": twice}}}));
     test.wait_told("Ready", "Refused", "duplicate entries");
     wait_event(&test, "duplicate entries");
     lose_the_disk_of(&test, "log-2");
     test.kubectl(&["scale", "paxos/log", "--replicas=4"]);
-    test.wait("four voters", 240, || (test.get("paxos", "log")["status"]["voters"] == 4).then_some(()));
+    test.wait_voters(4);
     test.patch("paxos", "log", &json!({"spec": {"service": {"ports": [{"port": 80}]}}}));
     test.wait_log("log", 4);
+    load.ends(&test, &PODS);
+}
+
+/// O7, O9: an admission policy refuses every label of a pod. A drain beside a voter that is cut off is refused all the same,
+/// a lost disk is replaced, and the log grows.
+#[test]
+fn o7_refused_labels_hold_up_nothing() {
+    let test = log("labels");
+    let load = Load::at_sockets(&test, &PODS[..1]);
+    test.wait_budget(1);
+    let policy = Lent::policy(&test, "UPDATE", "pods", &["label", "pod", "log-0", "some=label"]);
+    test.cluster.pod_isolate(&test.namespace, "log-2").expect("the pod runs");
+    test.wait_told("Stalled", "Refused", FORBIDDEN);
+    test.wait_budget(0);
+    let refused = test.evict("log-1").expect_err("one voter would be left").to_string();
+    assert!(refused.contains("disruption budget"), "{refused}");
+    test.cluster.pod_rejoin(&test.namespace, "log-2").expect("the pod runs");
+    lose_the_disk_of(&test, "log-2");
+    test.kubectl(&["scale", "paxos/log", "--replicas=4"]);
+    test.wait_voters(4);
+    drop(policy);
+    test.wait_log("log", 4);
+    assert_eq!(test.get("pod", "log-3")["metadata"]["labels"]["synod.dev/role"], "voter");
+    load.ends(&test, &PODS);
+}
+
+/// O7: an admission policy protects all claims. The log shrinks by two members all the same, and their claims go once they may.
+#[test]
+fn o7_claims_that_may_not_be_deleted_hold_up_nothing() {
+    let test = log("protected");
+    let load = Load::at_sockets(&test, &PODS[..1]);
+    let policy = Lent::policy(&test, "DELETE", "persistentvolumeclaims", &["delete", "pvc", "data-log-2"]);
+    test.kubectl(&["scale", "paxos/log", "--replicas=1"]);
+    test.wait_voters(1);
+    test.wait_told("Stalled", "Refused", "deleting claim data-log-1");
+    drop(policy);
+    test.wait("one claim", 120, || {
+        (test.kubectl(&["get", "pvc", "-o", "name"]).lines().count() == 1).then_some(())
+    });
+    test.wait_log("log", 1);
+    load.ends(&test, &PODS[..1]);
 }
 
 /// O7: if a volume cannot grow, the API server's message is reported.
 #[test]
 fn o7_a_size_that_the_class_refuses_is_told() {
     let test = log("size");
+    let load = Load::at_sockets(&test, &PODS[..1]);
     test.patch("paxos", "log", &json!({"spec": {"storage": {"size": "128Mi"}}}));
     test.wait_told("Ready", "Refused", "resize");
-    assert_eq!(test.append("log-0", &["meanwhile"]), [1]);
+    load.ends(&test, &PODS);
 }
 
 /// O8: a template with an invalid field is reported; lost disks are replaced and the log grows with
@@ -56,16 +99,18 @@ fn o7_a_size_that_the_class_refuses_is_told() {
 #[test]
 fn o8_a_bad_template_does_not_stop_healing() {
     let test = journal("template");
+    let load = Load::at_sockets(&test, &PODS[..1]);
     let good = test.get("paxos", "log")["spec"]["template"].clone();
     test.patch_application("volumeMounts", json!([{"name": "no-such-volume", "mountPath": "/x"}]));
     test.wait_told("Stalled", "InvalidTemplate", "no-such-volume");
     lose_the_disk_of(&test, "log-2");
     test.kubectl(&["scale", "paxos/log", "--replicas=4"]);
-    test.wait("four voters", 240, || (test.get("paxos", "log")["status"]["voters"] == 4).then_some(()));
+    test.wait_voters(4);
     // A merge patch would keep the mounts.
     let change = json!([{"op": "replace", "path": "/spec/template", "value": good}]).to_string();
     test.kubectl(&["patch", "paxos", "log", "--type=json", "-p", &change]);
     test.wait_log("log", 4);
+    load.ends(&test, &PODS);
 }
 
 /// Writes a file of at most so many bytes to the disk of a pod's member, as another program would. It stays open, so that
@@ -129,6 +174,7 @@ fn o11_volumes_grow_by_themselves() {
         "{{apiVersion: synod.dev/v1alpha1, kind: PaxosCluster, metadata: {{name: log}}, spec: {{storage: {storage}}}}}"
     ));
     test.wait_log("log", 3);
+    let load = Load::at_sockets(&test, &PODS[1..2]);
     let requested = || {
         let claims = PODS.iter().map(|pod| test.get("pvc", &format!("data-{pod}")));
         claims.map(|claim| claim["spec"]["resources"]["requests"]["storage"].clone()).collect::<Vec<_>>()
@@ -154,7 +200,7 @@ fn o11_volumes_grow_by_themselves() {
     }
     test.wait_log("log", 3);
     assert_eq!(requested(), ["384Mi"; 3]);
-    assert_eq!(test.append("log-1", &["more"]), [1]);
+    load.ends(&test, &PODS);
     drop(file);
 }
 
@@ -163,6 +209,7 @@ fn o11_volumes_grow_by_themselves() {
 #[test]
 fn o14_a_template_changed_by_hand_restarts_nothing() {
     let test = log("hand");
+    let load = Load::at_sockets(&test, &PODS[..1]);
     let before = starts(&test, &PODS);
     let template = || test.get("statefulset", "log")["spec"]["template"].clone();
     let own = template();
@@ -177,12 +224,14 @@ fn o14_a_template_changed_by_hand_restarts_nothing() {
     });
     test.wait_log("log", 3);
     assert_eq!(starts(&test, &PODS), before, "pods were restarted");
+    load.ends(&test, &PODS);
 }
 
 /// O15: deleted objects are back within seconds.
 #[test]
 fn o15_deleted_objects_come_back() {
     let test = log("deleted");
+    let load = Load::at_sockets(&test, &PODS[..1]);
     let before = starts(&test, &PODS);
     for (kind, name) in [
         ("service", "log-peers"),
@@ -194,13 +243,15 @@ fn o15_deleted_objects_come_back() {
     }
     test.wait_log("log", 3);
     assert_eq!(starts(&test, &PODS), before, "pods were restarted");
+    load.ends(&test, &PODS);
 }
 
 /// O20: the application may not mount the members' keys or the log, whatever name it gives the volume.
 #[test]
 fn o20_the_application_may_not_mount_what_is_the_members() {
-    let test = Test::new("mounts");
-    test.install_operator();
+    let test = log("mounts");
+    let load = Load::at_sockets(&test, &PODS[..1]);
+    let before = starts(&test, &PODS);
     let image = test.image("journal");
     let log = |name: &str, mounts: &str, volumes: &str| {
         format!(
@@ -211,7 +262,7 @@ fn o20_the_application_may_not_mount_what_is_the_members() {
     };
     for (name, mounts, volumes, told) in [
         ("keys", "{name: synod-tls, mountPath: /keys}", "", "synod-"),
-        ("log", "{name: data, mountPath: /log}", "", "data"),
+        ("disk", "{name: data, mountPath: /log}", "", "data"),
         (
             "secret",
             "{name: own, mountPath: /own}",
@@ -227,12 +278,18 @@ fn o20_the_application_may_not_mount_what_is_the_members() {
     ] {
         test.refuses(name, &log(name, mounts, volumes), told);
     }
+    // Nor can an edit of a log that runs.
+    test.apply(&log("log", "{name: own, mountPath: /own}", "{name: own, secret: {secretName: log-tls}}"));
+    test.wait_told("Stalled", "InvalidTemplate", "log-tls");
+    load.ends(&test, &PODS);
+    assert_eq!(starts(&test, &PODS), before, "pods were restarted");
 }
 
 /// O29: on nodes without zones, the voters of a log are distributed over the nodes.
 #[test]
 fn o29_voters_are_spread_over_nodes_without_zones() {
     let test = log("spread");
+    let load = Load::at_sockets(&test, &PODS[..1]);
     for name in ["second", "third"] {
         test.apply_log(name, 3, "");
         test.wait_log(name, 3);
@@ -247,6 +304,7 @@ fn o29_voters_are_spread_over_nodes_without_zones() {
         let log = test.get("paxos", "log");
         condition(&log, "Degraded").filter(|told| told["status"] == "False").map(|_| ())
     });
+    load.ends(&test, &PODS);
 }
 
 /// O30: the number is restored after `kubectl scale` on the StatefulSet. Kubernetes deletes two pods at once before that, so
@@ -267,6 +325,7 @@ fn o30_a_statefulset_scaled_by_hand_is_put_back() {
 #[test]
 fn o31_a_bad_revision_stops_at_its_first_pod() {
     let test = journal("revision");
+    let load = Load::at_sockets(&test, &PODS[..1]);
     let before = test.pod_uids(&PODS);
     // Each start appends an entry a second, and ends after the fifth.
     test.patch_application("args", json!(["write", "--id", "bad", "--rate", "1", "--count", "5"]));
@@ -285,6 +344,7 @@ fn o31_a_bad_revision_stops_at_its_first_pod() {
         pods.split_whitespace().any(|count| count.parse::<u32>().is_ok_and(|count| count >= 2)).then_some(())
     });
     assert_eq!(test.kept(&before), 2, "of three pods");
+    load.ends(&test, &PODS);
 }
 
 /// O33: claims that someone deletes are reported, and their members are replaced one after the other
@@ -311,6 +371,7 @@ fn o33_claims_that_are_being_deleted_are_told_and_replaced_in_order() {
 #[test]
 fn o34_a_volume_that_cannot_be_mounted_is_told() {
     let test = journal("mount");
+    let load = Load::at_sockets(&test, &PODS[..1]);
     let before = test.pod_uids(&PODS);
     let mut template = test.get("paxos", "log")["spec"]["template"].clone();
     template["spec"]["volumes"] = json!([{"name": "settings", "configMap": {"name": "not-there-yet"}}]);
@@ -326,4 +387,5 @@ fn o34_a_volume_that_cannot_be_mounted_is_told() {
     test.kubectl(&["create", "configmap", "not-there-yet"]);
     test.wait_replaced(&PODS, &before);
     test.wait_log("log", 3);
+    load.ends(&test, &PODS);
 }

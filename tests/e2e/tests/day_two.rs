@@ -100,6 +100,7 @@ fn f12_scaled_to_nothing_it_is_found_again_as_five() {
     test.apply_log("log", 3, "");
     test.wait_log("log", 3);
     assert_eq!(test.append("log-1", &["one", "two"]), [1, 2]);
+    let load = Load::at_sockets(&test, &PODS[..1]);
     let cluster = test.get("paxos", "log")["status"]["clusterId"].clone();
     assert!(cluster.is_string());
     test.hibernate();
@@ -108,8 +109,9 @@ fn f12_scaled_to_nothing_it_is_found_again_as_five() {
     test.kubectl(&["scale", "paxos/log", "--replicas=5"]);
     test.wait_log("log", 5);
     assert_eq!(test.get("paxos", "log")["status"]["clusterId"], cluster);
-    assert_eq!(test.log("log-4"), "1\tone\n2\ttwo\n");
-    assert_eq!(test.append("log-3", &["three"]), [3]);
+    assert_eq!(test.append("log-3", &["three"]).len(), 1);
+    assert_eq!(test.own_entries("log-4"), ["one", "two", "three"]);
+    load.ends(&test, &["log-0", "log-3", "log-4"]);
 }
 
 /// F20: the log is scaled up, and down again before that is complete.
@@ -144,10 +146,11 @@ fn f22_an_application_that_crashes_everywhere_leaves_the_log_alone() {
     });
     assert_eq!(test.append("log-1", &["meanwhile"]), [1]);
     assert_eq!(test.log("log-0"), "1\tmeanwhile\n");
+    let load = Load::at_sockets(&test, &PODS[2..]);
     // Pods that are not Ready could all go at once if the budget did not protect them.
     let evicted = PODS.iter().filter(|pod| test.evict(pod).is_ok()).count();
     assert!(evicted <= 1, "{evicted} of three voters were evicted");
-    assert_eq!(test.append("log-2", &["again"]), [2]);
+    load.ends(&test, &PODS);
 }
 
 /// Length of the authorities' bundle that a log's members trust, and its text. It is twice as long while
@@ -210,15 +213,17 @@ fn o5_deleted_secrets_are_issued_again() {
 #[test]
 fn o5_a_hibernated_log_changes_its_mode() {
     let test = log("mode");
-    for (index, mode) in (1..).zip(["Disabled", "Managed"]) {
+    let load = Load::at_sockets(&test, &PODS[..1]);
+    for mode in ["Disabled", "Managed"] {
         test.hibernate();
         test.patch("paxos", "log", &json!({"spec": {"tls": {"mode": mode}}}));
         test.kubectl(&["scale", "paxos/log", "--replicas=3"]);
         test.wait_log("log", 3);
         let pod = test.get("pod", "log-1").to_string();
         assert_eq!(pod.contains("--insecure"), mode == "Disabled", "{pod}");
-        assert_eq!(test.append("log-1", &[mode]), [index]);
+        load.goes_on(&test);
     }
+    load.ends(&test, &PODS);
 }
 
 /// F17: two nodes are drained while the pods are rolled: the second drain waits, and no call fails.
