@@ -53,10 +53,11 @@ fn o25_fields_do_what_they_say() {
         ("class", log_manifest("class", 1, "").replace("64Mi", "64Mi, storageClassName: no-such"), "no-such"),
     ];
     bad.iter().for_each(|(_, manifest, _)| test.apply(manifest));
-    // Only this user and the member's own commands may use the socket, and only members and the operator the network.
-    test.apply_log("log", 1, ", socket: {allowedUids: [1000]}, networkPolicy: {appIngress: []}");
+    // Only these users and the member's own commands may use the socket, and only members and the operator the network.
+    test.apply_log("log", 1, ", socket: {allowedUids: [0, 1000]}, networkPolicy: {appIngress: []}");
     test.wait_log("log", 1);
     assert_eq!(test.append("log-0", &["one"]), [1]);
+    let load = Load::at_sockets(&test, &PODS[..1]);
     assert_eq!(test.get("networkpolicy", "log")["spec"]["ingress"].as_array().map(Vec::len), Some(3));
     for (name, _, why) in bad {
         test.wait(&format!("{name} to tell of {why}"), 120, || {
@@ -64,6 +65,7 @@ fn o25_fields_do_what_they_say() {
             (told["status"] == "False" && told["message"].as_str()?.contains(why)).then(|| println!("{told}"))
         });
     }
+    load.ends(&test, &PODS[..1]);
 }
 
 /// O26: one PaxosCluster has a status that the operator cannot read. It is told there, and the others go on.
@@ -77,6 +79,7 @@ fn o26_a_resource_that_cannot_be_read_stops_no_other() {
     for name in ["log", "other"] {
         test.wait_log(name, 1);
     }
+    let load = Load::at_sockets(&test, &PODS[..1]);
     let heartbeat = |millis: u64| {
         let status = json!({"status": {"bootstrap": {"settings": {"heartbeatMs": millis}}}}).to_string();
         test.kubectl(&["patch", "paxos", "log", "--subresource=status", "--type=merge", "-p", &status]);
@@ -90,24 +93,7 @@ fn o26_a_resource_that_cannot_be_read_stops_no_other() {
     heartbeat(100);
     test.kubectl(&["annotate", "paxos", "log", "corrected=yes"]);
     test.wait_log("log", 2);
-}
-
-/// Keeps the PaxosClusters of the test's namespace from being deleted, for as long as the result exists.
-fn keep(test: &Test) -> Lent<'_> {
-    let name = &test.namespace;
-    let policy = format!(
-        "{{apiVersion: admissionregistration.k8s.io/v1, kind: ValidatingAdmissionPolicy, metadata: {{name: {name}}}, \
-         spec: {{matchConstraints: {{resourceRules: [{{apiGroups: [synod.dev], apiVersions: ['*'], operations: \
-         [DELETE], resources: [paxosclusters]}}]}}, validations: [{{expression: 'false'}}]}}}}\n---\n\
-         {{apiVersion: admissionregistration.k8s.io/v1, kind: ValidatingAdmissionPolicyBinding, metadata: {{name: \
-         {name}}}, spec: {{policyName: {name}, validationActions: [Deny], matchResources: {{namespaceSelector: \
-         {{matchLabels: {{kubernetes.io/metadata.name: {name}}}}}}}}}}}"
-    );
-    let kept = Lent::new(test, policy);
-    test.wait("the policy to be in force", 60, || {
-        test.try_kubectl(&["delete", "paxos", "log", "--dry-run=server"]).err()
-    });
-    kept
+    load.ends(&test, &PODS[..2]);
 }
 
 /// O36: a namespace is being deleted, and the log's objects are gone before the PaxosCluster. The API server takes no new
@@ -118,7 +104,7 @@ fn o36_a_namespace_that_is_being_deleted_is_no_bad_template() {
     test.install_operator();
     test.apply_log("log", 1, "");
     test.wait_log("log", 1);
-    let kept = keep(&test);
+    let kept = Lent::policy(&test, "DELETE", "paxosclusters", &["delete", "paxos", "log"]);
     test.kubectl(&["delete", "namespace", &test.namespace, "--wait=false"]);
     test.wait_told("Stalled", "Refused", "being terminated");
     drop(kept);

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use synod_cluster::{BUSYBOX_IMAGE, Kubernetes, run};
 use synod_e2e::Test;
 use synod_e2e::lent::Lent;
+use synod_e2e::load::Load;
 use synod_e2e::synod::{PODS, SYSTEM, condition};
 
 /// Admission policies that assign users to the pods of one namespace and refuse all others.
@@ -64,12 +65,14 @@ fn o23_a_platform_that_assigns_users_runs_log_and_operator() {
     }
     assert_eq!(test.append("log-0", &["one"]), [1]);
     assert_eq!(test.exec("log-2", "journal", &["journal", "cat"]).trim(), "one", "the application may call");
+    let load = Load::start(&test, &PODS[..1]);
 
     let install = ["install", "own", "charts/synod", "--values", "-", "--set", "podSecurity=Platform"];
     test.helm(&[&install[..], &["--wait", "--timeout", "120s"]].concat());
     let told = test.helm(&["test", "own", "--timeout", "120s"]);
     assert!(told.contains("Succeeded"), "{told}");
     test.helm(&["uninstall", "own", "--wait"]);
+    load.ends(&test, &PODS);
 }
 
 /// Limits and a quota that the log does not fit in are told in the API server's words. When it fits, it is formed without

@@ -44,6 +44,7 @@ fn o6_a_founder_is_lost_before_the_log_is_formed() {
     test.wait_log("log", 3);
     assert_ne!(test.members("log")["log-2"], lost);
     assert_eq!(test.append("log-2", &["one"]), [1]);
+    Load::at_sockets(&test, &PODS[2..]).ends(&test, &PODS);
     drop(volume);
 }
 
@@ -61,6 +62,7 @@ fn o11_volumes_are_enlarged_without_a_quorum() {
     let manifest = log_manifest("log", 3, "");
     test.apply(&manifest.replace("size: 64Mi", "size: 64Mi, storageClassName: growing"));
     test.wait_log("log", 3);
+    let load = Load::at_sockets(&test, &PODS[..1]);
     let cut = &PODS[1..];
     cut.iter().for_each(|pod| test.cluster.pod_isolate(&test.namespace, pod).unwrap());
     test.wait_told("Available", "QuorumLost", "");
@@ -79,6 +81,7 @@ fn o11_volumes_are_enlarged_without_a_quorum() {
         test.kubectl(&["patch", "pvc", claim, "--subresource=status", "--type=merge", "-p", &grown]);
     }
     test.wait_log("log", 3);
+    load.ends(&test, &PODS);
 }
 
 /// O18: one voter's port for its peers is cut off. It still answers the operator, but does not count: no other voter is

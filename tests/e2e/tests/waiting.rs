@@ -60,6 +60,7 @@ fn o12_a_budget_of_somebody_else_is_left_alone() {
     let (foreign, requests) = (budget(), Requests::about(&test));
     test.apply_log("log", 1, ", disruption: {budget: None}");
     test.wait_log("log", 1);
+    let load = Load::at_sockets(&test, &PODS[..1]);
     test.kubectl(&["scale", "paxos/log", "--replicas=2"]);
     test.wait_log("log", 2);
     test.patch("paxos", "log", &json!({"spec": {"disruption": {"budget": "Quorum"}, "replicas": 3}}));
@@ -71,6 +72,7 @@ fn o12_a_budget_of_somebody_else_is_left_alone() {
     test.kubectl(&["delete", "pdb", "log"]);
     test.wait_log("log", 3);
     assert_eq!(test.get("pdb", "log")["metadata"]["ownerReferences"][0]["kind"], "PaxosCluster");
+    load.ends(&test, &PODS);
 }
 
 /// O16, O19: an image does not exist. This is told at once, but the log is stalled only after its deadline, so that tools
@@ -90,4 +92,5 @@ fn o16_o19_a_missing_image_is_no_stall_at_once_and_costs_little() {
     assert!(during < 300.0, "{during} requests in a minute and a half");
     test.patch("paxos", "log", &json!({"spec": {"image": test.image("synod-sidecar")}}));
     test.wait_log("log", 1);
+    Load::at_sockets(&test, &PODS[..1]).ends(&test, &PODS[..1]);
 }
