@@ -223,6 +223,8 @@ fn node_fault_o13_an_upgrade_restarts_one_log_after_the_other() {
     let logs = ["one", "two", "three"];
     logs.iter().for_each(|name| test.apply_log(name, 1, ""));
     logs.iter().for_each(|name| test.wait_log(name, 1));
+    let pods = ["one-0", "two-0", "three-0"];
+    let loads = pods.map(|pod| (pod, Load::at_sockets(&test, &[pod])));
     let image = test.next_version("synod-sidecar", "synod-sidecar-next");
     let variable = format!("SYNOD_SIDECAR_IMAGE={image}");
     test.kubectl(&["-n", SYSTEM, "set", "env", "deployment/synod-operator", &variable]);
@@ -233,7 +235,8 @@ fn node_fault_o13_an_upgrade_restarts_one_log_after_the_other() {
         };
         (logs.iter().filter(waits).count() == 2).then_some(())
     });
-    test.wait_restarted(&["one-0", "two-0", "three-0"], &image, 180);
+    test.wait_restarted(&pods, &image, 180);
+    loads.into_iter().for_each(|(pod, load)| load.ends(&test, &[pod]));
     test.install_operator();
 }
 

@@ -38,15 +38,17 @@ fn f7_eleven_members_whose_ids_are_not_their_ordinals() {
     test.apply_log("log", 11, ", maxVoters: 11");
     test.wait_log("log", 11);
     assert_eq!(test.append("log-10", &["one"]), [1]);
+    let load = Load::at_sockets(&test, &PODS[..1]);
     let mut members = test.members("log");
     let last = members.remove("log-10").unwrap();
     test.empty_disk("log-10");
     test.wait_another_member("log-10", &last, 240);
     test.wait_log("log", 11);
-    assert_eq!(test.log("log-10"), "1\tone\n");
+    assert_eq!(test.own_entries("log-10"), ["one"]);
     test.kubectl(&["scale", "paxos/log", "--replicas=10"]);
     test.wait_log("log", 10);
     assert_eq!(test.members("log"), members);
+    load.ends(&test, &["log-0", "log-1", "log-9"]);
 }
 
 const HOSTNAME: &str = "kubernetes.io/hostname";
@@ -89,6 +91,7 @@ fn node_fault_o3_o24_labels_say_where_members_and_disks_are() {
     let manifest = log_manifest("log", 3, &format!(", template: {template}"));
     test.apply(&manifest.replace("size: 64Mi", "size: 64Mi, replaceLost: {after: 1s}"));
     test.wait_log("log", 3);
+    let load = Load::at_sockets(&test, &PODS[..1]);
     for pod in PODS.map(|pod| test.get("pod", pod)) {
         assert_ne!(pod["spec"]["nodeName"], "node1");
         assert_eq!(pod["spec"]["imagePullSecrets"], json!([{"name": "registry"}]));
@@ -103,4 +106,5 @@ fn node_fault_o3_o24_labels_say_where_members_and_disks_are() {
     test.replace_pod("log-2");
     assert_eq!(test.members("log"), members);
     assert_eq!(test.get("pvc", "data-log-2")["metadata"]["uid"], claim);
+    load.ends(&test, &PODS);
 }
