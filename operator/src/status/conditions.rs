@@ -282,8 +282,11 @@ fn appends_refused(view: &View<'_>) -> Option<String> {
     let (_, leader) = view.leader?;
     let full = with_room(view, Room::Full);
     let voters = view.voters();
-    let without = voters.len() - full.len().min(voters.len());
-    let refused = leader.room == Room::Full || without < majority(voters.len());
+    // A voter that is down takes no entries either: its own full disk may have ended it.
+    let has_space =
+        |m: &&MemberId| !view.observed.reports.values().any(|r| r.member == **m && r.room == Room::Full);
+    let rest = voters.intersection(&view.heard).filter(has_space).count();
+    let refused = leader.room == Room::Full || (!full.is_empty() && rest < majority(voters.len()));
     refused.then(|| format!("appends are refused, disks are full: {}; {GROW}", full.join(", ")))
 }
 

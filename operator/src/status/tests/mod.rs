@@ -310,3 +310,12 @@ fn positions_alone_are_written_every_thirty_seconds() {
     moved.leader = Some("demo-1".into());
     assert!(worth_writing(&old, &moved, ago(1), now));
 }
+
+/// O10: of three voters one is down and one has a full disk. The leader alone is no quorum.
+#[test]
+fn a_full_disk_beside_a_voter_that_is_down_is_not_available() {
+    let mut world = World::formed(3);
+    world.silence(2);
+    world.o.reports.get_mut(&1).unwrap().room = Room::Full;
+    assert_eq!(says(&of(&world), "Available"), ("False", "DiskFull"));
+}
