@@ -1,7 +1,8 @@
 //! Answers to those who asked the driver: outcomes of requests, and what the core knows now.
 
 use super::Driver;
-use super::handle::{Application, CallOutcome, CallReply, History, Report};
+use super::handle::{CallOutcome, CallReply};
+use super::reports::{Application, History, Report};
 use crate::clock;
 use synod_paxos::{AdminOutcome, Index, Refusal, RequestId};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};

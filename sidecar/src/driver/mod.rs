@@ -14,15 +14,15 @@ mod disk;
 mod handle;
 mod notices;
 mod peers;
+mod reports;
 mod window;
 
 pub(crate) use handle::Command;
 use handle::Ends;
-pub use handle::{
-    APPENDS_IN_FLIGHT_BYTES, Application, CallOutcome, CallReply, Facts, Handle, History, Report, Unanswered,
-};
+pub use handle::{APPENDS_IN_FLIGHT_BYTES, CallOutcome, CallReply, Handle, Unanswered};
 pub use peers::Identity;
 pub(crate) use peers::Link;
+pub use reports::{Application, Facts, History, Report};
 pub use window::{Position, Window};
 
 use crate::clock;

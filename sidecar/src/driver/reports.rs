@@ -1,0 +1,91 @@
+//! What the driver tells of its core.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+use synod_paxos::configuration::Configuration;
+use synod_paxos::status::{MemberState, Role};
+use synod_paxos::value::Checkpoint;
+use synod_paxos::{Ballot, Index, MemberId, Node, Settings, Slot, Status};
+
+/// The core's status, with the newest configuration that it has applied.
+#[derive(Clone, Debug)]
+pub struct Report {
+    /// The status as the core reports it.
+    pub status: Status,
+    /// The newest configuration, and whether it governs the next slot.
+    pub configuration: Option<(Configuration, bool)>,
+}
+
+/// The configurations and leaderships so far.
+#[derive(Clone, Debug, Default)]
+pub struct History {
+    /// Oldest first.
+    pub configurations: Vec<Configuration>,
+    /// Fencing epoch and ballot of each leadership, oldest first.
+    pub leaders: Vec<(Slot, Ballot)>,
+}
+
+/// A member's current state. It is published at each change, so that every call can read it at no cost.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Facts {
+    /// Whether the member takes part in its cluster.
+    pub state: MemberState,
+    /// Its role in the configuration.
+    pub role: Role,
+    /// The fencing epoch of the newest leadership that it has applied.
+    pub epoch: Slot,
+    /// Whether it leads and has applied its own leadership as the newest one, so that `epoch` names it.
+    pub leads: bool,
+    /// The leader, if it is known.
+    pub leader: Option<MemberId>,
+    /// How often the log was recovered from the loss of a quorum.
+    pub recoveries: u32,
+    /// The settings in force; `None` if the member does not know them yet.
+    pub settings: Option<Settings>,
+}
+
+impl Facts {
+    pub(super) fn of(node: &Node) -> Facts {
+        let system = node.system();
+        let newest = system.and_then(|system| system.newest_leader());
+        Facts {
+            state: node.member_state().clone(),
+            role: node.role(),
+            epoch: newest.map_or(Slot(0), |(slot, _)| slot),
+            // A leader may apply the first entry of its successor before it learns that it was replaced.
+            leads: node.role() == Role::Leader && newest.map(|(_, ballot)| ballot) == node.leader(),
+            leader: node.leader().map(|ballot| ballot.member),
+            recoveries: system.map_or(0, |system| system.recoveries),
+            settings: system.map(|system| system.settings),
+        }
+    }
+
+    /// Why the member takes no part; `None` if it takes part or is about to.
+    pub fn excluded(&self) -> Option<&str> {
+        match &self.state {
+            MemberState::Active | MemberState::Joining | MemberState::Recovering => None,
+            MemberState::Uninitialized => {
+                Some("this member belongs to no cluster yet: initialize it, or add it to one")
+            }
+            MemberState::Removed => Some("this member was removed from its cluster: use another"),
+            MemberState::Fenced(why) | MemberState::Halted(why) => Some(why),
+        }
+    }
+}
+
+/// What the log knows of the application's positions, as far as this member has applied it.
+#[derive(Clone, Debug, Default)]
+pub struct Application {
+    /// Named positions that the log is not trimmed past.
+    pub cursors: BTreeMap<String, Index>,
+    /// Expiry of each cursor that expires: it is removed after this time without an update.
+    pub cursor_expiry: BTreeMap<String, Duration>,
+    /// The newest checkpoints, ascending by index.
+    pub checkpoints: Vec<Checkpoint>,
+    /// The newest configuration; `None` if this member belongs to no cluster.
+    pub configuration: Option<Configuration>,
+    /// The first index that can be read here.
+    pub first_index: Index,
+    /// The last index applied here.
+    pub last_index: Index,
+}
