@@ -17,6 +17,7 @@ use crate::metrics::Metrics;
 use crate::observed::NodeFacts;
 use crate::status::Refusal;
 use crate::tls::Pair;
+use crate::turns::Turns;
 use crate::watched::Watched;
 
 /// Seconds for which an applied object that is not watched is assumed to be unchanged.
@@ -90,8 +91,9 @@ pub struct Context {
     pub watched: Watched,
     /// The leases of other operators.
     pub leases: Leases,
+    /// The clusters that are being rolled because of this operator's version.
+    pub turns: Turns,
     nodes: Mutex<Option<(Timestamp, Option<Nodes>)>>,
-    rollouts: Mutex<BTreeSet<String>>,
     remembered: Mutex<BTreeMap<(String, String), Arc<Remembered>>>,
     memory: Mutex<BTreeMap<String, Memory>>,
 }
@@ -163,6 +165,7 @@ impl Context {
             Reporter { controller: "synod-operator".into(), instance: std::env::var("POD_NAME").ok() };
         let recorder = Recorder::new(client.clone(), reporter);
         Context {
+            turns: Turns::new(settings.max_rollouts),
             client,
             members,
             outside,
@@ -172,7 +175,6 @@ impl Context {
             watched: Watched::default(),
             leases: Leases::default(),
             nodes: Mutex::default(),
-            rollouts: Mutex::default(),
             remembered: Mutex::default(),
             memory: Mutex::default(),
         }
@@ -190,7 +192,7 @@ impl Context {
     /// Forgets a deleted cluster.
     pub fn forget(&self, namespace: &str, name: &str, uid: &str) {
         lock(&self.memory).remove(uid);
-        lock(&self.rollouts).remove(uid);
+        self.turns.forget(uid);
         self.metrics.forget(namespace, name);
         self.read_again(namespace, name);
     }
@@ -234,14 +236,6 @@ impl Context {
         *lock(&self.nodes) = Some((self.now(), nodes));
     }
 
-    /// Whether a cluster may be rolled to pods that this operator builds differently from the previous
-    /// version. Clusters take turns, and each must be stable before the next one starts.
-    pub fn may_roll(&self, uid: &str) -> bool {
-        let mut rolling = lock(&self.rollouts);
-        rolling.contains(uid)
-            || (rolling.len() < self.settings.max_rollouts && rolling.insert(uid.to_owned()))
-    }
-
     /// Records whether a cluster waits for its turn.
     pub fn note_turn(&self, uid: &str, waits: bool) {
         self.memory(uid, |m| m.waits_turn = waits);
@@ -274,11 +268,6 @@ impl Context {
                 .map(|(_, pod)| pod)
                 .collect()
         })
-    }
-
-    /// Ends a cluster's turn.
-    pub fn rolled(&self, uid: &str) {
-        lock(&self.rollouts).remove(uid);
     }
 
     /// Whether exactly this content was applied by us and is still in place. `stamp` is the object's current
@@ -396,7 +385,7 @@ impl Context {
 }
 
 /// A panic under this lock loses one entry of a cache at worst.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

@@ -50,6 +50,7 @@ pub async fn run(ctx: Arc<Context>, stop: watch::Receiver<bool>) {
         [] => vec![None],
         some => some.iter().cloned().map(Some).collect(),
     };
+    scopes.iter().for_each(|scope| ctx.turns.await_list(scope.as_deref().unwrap_or_default()));
     let recoveries = scopes.clone().into_iter();
     let recoveries = recoveries.map(|scope| recovery::run(Arc::clone(&ctx), scope, stop.clone()));
     let controllers = scopes.into_iter().map(|scope| one(Arc::clone(&ctx), scope, stop.clone()));
@@ -143,7 +144,11 @@ where
     let plural = std::any::type_name::<K>();
     watcher(api, watcher::Config::default().labels(LABEL_CLUSTER))
         .default_backoff()
-        .inspect_ok(move |event| {
+        .inspect(move |reported| {
+            if kind == Some(Kind::StatefulSet) {
+                ctx.turns.note(&scope, reported);
+            }
+            let Ok(event) = reported else { return };
             if let Some(kind) = kind {
                 ctx.watched.note(kind, &scope, event);
             }
@@ -256,7 +261,6 @@ pub async fn look(ctx: &Context, ns: &str, name: &str) -> Result<Option<Duration
     let mut new = status::compose(&desired, &read.observed, &plan, &outcome, &refusals);
     new.operator = Some(ctx.settings.lease.clone());
     let at_rest = new.conditions.iter().any(|c| c.type_ == "Ready" && c.status == "True");
-    let as_desired = status::is_as_desired(&new);
     if known.is_some() && is_due(ctx, &fresh, &new) && !planted!(ToldByOldReads) {
         // Never write a status by earlier reads, not even new positions: it would repeat that all is well while
         // a watch lags behind.
@@ -280,8 +284,8 @@ pub async fn look(ctx: &Context, ns: &str, name: &str) -> Result<Option<Duration
         (true, None, Some(_)) => {}
         (false, _, _) => ctx.read_again(ns, name),
     }
-    if has_had_its_turn(&desired, &read.observed, &plan, outcome == Outcome::Nothing, as_desired) {
-        ctx.rolled(&desired.name.uid);
+    if has_had_its_turn(&desired, &read.observed, &plan, outcome == Outcome::Nothing) {
+        ctx.turns.end(&desired.name.uid);
     }
     ctx.succeeded(&desired.name.uid);
     Ok(Some(match plan.gate.as_ref().filter(|gate| is_told_by_watches(gate.kind, &read.observed)) {
@@ -310,6 +314,8 @@ async fn gather(
     if known.is_none()
         && let Some(other) = claim::other(ctx, &status_of(&fresh)).await?
     {
+        // Its turn, if it has one, is among the other operator's.
+        ctx.turns.end(&fresh.uid().unwrap_or_default());
         leave_to(ctx, api, &fresh, &other).await?;
         return Ok(ControlFlow::Break(Some(LONGEST)));
     }
@@ -330,17 +336,11 @@ async fn gather(
 }
 
 /// Whether a cluster's turn to be rolled ends: it is stable, or the user does not want it to change.
-fn has_had_its_turn(
-    desired: &Desired,
-    observed: &Observed,
-    plan: &Plan,
-    nothing_done: bool,
-    as_desired: bool,
-) -> bool {
+fn has_had_its_turn(desired: &Desired, observed: &Observed, plan: &Plan, nothing_done: bool) -> bool {
     let still =
         matches!(&plan.gate, Some(gate) if gate.forbids_writes() || gate.kind == GateKind::Hibernated);
-    // A refused size or Service may last, and says nothing of the pods.
-    let stable = || as_desired || plan::View::new(desired, observed).is_rolled_out();
+    // Not `Ready`: a refused size or Service, or a full disk, may last, and says nothing of the pods.
+    let stable = || plan::View::new(desired, observed).is_rolled_out();
     still || (plan.step.is_none() && nothing_done && stable())
 }
 
@@ -359,6 +359,7 @@ async fn fetch(
         Ok(None) => Ok(ControlFlow::Break(None)),
         Err(kube::Error::SerdeError(why)) => {
             let meta = api.get_metadata_opt(name).await.map_err(Error::api("reading the PaxosCluster"))?;
+            meta.iter().filter_map(ResourceExt::uid).for_each(|uid| ctx.turns.end(&uid));
             if let Some(meta) = meta
                 && finalizer::let_go(ctx, &meta.metadata).await?
             {
@@ -378,6 +379,8 @@ async fn reject(
     fresh: &PaxosCluster,
     why: &str,
 ) -> Result<Duration, Error> {
+    // Nothing is rolled here until the spec is corrected.
+    ctx.turns.end(&fresh.uid().unwrap_or_default());
     if finalizer::let_go(ctx, &fresh.metadata).await? {
         return Ok(Duration::ZERO);
     }

@@ -55,5 +55,6 @@ pub mod served;
 pub mod settings;
 pub mod status;
 pub mod tls;
+pub mod turns;
 pub mod validate;
 pub mod watched;

@@ -46,6 +46,8 @@ pub const ANNOTATION_SIZE: &str = "synod.dev/size";
 pub const ANNOTATION_GENERATION: &str = "synod.dev/generation";
 /// Annotation of the StatefulSet: the hash of its pod template as the operator built it.
 pub const ANNOTATION_TEMPLATE: &str = "synod.dev/template";
+/// Annotation of the StatefulSet: its pods are being rolled because of the operator's version, and other clusters wait.
+pub const ANNOTATION_TURN: &str = "synod.dev/upgrading";
 /// Name of the sidecar's container.
 pub const CONTAINER: &str = "synod";
 /// Name of the volume claim template.

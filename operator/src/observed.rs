@@ -119,6 +119,8 @@ pub struct SetFacts {
     pub made_from: Option<i64>,
     /// Hash of its pod template as an operator built it; `None` if an older operator did.
     pub template: Option<String>,
+    /// Whether it has the annotation of a cluster whose turn it is to be upgraded.
+    pub has_turn: bool,
     /// `metadata.generation`.
     pub generation: i64,
     /// `status.observedGeneration`: the generation to which `update_revision` applies.

@@ -12,7 +12,9 @@ use crate::context::Context;
 use crate::crd::{ConditionType, Reason};
 use crate::dereference::{Dereferenced, owned};
 use crate::error::{Error, check_owner, code, gone_is_fine};
-use crate::names::{ANNOTATION_GENERATION, ANNOTATION_SIZE, ANNOTATION_TEMPLATE, FIELD_MANAGER};
+use crate::names::{
+    ANNOTATION_GENERATION, ANNOTATION_SIZE, ANNOTATION_TEMPLATE, ANNOTATION_TURN, FIELD_MANAGER,
+};
 use crate::observed::SetFacts;
 use crate::validate::{Desired, Part};
 use crate::watched::stamp;
@@ -126,7 +128,12 @@ pub(super) async fn stateful_set(desk: &mut Desk<'_>, read: &Dereferenced, size:
     // The generation counts every change of the spec, whoever makes it.
     let generation = set.map(|s| s.generation.to_string());
     let asked = format!("{hash}/{}", read.observed.generation);
-    if unchanged && generation.is_some() && ctx.stands(uid, &key, &asked, generation.as_deref()) {
+    let marked = set.is_some_and(|s| s.has_turn);
+    if marked {
+        ctx.turns.found(uid);
+    }
+    let as_asked = unchanged && marked == ctx.turns.holds(uid);
+    if as_asked && generation.is_some() && ctx.stands(uid, &key, &asked, generation.as_deref()) {
         // The set is as desired. A write that was refused since then had other content, perhaps from a stale
         // read.
         ctx.note_success(uid, &key);
@@ -140,6 +147,9 @@ pub(super) async fn stateful_set(desk: &mut Desk<'_>, read: &Dereferenced, size:
     ctx.note_turn(uid, waiting.is_some());
     if let Some(set) = waiting {
         return resize(ctx, desired, set, size).await;
+    }
+    if ctx.turns.holds(uid) {
+        object.value["metadata"]["annotations"][ANNOTATION_TURN] = "true".into();
     }
     if let Some(set) = set.filter(|_| !planted!(SetWithoutVersion)) {
         object.value["metadata"]["resourceVersion"] = Value::String(set.resource_version.clone());
@@ -183,7 +193,7 @@ fn waits_for_its_turn(desk: &Desk<'_>, read: &Dereferenced, set: &SetFacts, temp
     });
     let other = set.template.as_deref() != Some(template);
     let runs = !read.observed.pods.is_empty();
-    other && !by_the_user && runs && !stalled && !desk.ctx.may_roll(&desk.desired.name.uid)
+    other && !by_the_user && runs && !stalled && !desk.ctx.turns.take(&desk.desired.name.uid)
 }
 
 /// Creates the set and returns its generation. An apply would overwrite a set, maybe of another size, that

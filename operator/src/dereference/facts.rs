@@ -7,7 +7,8 @@ use k8s_openapi::api::core::v1::{ContainerStatus, PersistentVolumeClaim, Pod};
 
 use crate::names::{
     ANNOTATION_CLUSTER, ANNOTATION_GENERATION, ANNOTATION_MEMBER, ANNOTATION_SIZE, ANNOTATION_TEMPLATE,
-    ANNOTATION_VOLUME, CONTAINER, ClusterName, LABEL_COUNTED, LABEL_RETIRED, LABEL_ROLE, LABEL_ZONE,
+    ANNOTATION_TURN, ANNOTATION_VOLUME, CONTAINER, ClusterName, LABEL_COUNTED, LABEL_RETIRED, LABEL_ROLE,
+    LABEL_ZONE,
 };
 use crate::observed::{ClaimFacts, PodFacts, SetFacts, Trouble, TroubleKind};
 use crate::validate::parse_quantity;
@@ -27,6 +28,7 @@ pub(super) fn set(set: &StatefulSet) -> SetFacts {
     let made_from = annotation(ANNOTATION_GENERATION);
     SetFacts {
         template: annotation(ANNOTATION_TEMPLATE).cloned(),
+        has_turn: annotation(ANNOTATION_TURN).is_some(),
         made_from: made_from.and_then(|generation| generation.parse().ok()),
         applied_size: applied_size.and_then(|size| size.parse().ok()),
         uid: set.metadata.uid.clone().unwrap_or_default(),

@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use super::cluster::{CLUSTER, Cluster, SET};
+use crate::names::ANNOTATION_TURN;
 
 /// The previous version of the operator has built the set, and the pods run as it was.
 fn built_by_another_version(cluster: &Cluster) {
@@ -32,17 +33,17 @@ async fn o13_an_upgrade_of_the_operator_waits_for_its_turn() {
     built_by_another_version(&cluster);
     let before_upgrade = cluster.pods();
     assert_eq!(before, before_upgrade);
-    assert!(cluster.ctx.may_roll("another cluster"));
+    assert!(cluster.ctx.turns.take("another cluster"));
     cluster.settle().await;
     assert_eq!(cluster.pods(), before, "another cluster has the turn");
     assert_eq!(cluster.condition("Reconciling"), ("True".into(), "UpgradeWaits".into()));
     assert_eq!(cluster.condition("Ready").0, "True", "{}", cluster.told("Ready"));
-    cluster.ctx.rolled("another cluster");
+    cluster.ctx.turns.end("another cluster");
     cluster.settle().await;
     let after = cluster.pods();
     assert!(before.iter().all(|pod| !after.contains(pod)), "its turn: {after:?}");
     assert_eq!(cluster.condition("Reconciling"), ("False".into(), "Idle".into()));
-    assert!(cluster.ctx.may_roll("another cluster"), "the turn ends with the roll");
+    assert!(cluster.ctx.turns.take("another cluster"), "the turn ends with the roll");
 }
 
 /// O13: the turn ends when a cluster is stable. One that needed a person before the upgrade would keep it for ever.
@@ -51,7 +52,7 @@ async fn o13_a_cluster_that_was_stalled_before_is_upgraded_out_of_turn() {
     let cluster = Cluster::formed(json!({})).await;
     let before = cluster.pods();
     built_by_another_version(&cluster);
-    assert!(cluster.ctx.may_roll("another cluster"));
+    assert!(cluster.ctx.turns.take("another cluster"));
     cluster.with(|s| {
         let mut live = s.server.get(CLUSTER).unwrap().clone();
         for condition in live["status"]["conditions"].as_array_mut().unwrap() {
@@ -81,5 +82,25 @@ async fn o13_a_refusal_that_lasts_does_not_keep_the_turn() {
     let after = cluster.pods();
     assert!(before.iter().all(|pod| !after.contains(pod)), "{after:?}");
     assert_eq!(cluster.condition("Ready").0, "False");
-    assert!(cluster.ctx.may_roll("another cluster"));
+    assert!(cluster.ctx.turns.take("another cluster"));
+}
+
+/// O13: the turn is written to the set, where the next operator finds it, and is removed when the roll is over.
+#[tokio::test]
+async fn o13_a_turn_outlasts_the_operator() {
+    let mut cluster = Cluster::formed(json!({})).await;
+    let before = cluster.pods();
+    let is_marked = |cluster: &Cluster| {
+        cluster.with(|s| s.server.get(SET).unwrap()["metadata"]["annotations"][ANNOTATION_TURN].is_string())
+    };
+    built_by_another_version(&cluster);
+    cluster.pass().await;
+    assert!(is_marked(&cluster));
+    cluster.restart_operator();
+    cluster.pass().await;
+    assert!(is_marked(&cluster) && !cluster.ctx.turns.take("another cluster"));
+    cluster.settle().await;
+    let after = cluster.pods();
+    assert!(before.iter().all(|pod| !after.contains(pod)), "{after:?}");
+    assert!(!is_marked(&cluster) && cluster.ctx.turns.take("another cluster"));
 }

@@ -88,12 +88,6 @@ pub(super) fn set(
         .collect();
 }
 
-/// Whether every member is as the spec says. `Ready` is false all the same if their disks are full.
-pub fn is_as_desired(status: &PaxosClusterStatus) -> bool {
-    let ready = status.conditions.iter().find(|c| c.type_ == ConditionType::Ready.as_str());
-    ready.is_some_and(|c| c.status == "True" || c.reason == Reason::DiskFull.as_str())
-}
-
 /// What another operator has reported. It reports again if it is still there.
 fn recently_contested(status: &PaxosClusterStatus, now: Timestamp) -> Option<Condition> {
     let told = status.conditions.iter().find(|c| c.type_ == ConditionType::Contested.as_str())?;

@@ -215,7 +215,8 @@ fn node_fault_o4_a_vanished_node_object_costs_no_disk() {
 }
 
 /// O13: another version of the operator runs the members by another image. It restarts one log after the other, each once
-/// the one before is well, and the others say that they wait.
+/// the one before is well, and the others say that they wait. A bad version stops at its first log, also if the operator is
+/// restarted meanwhile.
 #[test]
 fn node_fault_o13_an_upgrade_restarts_one_log_after_the_other() {
     let test = Test::new("upgrade");
@@ -226,15 +227,29 @@ fn node_fault_o13_an_upgrade_restarts_one_log_after_the_other() {
     let pods = ["one-0", "two-0", "three-0"];
     let loads = pods.map(|pod| (pod, Load::at_sockets(&test, &[pod])));
     let image = test.next_version("synod-sidecar", "synod-sidecar-next");
-    let variable = format!("SYNOD_SIDECAR_IMAGE={image}");
-    test.kubectl(&["-n", SYSTEM, "set", "env", "deployment/synod-operator", &variable]);
-    test.wait("two logs to wait for their turn", 120, || {
-        let waits = |name: &&&str| {
+    let run_operator = |change: &[&str]| {
+        test.kubectl(&[&["-n", SYSTEM, "set", "env", "deployment/synod-operator"], change].concat());
+        test.kubectl(&["-n", SYSTEM, "rollout", "status", "deployment/synod-operator", "--timeout=180s"]);
+        test.wait("one operator", 120, || (test.operators().len() == 1).then_some(()));
+        test.leading_operator();
+    };
+    run_operator(&["SYNOD_SIDECAR_IMAGE=localhost/not-there:1"]);
+    let waiting = test.wait("two logs to wait for their turn", 120, || {
+        let waits = |name: &&str| {
             let log = test.get("paxos", name);
             condition(&log, "Reconciling").is_some_and(|told| told["reason"] == "UpgradeWaits")
         };
-        (logs.iter().filter(waits).count() == 2).then_some(())
+        Some(logs.into_iter().filter(waits).collect::<Vec<_>>()).filter(|waiting| waiting.len() == 2)
     });
+    run_operator(&["RESTARTED=1"]);
+    // Each Service shows that the new process has looked at its log.
+    logs.iter().for_each(|name| test.delete_for_another("service", &format!("{name}-peers")));
+    for name in logs {
+        let set = test.get("statefulset", name).to_string();
+        let has = [set.contains("not-there"), set.contains("synod.dev/upgrading")];
+        assert_eq!(has, [!waiting.contains(&name); 2], "the image and the turn of {name}");
+    }
+    run_operator(&[&format!("SYNOD_SIDECAR_IMAGE={image}"), "RESTARTED-"]);
     test.wait_restarted(&pods, &image, 180);
     loads.into_iter().for_each(|(pod, load)| load.ends(&test, &[pod]));
     test.install_operator();

@@ -182,9 +182,9 @@ fn o10_full_disks_are_told() {
     room(&mut world, 2, Room::Full);
     assert_eq!(says(&of(&world), "Available"), ("False", "DiskFull"));
     assert_eq!(says(&of(&world), "Ready"), ("False", "DiskFull"), "the first thing that a person sees");
-    assert!(is_as_desired(&of(&world)), "another cluster may be rolled");
-    world.want(5);
-    assert!(!is_as_desired(&of(&world)));
+    assert!(View::new(&world.desired, &world.o).is_rolled_out(), "another cluster may be rolled");
+    world.new_revision("r2");
+    assert!(!View::new(&world.desired, &world.o).is_rolled_out());
     let mut world = World::formed(3);
     room(&mut world, 0, Room::Full);
     assert_eq!(says(&of(&world), "Available"), ("False", "DiskFull"), "the leader refuses appends");

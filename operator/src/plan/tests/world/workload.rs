@@ -14,6 +14,7 @@ impl World {
             applied_size: None,
             made_from: None,
             template: None,
+            has_turn: false,
             generation: 1,
             observed_generation: 1,
             update_revision: "r1".into(),
