@@ -305,10 +305,19 @@ impl Context {
 
     /// The API server's refusal of exactly this content, if there was one recently.
     pub fn refused(&self, uid: &str, object: &str, hash: &str) -> Option<Refusal> {
+        self.refused_within(uid, object, hash, REFUSED_SECONDS)
+    }
+
+    /// The same, also while the next try is due.
+    pub fn refused_or_due(&self, uid: &str, object: &str, hash: &str) -> Option<Refusal> {
+        self.refused_within(uid, object, hash, 2 * REFUSED_SECONDS)
+    }
+
+    fn refused_within(&self, uid: &str, object: &str, hash: &str, seconds: i64) -> Option<Refusal> {
         let now = self.now();
         self.memory(uid, |m| {
             let (tried, at, refusal) = m.refused.get(object)?;
-            let lately = now.duration_since(*at).as_secs() < REFUSED_SECONDS;
+            let lately = now.duration_since(*at).as_secs() < seconds;
             (tried == hash && lately).then(|| refusal.clone())
         })
     }

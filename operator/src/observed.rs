@@ -56,7 +56,7 @@ pub struct Observed {
     /// Whether the API server refused our budget recently. The refusal is reported, and nothing
     /// waits for the budget.
     pub budget_refused: bool,
-    /// Writes to pods and claims that the API server refused recently, with its messages.
+    /// Writes of steps that the API server refused recently, with its messages.
     pub refused: BTreeMap<Write, String>,
     /// Whether this operator builds the pods differently from the previous version, and other
     /// clusters are rolled first.
@@ -71,7 +71,7 @@ pub struct Observed {
     pub nodes: Option<BTreeMap<String, NodeFacts>>,
 }
 
-/// A write to the pod or the claim of an ordinal.
+/// A write that a step consists of: to the pod or the claim of an ordinal, or to the number of pods.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Write {
     /// Labels the pod.
@@ -80,6 +80,8 @@ pub enum Write {
     Stop(u32),
     /// Marks, retires or deletes the claim.
     Claim(u32),
+    /// Changes the replicas of the StatefulSet.
+    Size,
 }
 
 impl Write {
@@ -88,6 +90,7 @@ impl Write {
         let uid = match self {
             Write::Label(ordinal) | Write::Stop(ordinal) => observed.pods.get(&ordinal).map(|p| &p.uid),
             Write::Claim(ordinal) => observed.claims.get(&ordinal).map(|c| &c.uid),
+            Write::Size => observed.set.as_ref().map(|s| &s.uid),
         };
         (format!("{self:?}"), uid.map_or("", String::as_str))
     }

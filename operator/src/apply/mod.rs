@@ -15,6 +15,7 @@ use crate::context::Context;
 use crate::crd::{OperationType, TlsMode};
 use crate::dereference::Dereferenced;
 use crate::error::Error;
+use crate::observed::Write;
 use crate::plan::{Gate, GateKind, Plan, Step};
 use crate::status::Refusal;
 use crate::validate::Desired;
@@ -67,9 +68,17 @@ pub async fn carry_out(
     desk.refusals.extend(budget.filter(|_| read.observed.budget_refused));
     recount::recount(&mut desk, &read.observed, &[]).await?;
     let put = objects::stateful_set(&mut desk, read, plan.size).await?;
+    if put == Put::SizeRefused {
+        return Ok(Outcome::Deferred);
+    }
     let Some(step) = &plan.step else {
         return Ok(if put == Put::Changed { Outcome::Again } else { Outcome::Nothing });
     };
+    if matches!(step, Step::Tighten { .. }) {
+        // This may prepare another try of a refused eviction, which is told until that try.
+        let stops = read.observed.pods.keys().map(|ordinal| Write::Stop(*ordinal).key(&read.observed));
+        desk.refusals.extend(stops.filter_map(|(key, uid)| ctx.refused_or_due(&desired.name.uid, &key, uid)));
+    }
     let rolls = plan.operation.as_ref().is_some_and(|o| o.kind == OperationType::Roll);
     match (put, step) {
         // The plan did not know yet that the new template must wait for its turn.
@@ -105,6 +114,8 @@ enum Put {
     Changed,
     /// It does not exist and could not be created.
     Missing,
+    /// Its size was refused, which the plan did not know yet.
+    SizeRefused,
 }
 
 /// Collects the refusals of the writing stages.

@@ -15,7 +15,7 @@ use crate::error::{Error, check_owner, code, gone_is_fine};
 use crate::names::{
     ANNOTATION_GENERATION, ANNOTATION_SIZE, ANNOTATION_TEMPLATE, ANNOTATION_TURN, FIELD_MANAGER,
 };
-use crate::observed::SetFacts;
+use crate::observed::{Observed, SetFacts, Write};
 use crate::validate::{Desired, Part};
 use crate::watched::stamp;
 
@@ -146,7 +146,7 @@ pub(super) async fn stateful_set(desk: &mut Desk<'_>, read: &Dereferenced, size:
     let waiting = set.filter(|set| waits_for_its_turn(desk, read, set, &template));
     ctx.note_turn(uid, waiting.is_some());
     if let Some(set) = waiting {
-        return resize(ctx, desired, set, size).await;
+        return resize(desk, &read.observed, set, size).await;
     }
     if ctx.turns.holds(uid) {
         object.value["metadata"]["annotations"][ANNOTATION_TURN] = "true".into();
@@ -175,7 +175,7 @@ pub(super) async fn stateful_set(desk: &mut Desk<'_>, read: &Dereferenced, size:
             Ok(if after == generation { Put::Stands } else { Put::Changed })
         }
         (_, _, None) => Ok(Put::Missing),
-        (_, _, Some(set)) => resize(ctx, desired, set, size).await,
+        (_, _, Some(set)) => resize(desk, &read.observed, set, size).await,
     }
 }
 
@@ -292,7 +292,8 @@ fn created(meta: ObjectMeta) -> Option<Vec<ManagedFieldsEntry>> {
 }
 
 /// Writes only the size.
-async fn resize(ctx: &Context, desired: &Desired, set: &SetFacts, size: u32) -> Result<Put, Error> {
+async fn resize(desk: &mut Desk<'_>, observed: &Observed, set: &SetFacts, size: u32) -> Result<Put, Error> {
+    let (ctx, desired) = (desk.ctx, desk.desired);
     if set.replicas == size && set.applied_size == Some(size) {
         return Ok(Put::Stands);
     }
@@ -303,9 +304,20 @@ async fn resize(ctx: &Context, desired: &Desired, set: &SetFacts, size: u32) -> 
         "spec": { "replicas": size },
     });
     let doing = format!("changing the size of StatefulSet {}", desired.name.name);
-    let patched = api.patch(&desired.name.name, &merging(), &Patch::Merge(&patch)).await;
-    patched.map_err(Error::api(doing))?;
-    Ok(Put::Changed)
+    let work = async {
+        let patched = api.patch(&desired.name.name, &merging(), &Patch::Merge(&patch)).await;
+        patched.map(drop).map_err(Error::api(doing))
+    };
+    let (key, uid) = Write::Size.key(observed);
+    if desk.attempt(&key, uid, work).await? {
+        return Ok(Put::Changed);
+    }
+    if observed.refused.contains_key(&Write::Size) {
+        return Ok(Put::Stands);
+    }
+    // The whole set may have been refused for its size alone: its template is tried again with the old one.
+    ctx.note_success(&desired.name.uid, &set_key(desired));
+    Ok(Put::SizeRefused)
 }
 
 /// Asks the server whether it would accept the set. 422 means that the template is invalid; any other refusal

@@ -202,14 +202,15 @@ pub async fn dereference(ctx: &Context, cluster: &PaxosCluster, desired: &Desire
     Dereferenced { observed, set_hash, access, refusals }
 }
 
-/// The recent refusals of writes to the pods and claims that exist now.
+/// The recent refusals of writes to the objects that exist now.
 fn refused_writes(ctx: &Context, name: &ClusterName, observed: &Observed) -> Vec<(Write, Refusal)> {
     let pods = observed.pods.keys().flat_map(|ordinal| [Write::Label(*ordinal), Write::Stop(*ordinal)]);
     let refused = |write: Write| {
         let (key, uid) = write.key(observed);
         Some((write, ctx.refused(&name.uid, &key, uid)?))
     };
-    pods.chain(observed.claims.keys().copied().map(Write::Claim)).filter_map(refused).collect()
+    let claims = observed.claims.keys().copied().map(Write::Claim);
+    pods.chain(claims).chain([Write::Size]).filter_map(refused).collect()
 }
 
 /// Whether the deletion of a PaxosCluster leaves the other objects in place. Kubernetes takes its own finalizer for this

@@ -98,7 +98,7 @@ pub(crate) struct State {
     pub(super) disks: BTreeMap<String, Disk>,
     pub(super) log: Log,
     pub(super) next_member: u64,
-    now: i64,
+    pub(super) now: i64,
     /// Number of requests to members other than for their status.
     asked: usize,
     /// Pods whose members do not answer.

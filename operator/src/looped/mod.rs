@@ -6,6 +6,7 @@ mod budgets;
 mod cluster;
 mod contested;
 mod recoveries;
+mod refusals;
 mod unplaced;
 mod upgrades;
 

@@ -1,4 +1,4 @@
-//! Steps that wait because the API server refuses a write to one pod or claim. All other steps go on.
+//! Steps that wait because the API server refuses a write to one pod or claim, or a size. All other steps go on.
 //! docs: decisions/0100.
 
 use crate::observed::Write;
@@ -33,6 +33,7 @@ impl View<'_> {
             Write::Stop(ordinal) if self.claim_goes(ordinal) => self.relies_on_claim(step, ordinal),
             Write::Stop(_) => step.write() == Some(write),
             Write::Label(ordinal) => self.relies_on_label(step, ordinal),
+            Write::Size => matches!(step, Step::Scale { .. }),
         };
         match self.observed.refused.iter().find(|(write, _)| self.is_refused(**write) && needs(**write)) {
             Some((_, why)) => Verdict::Wait(Gate::new(GateKind::Refused, why), Some(operation.clone())),

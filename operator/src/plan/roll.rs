@@ -3,7 +3,7 @@
 
 use crate::crd::OperationType;
 use crate::names::MemberId;
-use crate::observed::PodFacts;
+use crate::observed::{PodFacts, Write};
 use crate::validate::Part;
 
 use super::form::absence;
@@ -44,8 +44,9 @@ pub(super) fn verdict(view: &View<'_>) -> Verdict {
     // One or two voters take no appends while one restarts. If more are on their way, they come first.
     let voters = view.voters().len();
     if voters < 3 && usize::try_from(view.desired.voters()).is_ok_and(|wanted| wanted > voters) {
-        match grow::verdict(view) {
+        match view.unless_refused(grow::verdict(view)) {
             Verdict::Idle => {}
+            Verdict::Wait(..) if view.is_refused(Write::Size) => {}
             // They cannot start. Once a roll has begun for this, it goes on.
             Verdict::Wait(_, operation) if view.overdue(operation.as_ref()) || has_begun(view) => {}
             other => return other,
@@ -118,7 +119,7 @@ fn restart(view: &View<'_>, ordinal: u32, pod: &PodFacts) -> Verdict {
     // A budget may never allow the eviction. docs: operator-rules.md, rule 12.
     let operation = Operation { kind, ordinal: Some(ordinal) };
     if view.overdue(Some(&operation))
-        && let Verdict::Do(step, _) = grow::verdict(view)
+        && let Verdict::Do(step, _) = view.unless_refused(grow::verdict(view))
     {
         return Verdict::Do(step, operation);
     }

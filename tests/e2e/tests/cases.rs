@@ -84,6 +84,24 @@ fn o7_claims_that_may_not_be_deleted_hold_up_nothing() {
     load.ends(&test, &PODS[..1]);
 }
 
+/// O7: a policy refuses every change of the StatefulSet. The log cannot grow, and a lost disk is replaced all the same.
+#[test]
+fn o7_a_refused_number_of_pods_stops_no_healing() {
+    let test = log("frozen");
+    let load = Load::at_sockets(&test, &PODS[..1]);
+    let policy = Lent::policy(&test, "UPDATE", "statefulsets", &["annotate", "statefulset", "log", "a=b"]);
+    test.kubectl(&["scale", "paxos/log", "--replicas=4"]);
+    test.wait_told("Stalled", "Refused", "changing the size of StatefulSet log");
+    lose_the_disk_of(&test, "log-2");
+    test.wait("three voters that take part", 240, || {
+        let members = test.get("paxos", "log")["status"]["members"].as_array()?.clone();
+        (members.iter().filter(|m| m["role"] == "Voter" && m["healthy"] == true).count() == 3).then_some(())
+    });
+    drop(policy);
+    test.wait_log("log", 4);
+    load.ends(&test, &PODS);
+}
+
 /// O7: if a volume cannot grow, the API server's message is reported.
 #[test]
 fn o7_a_size_that_the_class_refuses_is_told() {

@@ -15,6 +15,26 @@ fn refusing(members: u32, writes: &[Write]) -> World {
     world
 }
 
+/// A size that is refused is waited for, and not planned again and again.
+#[test]
+fn a_refused_size_is_waited_for() {
+    let mut world = refusing(3, &[Write::Size]);
+    world.want(5);
+    world.settle();
+    let plan = world.plan();
+    assert_eq!((plan.size, plan.gate.map(|gate| gate.kind)), (3, Some(GateKind::Refused)));
+}
+
+/// A single voter that cannot get company is rolled alone.
+#[test]
+fn a_refused_size_holds_up_no_roll() {
+    let mut world = refusing(1, &[Write::Size]);
+    world.want(3);
+    world.new_revision("r2");
+    world.settle();
+    assert_eq!(world.o.pods[&0].revision, "r2");
+}
+
 #[test]
 fn a_refused_label_holds_up_no_member() {
     let mut world = refusing(3, &[Write::Label(3)]);
