@@ -26,6 +26,12 @@ use synod_paxos::value::Value;
 use synod_paxos::{MemberId, Row};
 use synod_storage::inodes;
 
+/// The default reserve in bytes, on all but small disks: 64 MiB.
+const DISK_RESERVE: u64 = 64 << 20;
+/// On a small disk the default reserve is one part in this many of its size.
+const RESERVE_PARTS: u64 = 4;
+/// The smallest default reserve in bytes: it holds what peers send between two checks.
+const LEAST_RESERVE: u64 = 16 << 20;
 /// A warning is logged when less than this multiple of the reserve is free.
 const LOW: u64 = 4;
 /// The ballast file takes one part in this many of the reserve.
@@ -295,6 +301,17 @@ impl Space {
     }
 }
 
+/// The reserve for the disk of `dir` if none is given, in bytes: a quarter of the disk, from 16 to 64 MiB. With more, a
+/// small disk would take no append, or have no room for the ballast. The directory need not exist yet.
+pub fn default_reserve(dir: &Path) -> u64 {
+    let dir = std::path::absolute(dir).unwrap_or_default();
+    dir.ancestors().find_map(bytes).map_or(DISK_RESERVE, |(_, size)| reserve_for(size))
+}
+
+fn reserve_for(size: u64) -> u64 {
+    (size / RESERVE_PARTS).clamp(LEAST_RESERVE, DISK_RESERVE)
+}
+
 /// Free bytes on the disk of `dir`; `None` if the system does not say.
 pub(crate) fn free(dir: &Path) -> Option<u64> {
     bytes(dir).map(|(free, _)| free)
@@ -370,6 +387,18 @@ mod tests {
         ];
         assert_eq!(seen, expected);
         assert_eq!(Room::of(0, 0, Room::Plenty), Room::Plenty);
+    }
+
+    /// O10: every volume that a PaxosCluster may ask for takes appends and has a ballast, also if its file system keeps a
+    /// fifth for itself.
+    #[test]
+    fn the_default_reserve_leaves_room_on_every_volume() {
+        for size in (64..=1_024).map(|mebibytes: u64| (mebibytes << 20) / 5 * 4) {
+            let reserve = reserve_for(size);
+            assert!(size >= 2 * reserve, "no ballast on {size} bytes");
+            assert!(Room::of(size - reserve / BALLAST_PARTS, reserve, Room::Plenty) < Room::Full, "{size}");
+        }
+        assert_eq!(reserve_for(10 << 30), DISK_RESERVE);
     }
 
     /// What a peer said of its disk may change between the look at it and the judgement. That must not refuse appends

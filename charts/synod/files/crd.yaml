@@ -276,7 +276,7 @@ spec:
                 nullable: true
                 properties:
                   diskReserve:
-                    description: Free space below which a member refuses appends, such as 1Gi. By default 64Mi.
+                    description: Free space below which a member refuses appends, such as 1Gi. By default a quarter of the volume, from 16Mi to 64Mi.
                     maxLength: 32
                     minLength: 1
                     nullable: true

@@ -16,7 +16,7 @@ pub struct Sidecar {
     ).message("sidecar.logLevel must be off, error, warn, info, debug or trace, also for a part, as in info,synod_paxos=debug"))]
     pub log_level: Option<String>,
 
-    /// Free space below which a member refuses appends, such as 1Gi. By default 64Mi.
+    /// Free space below which a member refuses appends, such as 1Gi. By default a quarter of the volume, from 16Mi to 64Mi.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 32))]
     #[x_kube(validation = Rule::new("isQuantity(self) && quantity(self).compareTo(quantity('1Mi')) >= 0").message(

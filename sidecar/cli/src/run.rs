@@ -11,13 +11,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 use synod_member::member::{Config, Member, StartError};
 use synod_member::scrub;
+use synod_member::space;
 use synod_member::spans;
 use synod_member::tls::TlsError;
 use synod_member::transport::PeerSource;
 use synod_paxos::{ElectionSettings, Settings};
 
-/// Free space below which appends are refused: 64 MiB.
-const DISK_RESERVE: u64 = 64 << 20;
 /// How long a new pod waits for its certificate: the kubelet's view of a Secret may lag behind.
 const CERTIFICATE_PATIENCE: u32 = 120;
 
@@ -81,9 +80,10 @@ pub(super) struct Options {
     /// Refuse to start on a disk of another cluster.
     #[arg(long, env = "SYNOD_CLUSTER_ID", value_parser = parse_cluster, value_name = "UUID")]
     cluster_id: Option<synod_paxos::ClusterId>,
-    /// Refuse appends while less than this many bytes are free on the disk.
-    #[arg(long, env = "SYNOD_DISK_RESERVE", default_value_t = DISK_RESERVE, value_name = "BYTES")]
-    disk_reserve: u64,
+    /// Refuse appends while less than this many bytes are free on the disk. By default a quarter of the disk, from 16 to
+    /// 64 MiB.
+    #[arg(long, env = "SYNOD_DISK_RESERVE", value_name = "BYTES")]
+    disk_reserve: Option<u64>,
     /// Use this election timing instead of the log's own, in milliseconds: for a log under whose timing no member can
     /// lead. Give it to every member, change the settings, and start the members without it (docs/settings.md).
     #[arg(long, env = "SYNOD_ELECTION_OVERRIDE", value_parser = parse_election, value_name = "HEARTBEAT:TIMEOUT")]
@@ -134,6 +134,7 @@ fn parse_election(text: &str) -> Result<ElectionSettings, String> {
 
 impl Options {
     fn config(self) -> Config {
+        let disk_reserve = self.disk_reserve.unwrap_or_else(|| space::default_reserve(&self.data_dir));
         Config {
             data_dir: self.data_dir,
             socket: self.socket,
@@ -149,7 +150,7 @@ impl Options {
             tls_dir: self.tls_dir,
             insecure: self.insecure,
             cluster: self.cluster_id,
-            disk_reserve: self.disk_reserve,
+            disk_reserve,
             election: self.election_override,
             scrub: scrub::Options {
                 every: Duration::from_secs(self.scrub_every),

@@ -10,7 +10,11 @@ use synod_e2e::volumes::OwnVolume;
 /// A fourth pod never gets a vote, and the status says why. The other pods are restarted all the same, and the fourth one
 /// goes as soon as it is not wanted.
 fn a_fourth_holds_up_nothing(test: &Test, reason: &str, why: &str, entries: &[u8]) {
-    let load = Load::on_three(test, "");
+    test.install_operator();
+    // With this reserve a member on a tiny disk takes no entry, instead of ending at the last byte.
+    test.apply_journal("log", 3, "", ", sidecar: {diskReserve: 32Mi}");
+    test.wait_log("log", 3);
+    let load = Load::start(test, &PODS[..2]);
     let append = ["exec", "-i", "log-0", "-c", "synod", "--", "synod-sidecar", "append", "--timeout=100"];
     test.try_kubectl_with(&append, entries).expect("the log takes entries");
     test.kubectl(&["scale", "paxos/log", "--replicas=4"]);
