@@ -1,5 +1,6 @@
 //! One member: assembles the disk, the core's driver, the transport and the servers.
 
+mod room;
 mod supervisor;
 
 use crate::checkpoints::{Checkpoints, Keeper, PeerCheckpointsService, blocking};
@@ -16,12 +17,12 @@ use crate::server::{
     self, Callers, CheckpointsService, ClusterService, ConsumersService, Guard, LogService, standard,
 };
 use crate::shared::Shared;
-use crate::space::{Room, Space};
+use crate::space::Space;
 use crate::storage::{self, Opened, StorageError};
 use crate::telemetry::Metrics;
 use crate::tls::{Tls, TlsError};
 use crate::transport::{Context, Dialer, PeerService, PeerSource};
-use std::collections::BTreeSet;
+use room::Starting;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -46,10 +47,6 @@ const ADMIN_MODE: u32 = 0o600;
 const HAND_OVER: Duration = Duration::from_secs(10);
 /// Time that open calls get to finish once the process is stopping.
 const DRAIN: Duration = Duration::from_secs(5);
-/// Pause between two checks of the free space: close to a bound, and otherwise.
-const SPACE_PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
-/// Longest time that a leadership transfer to a member with free space may take.
-const SPACE_PATIENCE: Duration = Duration::from_secs(5);
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 /// Time that a peer gets to answer a ping: the answer waits behind the values that a slow
 /// link has not carried yet.
@@ -174,7 +171,7 @@ fn identity(config: &Config, disk: &Opened, peer_address: SocketAddr) -> Identit
 }
 
 impl Member {
-    /// Opens the disk, starts the core, then opens the listeners.
+    /// Opens the disk, starts the core, then opens the listeners. If the disk is full, it first waits for space.
     ///
     /// # Errors
     /// See [`StartError`]; everything that was opened is closed again.
@@ -204,10 +201,14 @@ impl Member {
             .local_addr()
             .map_err(|source| ListenError::System { place: config.peer_listen.to_string(), source })?;
         let space = Space::new(&config.data_dir, config.disk_reserve);
-        // If the file cannot be removed, opening the disk reports why.
-        drop(space.give_up_ballast());
-        finish_recovery(&config).await?;
-        let disk = open_disk(&config).await?;
+        let starting = Starting {
+            config: &config,
+            space: &space,
+            health: &health,
+            tls: tls.as_ref(),
+            limits: shares.admin,
+        };
+        let disk = starting.open().await?;
         let identity = identity(&config, &disk, peer_address);
         tracing::info!(
             member = %identity.member,
@@ -278,11 +279,7 @@ impl Member {
         let incoming = secured(peer_listener, shares.peer);
         self.tasks.push(serve(peer, incoming, async move { shared.closed().await }));
         if let Some(address) = self.config.admin_listen {
-            let access = match &context.tls {
-                Some(tls) => Access::Operator(Box::new(tls.clone())),
-                None => Access::Listener,
-            };
-            let admin = admin.server(access);
+            let admin = admin.server(Access::of_port(context.tls.as_ref()));
             let router =
                 server().add_service(Formerly::<_, formerly::Admin>::new(admin.clone())).add_service(admin);
             let shared = self.shared.clone();
@@ -365,7 +362,7 @@ impl Member {
         let dialer = Dialer::new(context.clone(), self.config.peers.clone());
         self.tasks.push(tokio::spawn(dialer.run().in_current_span()));
         self.shared.space().look();
-        self.tasks.push(tokio::spawn(watch_space(self.shared.clone()).in_current_span()));
+        self.tasks.push(tokio::spawn(room::watch(self.shared.clone()).in_current_span()));
     }
 
     /// The running core.
@@ -431,45 +428,6 @@ impl Drop for Member {
         self.shared.close();
         self.shared.handle().stop();
         self.tasks.iter().chain(&self.servers).for_each(JoinHandle::abort);
-    }
-}
-
-/// Checks the disk's free space at intervals and follows what the peers report about theirs: if only the
-/// leader's disk is full, leadership moves to another member (docs: reliability.md, fault 11).
-async fn watch_space(shared: Arc<Shared>) {
-    let space = shared.space();
-    // A core that starts again knows nothing of it.
-    let mut told = (None, BTreeSet::new());
-    loop {
-        space.look();
-        if space.room() >= Room::Full {
-            let space = space.clone();
-            if let Err(error) = blocking(move || space.give_up_former_log()).await {
-                tracing::warn!(%error, "the log of a former member cannot be removed");
-            }
-        }
-        let is_far = space.keep_ballast() && space.is_far();
-        tokio::time::sleep(if is_far { SPACE_PAUSES.1 } else { SPACE_PAUSES.0 }).await;
-        let full = (Some(shared.identity().borrow().incarnation), space.full_peers());
-        if full != told {
-            shared.handle().full_disks(full.1.clone());
-            told = full;
-        }
-        if !space.has_to_be_judged() {
-            continue;
-        }
-        let Ok(report) = shared.handle().status().await else { continue };
-        let configuration = report.configuration.as_ref().map(|(configuration, _)| configuration);
-        let (Some(to), Some(cluster)) = (space.judge(&report.status, configuration), report.status.cluster)
-        else {
-            continue;
-        };
-        tracing::warn!(%to, "this disk is full: handing leadership to a member with space");
-        let command = AdminCommand::TransferLeader { cluster, to: Some(to) };
-        let deadline = tokio::time::Instant::now() + SPACE_PATIENCE;
-        if let Err(error) = shared.handle().admin(command, deadline).await {
-            tracing::info!(%error, "leadership was not handed over");
-        }
     }
 }
 

@@ -8,7 +8,8 @@
 //!  peers' rows   accepted | accepted    | accepted               | refused while a quorum has space
 //! ```
 //! A part of the reserve is a file, the ballast. If something else has filled the volume to the last byte,
-//! the member removes it, so that a start, reads and a trim still work.
+//! the member removes it, so that a start, reads and a trim still work. If that is used up too, the member waits for
+//! space before it starts.
 
 use parking_lot::Mutex;
 use rustix::fs::{FallocateFlags, fallocate, statvfs};
@@ -36,6 +37,8 @@ const LEAST_RESERVE: u64 = 16 << 20;
 const LOW: u64 = 4;
 /// The ballast file takes one part in this many of the reserve.
 const BALLAST_PARTS: u64 = 4;
+/// Free bytes that a member needs to start.
+const TO_START: u64 = 1 << 20;
 /// Free inodes below which a warning is logged.
 const FEW_INODES: u64 = 16;
 /// Name of the ballast file in the data directory.
@@ -241,6 +244,11 @@ impl Space {
 
     fn ballast(&self) -> (PathBuf, u64) {
         (self.0.dir.join(BALLAST), self.0.reserve / BALLAST_PARTS)
+    }
+
+    /// Whether so much is free now that a member would not end at its first writes. Without a reserve it may always try.
+    pub(crate) fn is_enough_to_start(&self) -> bool {
+        free(&self.0.dir).is_none_or(|free| free >= (self.ballast().1 / 2).min(TO_START))
     }
 
     /// Removes the ballast file if the disk has less free space than the file takes, or no inode for another

@@ -6,14 +6,16 @@ mod common;
 
 use bytes::Bytes;
 use common::mounts::{Filler, Mounts, free};
-use common::{Cluster, Member, stderr, until};
+use common::{Cluster, Member, free_address, stderr, until};
 use futures::TryStreamExt;
 use std::path::PathBuf;
 use std::time::Duration;
 use synod_client::{
     AppendError, AppendOptions, CallError, Client, Consistency, Outcome, ReadOptions, Reason,
 };
-use synod_proto::v1::Room;
+use synod_proto::admin::v1::admin_client::AdminClient;
+use synod_proto::v1::{Failure, Room, StatusRequest};
+use tonic::transport::Endpoint;
 
 const MIB: u64 = 1 << 20;
 const RESERVE: u64 = 16 * MIB;
@@ -274,4 +276,61 @@ async fn a_member_starts_without_an_inode_left() {
         member.ready().await;
         append(member, Bytes::from("again")).await.unwrap();
     }
+}
+
+/// O10: the smallest volume that a PaxosCluster may have takes appends with the default reserve, and has a ballast.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_smallest_volume_takes_appends() {
+    let mounts = Mounts::new();
+    let cluster = Cluster::prepared(1, |member| {
+        member.said = Some(said(member));
+        member.wrapper = ["env", "-u", "SYNOD_DISK_RESERVE"].map(String::from).into();
+        member.data_dir = mounts.memory(&member.data_dir, 64);
+    })
+    .await;
+    cluster.form().await;
+    let member = &cluster.members[0];
+    assert_eq!(append(member, "one".into()).await.unwrap(), 1);
+    until("a ballast", || async { member.data_dir.join("reserve").metadata() }).await;
+}
+
+/// O10: another program has taken the last byte, and the ballast is gone. The member does not end: it says why it waits, can
+/// be stopped, and starts by itself when there is space.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_without_space_waits_for_it() {
+    let mounts = Mounts::new();
+    let admin = free_address();
+    let mut cluster = Cluster::prepared(1, |member| {
+        member.said = Some(said(member));
+        member.extra = vec![format!("--disk-reserve={RESERVE}"), format!("--admin-listen={admin}")];
+        member.data_dir = mounts.memory(&member.data_dir, 96);
+    })
+    .await;
+    cluster.form().await;
+    let member = &mut cluster.members[0];
+    append(member, "before".into()).await.unwrap();
+    let ballast = member.data_dir.join("reserve");
+    until("a ballast", || async { ballast.metadata() }).await;
+    member.kill();
+    std::fs::remove_file(ballast).unwrap();
+    let filler = Filler::new(&member.data_dir, 0);
+    // One channel for all calls, as the operator has.
+    let client = AdminClient::new(Endpoint::from_shared(format!("http://{admin}")).unwrap().connect_lazy());
+    let status = || async { client.clone().status(StatusRequest {}).await };
+    let waits = || async {
+        match status().await.map_err(|status| Failure::from_status(&status)) {
+            Err(Some(failure)) if failure.reason() == Reason::DiskFull => Ok(()),
+            other => Err(other),
+        }
+    };
+    member.start();
+    until("it says that its disk is full", waits).await;
+    assert_eq!(member.terminate(), Some(0));
+    member.start();
+    until("it says so again", waits).await;
+    drop(filler);
+    until("it tells its status", status).await;
+    member.ready().await;
+    assert_eq!(append(member, "after".into()).await.unwrap(), 2);
+    assert_eq!(times(member, "the member starts when there is space"), 2, "once for each start");
 }

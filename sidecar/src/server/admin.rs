@@ -29,6 +29,7 @@ use synod_proto::v1::{HistoryRequest, HistoryResponse, Reason, StatusRequest, St
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tonic::service::interceptor::InterceptedService;
+use tonic::service::{Interceptor, Routes};
 use tonic::{Request, Response, Status};
 
 /// Time that the preStop hook gets to hand leadership over (docs: operator-rules.md, "Pod").
@@ -44,6 +45,19 @@ pub enum Access {
 }
 
 impl Access {
+    /// The rule of the admin port of a member with these certificates.
+    pub(crate) fn of_port(tls: Option<&Tls>) -> Access {
+        tls.map_or(Access::Listener, |tls| Access::Operator(Box::new(tls.clone())))
+    }
+
+    /// The admin service of a member that waits for space: it refuses every call with `DISK_FULL` and this message.
+    pub(crate) fn without_space(self, why: String) -> InterceptedService<Routes, impl Interceptor + Clone> {
+        InterceptedService::new(Routes::default(), move |request: Request<()>| {
+            self.check(&request)?;
+            Err(failure::status(failure::refused(Reason::DiskFull, &why)))
+        })
+    }
+
     /// The only access check. It denies by default.
     fn check(&self, request: &Request<()>) -> Result<(), Status> {
         let caller = Caller::of(request.extensions())?;
@@ -82,7 +96,7 @@ pub struct AdminService {
 #[derive(Clone, Debug)]
 pub struct Gate(Access);
 
-impl tonic::service::Interceptor for Gate {
+impl Interceptor for Gate {
     fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
         self.0.check(&request)?;
         Ok(request)

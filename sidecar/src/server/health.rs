@@ -17,6 +17,7 @@ use axum::middleware::map_response;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::serve::Listener;
+use parking_lot::Mutex;
 use prometheus_client::encoding::text::{encode_eof, encode_registry};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -37,6 +38,8 @@ const CONSUMERS_SHOWN: usize = 20;
 #[derive(Clone, Debug, Default)]
 pub struct Health {
     running: Arc<OnceLock<Running>>,
+    /// What the member waits for before it opens its disk.
+    waits: Arc<Mutex<Option<String>>>,
 }
 
 #[derive(Debug)]
@@ -50,6 +53,11 @@ struct Running {
 }
 
 impl Health {
+    /// Records why the disk cannot be opened yet; `None` when it is tried again.
+    pub(crate) fn waits(&self, why: Option<String>) {
+        *self.waits.lock() = why;
+    }
+
     /// Records that the disk is recovered and the socket is open.
     pub(crate) fn started(&self, context: &Context, metrics: &Metrics) {
         let Context { shared, tls, outbox, .. } = context.clone();
@@ -114,7 +122,7 @@ fn say(ok: bool, text: impl Into<String>) -> Response {
 async fn startup(State(health): State<Health>) -> Response {
     match health.running.get() {
         Some(_) => say(true, "started"),
-        None => say(false, "the disk is being recovered"),
+        None => say(false, health.waits.lock().as_deref().unwrap_or("the disk is being recovered")),
     }
 }
 
