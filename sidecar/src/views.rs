@@ -181,7 +181,7 @@ pub struct Status {
     pub version: String,
 }
 
-/// The space on the member's disk.
+/// The state of the member's disk.
 #[derive(Debug, Serialize)]
 pub struct Disk {
     pub free_bytes: u64,
@@ -189,6 +189,7 @@ pub struct Disk {
     pub reserve_bytes: u64,
     /// `plenty`, `low`, `full` or `spent`.
     pub room: &'static str,
+    pub hangs: bool,
 }
 
 impl From<&v1::Disk> for Disk {
@@ -205,6 +206,7 @@ impl From<&v1::Disk> for Disk {
             total_bytes: wire.total_bytes,
             reserve_bytes: wire.reserve_bytes,
             room,
+            hangs: wire.hangs,
         }
     }
 }

@@ -688,7 +688,7 @@ type StatusResponse struct {
 	Lease bool `protobuf:"varint,25,opt,name=lease,proto3" json:"lease,omitempty"`
 	// Number of reads that it has answered under a lease since its start.
 	ReadsUnderLease uint64 `protobuf:"varint,26,opt,name=reads_under_lease,json=readsUnderLease,proto3" json:"reads_under_lease,omitempty"`
-	// The space on this member's disk.
+	// The state of this member's disk.
 	Disk          *Disk `protobuf:"bytes,27,opt,name=disk,proto3" json:"disk,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -913,7 +913,7 @@ func (x *StatusResponse) GetDisk() *Disk {
 	return nil
 }
 
-// The space on a member's disk.
+// The state of a member's disk.
 type Disk struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Free for this program.
@@ -923,7 +923,9 @@ type Disk struct {
 	// The level of free space.
 	Room Room `protobuf:"varint,3,opt,name=room,proto3,enum=synod.v1.Room" json:"room,omitempty"`
 	// The size of the file system; 0 if the member's version does not say.
-	TotalBytes    uint64 `protobuf:"varint,4,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
+	TotalBytes uint64 `protobuf:"varint,4,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
+	// Whether it has completed no write for five seconds, although one is under way.
+	Hangs         bool `protobuf:"varint,5,opt,name=hangs,proto3" json:"hangs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -984,6 +986,13 @@ func (x *Disk) GetTotalBytes() uint64 {
 		return x.TotalBytes
 	}
 	return 0
+}
+
+func (x *Disk) GetHangs() bool {
+	if x != nil {
+		return x.Hangs
+	}
+	return false
 }
 
 // A request for the history.
@@ -2086,14 +2095,15 @@ const file_synod_v1_cluster_proto_rawDesc = "" +
 	"\x05lease\x18\x19 \x01(\bR\x05lease\x12*\n" +
 	"\x11reads_under_lease\x18\x1a \x01(\x04R\x0freadsUnderLease\x12\"\n" +
 	"\x04disk\x18\x1b \x01(\v2\x0e.synod.v1.DiskR\x04diskB\t\n" +
-	"\a_leader\"\x8f\x01\n" +
+	"\a_leader\"\xa5\x01\n" +
 	"\x04Disk\x12\x1d\n" +
 	"\n" +
 	"free_bytes\x18\x01 \x01(\x04R\tfreeBytes\x12#\n" +
 	"\rreserve_bytes\x18\x02 \x01(\x04R\freserveBytes\x12\"\n" +
 	"\x04room\x18\x03 \x01(\x0e2\x0e.synod.v1.RoomR\x04room\x12\x1f\n" +
 	"\vtotal_bytes\x18\x04 \x01(\x04R\n" +
-	"totalBytes\"\x10\n" +
+	"totalBytes\x12\x14\n" +
+	"\x05hangs\x18\x05 \x01(\bR\x05hangs\"\x10\n" +
 	"\x0eHistoryRequest\"a\n" +
 	"\x10LeadershipRecord\x12#\n" +
 	"\rfencing_epoch\x18\x01 \x01(\x04R\ffencingEpoch\x12(\n" +

@@ -89,7 +89,8 @@ pub(super) async fn status(options: Options) -> anyhow::Result<()> {
             "spent" => ", full: half of the reserve is used up",
             _ => "",
         };
-        row("Disk", format!("{} MiB free{room}", disk.free_bytes >> 20));
+        let hangs = if disk.hangs { "; it hangs: writes do not complete" } else { "" };
+        row("Disk", format!("{} MiB free{room}{hangs}", disk.free_bytes >> 20));
     }
     row("Starts", status.incarnation.to_string());
     row("Version", status.version);

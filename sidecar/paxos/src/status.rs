@@ -100,4 +100,6 @@ pub struct Status {
     /// Bytes of values that wait to be written to this disk: at most [`crate::limits::ACCEPT_BACKLOG_BYTES`],
     /// plus one part that is being learnt.
     pub unwritten_bytes: usize,
+    /// Whether the disk has completed no write for five seconds, although one is under way.
+    pub disk_hangs: bool,
 }

@@ -119,11 +119,11 @@ pub(super) fn status(report: &Report, identity: &Identity, space: &Space) -> v1:
         settings: status.settings.as_ref().map(settings),
         lease: status.lease,
         reads_under_lease: status.reads_under_lease,
-        disk: Some(disk(space)),
+        disk: Some(disk(space, status.disk_hangs)),
     }
 }
 
-fn disk(space: &Space) -> v1::Disk {
+fn disk(space: &Space, hangs: bool) -> v1::Disk {
     let room = match space.room() {
         Room::Plenty => v1::Room::Plenty,
         Room::Low => v1::Room::Low,
@@ -131,7 +131,7 @@ fn disk(space: &Space) -> v1::Disk {
         Room::Spent => v1::Room::Spent,
     };
     let (free_bytes, total_bytes) = space.bytes();
-    v1::Disk { free_bytes, reserve_bytes: space.reserve(), room: room.into(), total_bytes }
+    v1::Disk { free_bytes, reserve_bytes: space.reserve(), room: room.into(), total_bytes, hangs }
 }
 
 /// The settings in force, as a message.

@@ -7,6 +7,9 @@ use crate::types::{Ballot, Index, Instant, MemberId, Slot};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
+/// Time without a completed write after which a disk is reported as hanging. A disk that is only busy answers sooner.
+const DISK_HANGS: core::time::Duration = core::time::Duration::from_secs(5);
+
 impl Node {
     /// The state of the core, for status calls and metrics.
     pub fn status(&self, now: Instant) -> Status {
@@ -42,6 +45,7 @@ impl Node {
             removed: self.removed_members(),
             waiting_appends: self.appends.len(),
             unwritten_bytes: self.shared.disk.backlog(),
+            disk_hangs: self.shared.disk.is_stalled(now, DISK_HANGS),
         }
     }
 

@@ -47,6 +47,26 @@ fn a_disk_that_stands_still_bounds_what_waits_for_it() {
     assert_eq!(lab.status(3).chain, lab.status(1).chain);
 }
 
+/// A follower whose disk hangs goes on answering heartbeats. Only its own status can say what is wrong.
+#[test]
+fn a_disk_that_hangs_is_reported() {
+    let mut lab = Lab::new(3, |_, _| {});
+    lab.campaign(1);
+    lab.settle();
+    let append = Append::plain(vec![Bytes::from("one")]);
+    lab.input(1, Input::Call { request: RequestId(1), operation: Operation::Append(append) });
+    for tenths in 0..60 {
+        while {
+            [1, 2].into_iter().for_each(|n| lab.sync(n));
+            lab.deliver(|_| true)
+        } {}
+        assert_eq!([1, 2, 3].map(|n| lab.status(n).disk_hangs), [false, false, tenths >= 50], "{tenths}");
+        lab.pass(Duration::from_millis(100));
+    }
+    lab.settle();
+    assert!(!lab.status(3).disk_hangs);
+}
+
 /// A leader of an earlier version does not limit what it sends: the follower drops everything above its own
 /// limit.
 #[test]

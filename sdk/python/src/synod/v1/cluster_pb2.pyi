@@ -179,16 +179,18 @@ class StatusResponse(_message.Message):
     def __init__(self, member: _Optional[int] = ..., name: _Optional[str] = ..., incarnation: _Optional[int] = ..., state: _Optional[_Union[MemberState, str]] = ..., cluster_id: _Optional[bytes] = ..., genesis_digest: _Optional[bytes] = ..., role: _Optional[_Union[Role, str]] = ..., promised: _Optional[_Union[Ballot, _Mapping]] = ..., leader: _Optional[int] = ..., leader_ballot: _Optional[_Union[Ballot, _Mapping]] = ..., fencing_epoch: _Optional[int] = ..., trim_through: _Optional[int] = ..., chosen_through: _Optional[int] = ..., durable_through: _Optional[int] = ..., applied_slot: _Optional[int] = ..., last_index: _Optional[int] = ..., configuration: _Optional[_Union[Configuration, _Mapping]] = ..., configuration_in_force: bool = ..., peers: _Optional[_Iterable[_Union[PeerStatus, _Mapping]]] = ..., removed: _Optional[_Iterable[_Union[RemovedMember, _Mapping]]] = ..., ready: bool = ..., reason: _Optional[str] = ..., version: _Optional[str] = ..., settings: _Optional[_Union[Settings, _Mapping]] = ..., lease: bool = ..., reads_under_lease: _Optional[int] = ..., disk: _Optional[_Union[Disk, _Mapping]] = ...) -> None: ...
 
 class Disk(_message.Message):
-    __slots__ = ("free_bytes", "reserve_bytes", "room", "total_bytes")
+    __slots__ = ("free_bytes", "reserve_bytes", "room", "total_bytes", "hangs")
     FREE_BYTES_FIELD_NUMBER: _ClassVar[int]
     RESERVE_BYTES_FIELD_NUMBER: _ClassVar[int]
     ROOM_FIELD_NUMBER: _ClassVar[int]
     TOTAL_BYTES_FIELD_NUMBER: _ClassVar[int]
+    HANGS_FIELD_NUMBER: _ClassVar[int]
     free_bytes: int
     reserve_bytes: int
     room: Room
     total_bytes: int
-    def __init__(self, free_bytes: _Optional[int] = ..., reserve_bytes: _Optional[int] = ..., room: _Optional[_Union[Room, str]] = ..., total_bytes: _Optional[int] = ...) -> None: ...
+    hangs: bool
+    def __init__(self, free_bytes: _Optional[int] = ..., reserve_bytes: _Optional[int] = ..., room: _Optional[_Union[Room, str]] = ..., total_bytes: _Optional[int] = ..., hangs: bool = ...) -> None: ...
 
 class HistoryRequest(_message.Message):
     __slots__ = ()
