@@ -51,6 +51,8 @@ pub struct Observed {
     pub reports: BTreeMap<u32, Report>,
     /// Why the other members did not answer, by ordinal.
     pub silent: BTreeMap<u32, String>,
+    /// Those of them that wait for space on their disks before they start.
+    pub without_space: BTreeSet<u32>,
     /// `minAvailable` of our disruption budget, if there is one.
     pub budget: Option<i32>,
     /// Whether the API server refused our budget recently. The refusal is reported, and nothing
@@ -296,6 +298,8 @@ pub struct Report {
     pub free_bytes: u64,
     /// Size of its disk; 0 from sidecars that do not say.
     pub disk_bytes: u64,
+    /// Whether its disk has completed no write for seconds. It answers its peers all the same, and stores nothing.
+    pub disk_hangs: bool,
     /// How far it has followed a change of the authority.
     pub trust: Trust,
     /// The replicated settings; `None` before it knows a log, and from sidecars without such settings.

@@ -87,6 +87,7 @@ bugs! {
     UnknownDiskShrunk = "silent-disk-shrunk-away-beside-a-silent-member",
     RefusedStepRepeated = "refused-step-stops-the-rest",
     MiscountIgnored = "budget-ignores-a-refused-label",
+    HungDisksIgnored = "available-while-most-disks-hang",
 }
 
 thread_local! {

@@ -19,6 +19,8 @@ groups:
         expr: >-
           max by (namespace, paxoscluster) (synod_appends_refused_disk_full
           and on (namespace, paxoscluster, pod) synod_is_leader == 1) == 1
+          or max by (namespace, paxoscluster) (
+          synod_operator_cluster_condition{condition="Available", reason="DiskFull"}) == 0
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -48,7 +50,7 @@ groups:
         expr: >-
           max by (namespace, paxoscluster, pod) (synod_ready) == 0
           or on (namespace, paxoscluster) max by (namespace, paxoscluster) (
-          synod_operator_cluster_condition{condition="Degraded", reason="VoterDown"}) == 1
+          synod_operator_cluster_condition{condition="Degraded", reason=~"VoterDown|DiskFull|DiskHangs"}) == 1
         for: 10m
         labels: {severity: warning}
         annotations:

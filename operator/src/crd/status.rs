@@ -382,6 +382,8 @@ pub enum Reason {
     DiskFull,
     /// A member's disk will soon have no space for appends.
     DiskLow,
+    /// A member's disk completes no writes.
+    DiskHangs,
     /// The API server refuses an object or a change; the rest goes on.
     Refused,
     /// Another version of the operator makes the pods otherwise, and other clusters are rolled first.

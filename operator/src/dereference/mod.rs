@@ -1,13 +1,13 @@
 //! The first stage: reads everything that the plan depends on. It writes nothing.
 
 mod facts;
+mod members;
 mod nodes;
 mod secrets;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use futures::future::join_all;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{ConfigMap, Event, Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -16,19 +16,18 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::api::ListParams;
 use kube::{Api, ResourceExt};
 
+use members::{Answers, ask};
 pub(crate) use secrets::{Stored, authority, offset, secret, text};
 
 use crate::context::{Context, status_of};
 use crate::crd::PaxosCluster;
 use crate::error::{Error, code};
-use crate::members::{Answer, Ask, Credentials, Target};
+use crate::members::{Credentials, Target};
 use crate::names::{
     ANNOTATION_APPLIED, ANNOTATION_REPLACE, ANNOTATION_ROTATE, ANNOTATION_TRANSFER, ClusterName, FINALIZER,
     LABEL_COUNTED, MemberId,
 };
-use crate::observed::{
-    ClaimFacts, NodeFacts, Observed, PodFacts, Report, SetFacts, TroubleKind, Trust, Write,
-};
+use crate::observed::{ClaimFacts, NodeFacts, Observed, PodFacts, SetFacts, TroubleKind, Trust, Write};
 use crate::status::Refusal;
 use crate::tls::Pair;
 use crate::validate::Desired;
@@ -142,7 +141,7 @@ pub async fn dereference(ctx: &Context, cluster: &PaxosCluster, desired: &Desire
     let name = &desired.name;
     let Raw { set, is_foreign, set_hash, mut pods, mut claims, budget, access, mut refusals } = raw;
     let now = ctx.now();
-    let (reports, mut silent) = ask(ctx, desired, &pods, &access).await;
+    let Answers { reports, mut silent, without_space } = ask(ctx, desired, &pods, &access).await;
     let short = set.as_ref().filter(|s| usize::try_from(s.replicas).unwrap_or(0) > pods.len());
     let failed_creates = match short {
         Some(set) => events(ctx, &name.namespace, &set.uid, Some("FailedCreate")).await,
@@ -186,6 +185,7 @@ pub async fn dereference(ctx: &Context, cluster: &PaxosCluster, desired: &Desire
         claims,
         reports,
         silent,
+        without_space,
         budget,
         budget_refused: ctx.refused_lately(&name.uid, &crate::apply::budget_key(desired)),
         refused: BTreeMap::new(),
@@ -276,52 +276,6 @@ pub fn target(
     };
     let name = &desired.name;
     Some(Target { pod: name.pod(ordinal), ip: pod.ip.clone()?, host: name.dialled(ordinal), credentials })
-}
-
-/// Asks the members of all pods for their status in parallel.
-async fn ask(
-    ctx: &Context,
-    desired: &Desired,
-    pods: &BTreeMap<u32, PodFacts>,
-    access: &Access,
-) -> (BTreeMap<u32, Report>, BTreeMap<u32, String>) {
-    let trusts: Vec<Trust> = match access {
-        Access::Tls(ways) => ways.iter().map(|w| w.trust).collect(),
-        Access::Plain | Access::NotYet => vec![Trust::Newest],
-    };
-    let questions = pods.iter().map(|(ordinal, pod)| {
-        let trusts = trusts.clone();
-        async move { (*ordinal, report(ctx, desired, *ordinal, pod, access, &trusts).await) }
-    });
-    let (mut reports, mut silent) = (BTreeMap::new(), BTreeMap::new());
-    for (ordinal, answer) in join_all(questions).await {
-        match answer {
-            Ok(report) => drop(reports.insert(ordinal, report)),
-            Err(why) => drop(silent.insert(ordinal, why)),
-        }
-    }
-    (reports, silent)
-}
-
-/// Asks one member, trying one set of credentials after the other.
-async fn report(
-    ctx: &Context,
-    desired: &Desired,
-    ordinal: u32,
-    pod: &PodFacts,
-    access: &Access,
-    trusts: &[Trust],
-) -> Result<Report, String> {
-    let mut why = "it has no address yet".to_owned();
-    for trust in trusts {
-        let Some(target) = target(desired, ordinal, pod, access, *trust) else { break };
-        match ctx.members.ask(&target, Ask::Status).await {
-            Ok(Answer::Report(report)) => return Ok(Report { trust: *trust, ..*report }),
-            Ok(Answer::Done | Answer::Recovery(_)) => why = "its answer is no report".to_owned(),
-            Err(e) => why = e.to_string(),
-        }
-    }
-    Err(why)
 }
 
 /// The warnings about an object, newest first. Quota and admission are reported only on the

@@ -56,6 +56,7 @@ pub(super) fn report(answer: wire::StatusResponse) -> Result<Report, MemberError
         room: answer.disk.as_ref().map(room).unwrap_or_default(),
         free_bytes: answer.disk.as_ref().map_or(0, |d| d.free_bytes),
         disk_bytes: answer.disk.as_ref().map_or(0, |d| d.total_bytes),
+        disk_hangs: answer.disk.as_ref().is_some_and(|d| d.hangs),
         trust: Trust::Newest,
         settings: answer.settings.as_ref().map(in_force),
     })

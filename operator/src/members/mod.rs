@@ -13,7 +13,7 @@ use synod_proto::admin::v1::{
     PlanRecoveryResponse, RecoverRequest, RenewRequest, TransferLeaderRequest,
 };
 use synod_proto::formerly::{AdminClient, Either};
-use synod_proto::v1::StatusRequest;
+use synod_proto::v1::{Failure, Reason, StatusRequest};
 use thiserror::Error;
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 
@@ -59,6 +59,9 @@ pub enum MemberError {
         /// The member's message.
         message: String,
     },
+    /// The member has not started, and waits for space on its disk.
+    #[error("its disk is full, and it starts when there is space")]
+    DiskFull,
     /// The answer is invalid.
     #[error("its answer cannot be read: {0}")]
     Malformed(String),
@@ -231,6 +234,8 @@ impl MemberError {
     fn is_lost(&self) -> bool {
         match self {
             MemberError::Unreachable { .. } | MemberError::Malformed(_) => true,
+            // A member that starts closes this connection.
+            MemberError::DiskFull => true,
             MemberError::Refused { code, .. } => matches!(
                 code,
                 tonic::Code::Unavailable
@@ -274,7 +279,7 @@ async fn answer(mut client: AdminClient, target: &Target, ask: Ask) -> Result<An
     match ask {
         Ask::Status => {
             let answer = client.status(asked(StatusRequest {}, ASK)).await;
-            let answer = answer.map_err(refused("Status"))?.into_inner();
+            let answer = answer.map_err(no_status)?.into_inner();
             if answer.name != target.pod {
                 let why = format!("it calls itself '{}', not '{}'", answer.name, target.pod);
                 return Err(MemberError::Malformed(why));
@@ -363,6 +368,14 @@ fn asked<T>(message: T, patience: Duration) -> tonic::Request<T> {
 
 fn refused(call: &'static str) -> impl Fn(tonic::Status) -> MemberError {
     move |status| MemberError::Refused { call, code: status.code(), message: status.message().to_owned() }
+}
+
+/// Why a member has told no status. One that runs tells it with a full disk, too.
+fn no_status(status: tonic::Status) -> MemberError {
+    match Failure::from_status(&status) {
+        Some(failure) if failure.reason() == Reason::DiskFull => MemberError::DiskFull,
+        _ => refused("Status")(status),
+    }
 }
 
 /// Formats an error and its causes on one line.

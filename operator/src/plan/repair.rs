@@ -11,8 +11,9 @@ use super::{Step, Verdict, View};
 /// Seconds after which a container should have run in a new pod.
 const STARTS: i64 = 60;
 
-/// Deletes the first outdated pod that has a problem and whose member takes no part, or the first pod whose
-/// node is gone and whose volume other nodes can use: it returns elsewhere as the same member.
+/// Deletes the first pod that has a problem and whose member takes no part, if it is outdated or its file system grows only
+/// with a restart; or the first pod whose node is gone and whose volume other nodes can use: it returns elsewhere as the same
+/// member.
 pub(super) fn verdict(view: &View<'_>) -> Verdict {
     for (ordinal, pod) in &view.observed.pods {
         // The disk is deleted with the pod: the member is replaced, or a person has to act.
@@ -23,10 +24,13 @@ pub(super) fn verdict(view: &View<'_>) -> Verdict {
         // A pod may never begin, for instance since a Secret that its template names is missing.
         let old = |since| view.observed.now.duration_since(since).as_secs() > STARTS;
         let idle = pod.node.is_some() && !pod.began && pod.created.is_some_and(old);
-        let stuck = (pod.trouble.is_some() || idle) && !part || view.observed.cut_off.contains(&pod.uid);
-        let outdated = stuck && !pod.deleting && view.outdated(*ordinal) == Some(true);
+        let broken = pod.trouble.is_some() || idle || view.observed.without_space.contains(ordinal);
+        let stuck = broken && !part || view.observed.cut_off.contains(&pod.uid);
+        // A roll would do both, but it waits for this pod, and for a quorum.
+        let restart_helps = view.outdated(*ordinal) == Some(true) || view.waits_for_restart(*ordinal);
+        let due = stuck && !pod.deleting && restart_helps;
         let abandoned = abandoned(view, *ordinal, pod);
-        if outdated || abandoned {
+        if due || abandoned {
             let step = Step::DeletePod { ordinal: *ordinal, uid: pod.uid.clone(), force: abandoned };
             let verdict = view.unless_refused(Verdict::step(step, OperationType::Repair, *ordinal));
             if !verdict.is_refused() {

@@ -229,9 +229,12 @@ impl<'a> View<'a> {
     /// way to them is the problem, and not the log.
     fn unheard(&self) -> bool {
         let serving = self.observed.pods.values().filter(|pod| pod.serving && !pod.deleting).count();
-        // The spec may want another number already.
-        let voters = usize::try_from(self.size().min(self.desired.max_voters)).unwrap_or(usize::MAX);
-        self.observed.reports.is_empty() && serving >= majority(voters)
+        self.observed.reports.is_empty() && serving >= majority(self.most_voters())
+    }
+
+    /// The number of voters that the pods can have, for when no member says it. The spec may want another number already.
+    pub(crate) fn most_voters(&self) -> usize {
+        usize::try_from(self.size().min(self.desired.max_voters)).unwrap_or(usize::MAX)
     }
 
     /// Why the membership cannot be changed now: too few voters answer, or there is no leader.

@@ -245,6 +245,7 @@ impl Place {
             reports: observed.reports.iter().map(|(ordinal, r)| (pod(ordinal), r.clone())).collect(),
             silent: observed.silent.iter().map(|(ordinal, why)| (pod(ordinal), why.clone())).collect(),
             serving: serving.map(|(ordinal, _)| pod(ordinal)).collect(),
+            without_space: observed.without_space.iter().map(pod).collect(),
             order: observed.status.recovery.clone(),
         }
     }

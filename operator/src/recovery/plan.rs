@@ -40,6 +40,8 @@ pub struct Cluster {
     pub silent: BTreeMap<String, String>,
     /// Those of them whose members take part, as their nodes report.
     pub serving: BTreeSet<String>,
+    /// Those of them whose members wait for space before they start.
+    pub without_space: BTreeSet<String>,
     /// `status.recovery`: what is being carried out.
     pub order: Option<RecoveryOrder>,
 }
@@ -239,6 +241,12 @@ fn refusal(spec: &PaxosRecoverySpec, cluster: &Cluster) -> Option<Plan> {
             "{pod} does not answer the operator ({}), but its node reports that its member takes part: the log may go on \
              without you. Let the operator reach it, for instance through a NetworkPolicy",
             absence(cluster, pod)
+        ));
+    }
+    if let Some(pod) = cluster.without_space.first() {
+        return refuse(format!(
+            "{pod} only waits for space on its volume, which may have entries that no survivor has: raise \
+             spec.storage.size, or free space there"
         ));
     }
     let named = survivors(spec);

@@ -1,6 +1,7 @@
 //! The conditions: `Ready`, `Reconciling` and `Stalled` for tools that support kstatus, and `Available`,
 //! `Degraded` and `Bootstrapped` for people.
 
+mod disks;
 mod unplanned;
 
 use std::collections::BTreeMap;
@@ -11,7 +12,7 @@ use k8s_openapi::jiff::Timestamp;
 use crate::apply::Outcome;
 use crate::crd::{Condition, ConditionType, OperationType, PaxosClusterStatus, Reason, ReplacePolicy};
 use crate::names::MemberId;
-use crate::observed::{MemberState, Room, TroubleKind};
+use crate::observed::{MemberState, TroubleKind};
 use crate::plan::{GateKind, Plan, Step, View, majority};
 
 use super::{Refusal, whole_seconds};
@@ -64,11 +65,13 @@ pub(super) fn set(
         (_, Some(true)) => says(false, stalled.reason, stalled.message.clone()),
         // As the spec says it: a tool that waits for the health of what it has applied would never end.
         (Some((Reason::Hibernated, message)), _) => says(true, Reason::Hibernated, message.clone()),
-        (Some((reason, message)), _) => says(false, *reason, message.clone()),
-        // Everything is as the spec says, and of no use: a person sees Ready first (O10).
-        (None, _) if available.reason == Reason::DiskFull => {
-            says(false, Reason::DiskFull, available.message.clone())
+        // A person sees Ready first, and must find the cause there (O10).
+        (None | Some((Reason::QuorumLost | Reason::NoLeader | Reason::MembersNotReady, _)), _)
+            if matches!(available.reason, Reason::DiskFull | Reason::DiskHangs) =>
+        {
+            says(false, available.reason, available.message.clone())
         }
+        (Some((reason, message)), _) => says(false, *reason, message.clone()),
         (None, _) => says(true, Reason::AsDesired, "all members are as desired and have caught up"),
     };
     let all = [
@@ -233,8 +236,8 @@ fn available(status: &PaxosClusterStatus, view: &View<'_>) -> Says {
     if view.desired.replicas == 0 && view.observed.pods.values().all(|pod| pod.deleting) {
         return says(false, Reason::Hibernated, "replicas is 0: every disk is kept");
     }
-    if let Some(full) = appends_refused(view) {
-        return says(false, Reason::DiskFull, full);
+    if let Some((reason, message)) = disks::stop_appends(view) {
+        return says(false, reason, message);
     }
     // A fenced member stays connected to the leader, so one that does not answer the operator must keep up, too.
     let takes_part = |m: MemberId| view.works(m) && (view.answers(m) || view.caught_up(m));
@@ -270,30 +273,6 @@ fn available(status: &PaxosClusterStatus, view: &View<'_>) -> Says {
     }
 }
 
-/// Why appends are refused although a quorum answers: the disk is full at the leader, or at so many voters
-/// that the others are no quorum.
-fn appends_refused(view: &View<'_>) -> Option<String> {
-    let (_, leader) = view.leader?;
-    let full = with_room(view, Room::Full);
-    let voters = view.voters();
-    // A voter that is down takes no entries either: its own full disk may have ended it.
-    let has_space =
-        |m: &&MemberId| !view.observed.reports.values().any(|r| r.member == **m && r.room == Room::Full);
-    let rest = voters.intersection(&view.heard).filter(has_space).count();
-    let refused = leader.room == Room::Full || (!full.is_empty() && rest < majority(voters.len()));
-    refused.then(|| format!("appends are refused, disks are full: {}; {GROW}", full.join(", ")))
-}
-
-/// Advice for a disk without free space.
-const GROW: &str = "raise spec.storage.size, or let the log be trimmed (spec.retention)";
-
-/// Voters whose disks have this level of free space.
-fn with_room(view: &View<'_>, room: Room) -> Vec<String> {
-    let voters = view.voters();
-    let reports = view.observed.reports.iter().filter(|(_, r)| voters.contains(&r.member) && r.room == room);
-    reports.map(|(o, r)| format!("{} ({} MiB free)", view.desired.name.pod(*o), r.free_bytes >> 20)).collect()
-}
-
 /// Whether only a person can solve the problem: a refusal, foreign disks, or an obstacle that has lasted
 /// longer than the deadline. The first seconds of an image pull, a crash or a Pending pod do not count.
 fn stalled(view: &View<'_>, plan: &Plan, refused: Option<&Refusal>) -> Says {
@@ -320,6 +299,11 @@ fn trouble(view: &View<'_>) -> Option<(Reason, String)> {
     let o = view.observed;
     if let Some(message) = o.failed_creates.first() {
         return Some((Reason::FailedCreate, format!("a pod cannot be made: {message}")));
+    }
+    if !o.without_space.is_empty()
+        && let Some(full) = disks::full(view)
+    {
+        return Some(full);
     }
     let (ordinal, trouble) =
         o.pods.iter().filter(|(_, p)| !p.deleting).find_map(|(o, p)| Some((*o, p.trouble.as_ref()?)))?;
@@ -383,18 +367,16 @@ fn degraded(view: &View<'_>) -> Says {
         );
         return says(true, Reason::ClaimTerminating, message);
     }
-    let full = with_room(view, Room::Full);
-    if !full.is_empty() {
-        return says(true, Reason::DiskFull, format!("disks are full: {}; {GROW}", full.join(", ")));
+    if let Some((reason, message)) = disks::full(view).or_else(|| disks::hanging(view)) {
+        return says(true, reason, message);
     }
     let down: Vec<String> =
         voters.iter().filter(|m| !view.live.contains(*m)).map(|m| why_down(view, *m)).collect();
     if !down.is_empty() && view.desired.replicas > 0 {
         return says(true, Reason::VoterDown, format!("voters that take no part: {}", down.join(", ")));
     }
-    let low = with_room(view, Room::Low);
-    if !low.is_empty() {
-        return says(true, Reason::DiskLow, format!("disks are nearly full: {}; {GROW}", low.join(", ")));
+    if let Some((reason, message)) = disks::low(view) {
+        return says(true, reason, message);
     }
     let mut nodes: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for member in &voters {

@@ -111,16 +111,33 @@ const FREEZE: &str = r#"while fsfreeze -f "$0"; do
   [ $? -gt 128 ] || exit 0
 done"#;
 
-/// Makes each write to a pod's [`OwnVolume::disk`] wait for up to 400 ms, until it is dropped.
+/// Freezes a file system until its input ends.
+const HANG: &str = r#"fsfreeze -f "$0" && { read -r; fsfreeze -u "$0"; }"#;
+
+/// Holds up the writes to a pod's [`OwnVolume::disk`], until it is dropped.
 pub struct Slowness(Child);
 
 impl Slowness {
+    /// Each write waits for up to 400 ms.
+    ///
     /// # Panics
     /// If the pod has no such volume.
     pub fn of(test: &Test, pod: &str) -> Slowness {
+        Slowness::by(FREEZE, test, pod)
+    }
+
+    /// No write completes.
+    ///
+    /// # Panics
+    /// If the pod has no such volume.
+    pub fn total(test: &Test, pod: &str) -> Slowness {
+        Slowness::by(HANG, test, pod)
+    }
+
+    fn by(script: &str, test: &Test, pod: &str) -> Slowness {
         let at = crate::synod::volume(test, &format!("data-{pod}"));
         let node = test.cluster.node(&test.node_of(pod)).expect("the pod's node exists");
-        let freezing = on_node(node, "bash").args(["-c", FREEZE]).arg(&at).stdin(Stdio::piped()).spawn();
+        let freezing = on_node(node, "bash").args(["-c", script]).arg(&at).stdin(Stdio::piped()).spawn();
         Slowness(freezing.expect("bash can be run"))
     }
 }

@@ -2,15 +2,16 @@
 //! and templates, manual changes of its objects, placement, deleted claims. Cases that could lose
 //! data are in `losses.rs`.
 
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read};
+use std::os::fd::AsRawFd;
 
 use serde_json::{Value, json};
 use synod_e2e::Test;
 use synod_e2e::lent::{FORBIDDEN, Lent};
 use synod_e2e::load::Load;
 use synod_e2e::synod::{PODS, condition, journal, log, lose_the_disk_of, wait_event};
-use synod_e2e::volumes::OwnVolume;
+use synod_e2e::volumes::{OwnVolume, Slowness};
 
 /// The creation time of each pod, and the restart counts of its containers.
 fn starts(test: &Test, pods: &[&str]) -> Vec<Value> {
@@ -131,21 +132,43 @@ fn o8_a_bad_template_does_not_stop_healing() {
     load.ends(&test, &PODS);
 }
 
-/// Writes a file of at most so many bytes to the disk of a pod's member, as another program would. It stays open, so that
-/// its space can be freed whatever has become of the pod.
-fn fill(test: &Test, pod: &str, bytes: u64) -> File {
-    let member = test.cluster.container(&test.namespace, pod, "synod").expect("the member runs");
-    let path = format!("/proc/{}/root/data/other", member.pid);
-    let mut file = File::create(path).expect("the tests may write to their nodes' volumes");
-    match io::copy(&mut io::repeat(b'x').take(bytes), &mut file) {
-        Ok(written) => assert!(written == bytes && bytes < u64::MAX, "the disk has an end"),
-        Err(full) => assert_eq!(full.kind(), ErrorKind::StorageFull, "{full}"),
-    }
-    file
+/// Another program that writes to the disk of a pod's member. It keeps what it needs open, whatever becomes of the pod.
+struct Stranger {
+    folder: File,
+    file: File,
 }
 
-/// O10: nearly full disks are reported, and full ones as the reason why the log takes no appends. With free space
-/// it takes them again, and has lost nothing.
+impl Stranger {
+    /// Writes a file of so many bytes; `u64::MAX`: up to the last byte of the disk.
+    fn fills(test: &Test, pod: &str, bytes: u64) -> Stranger {
+        let member = test.cluster.container(&test.namespace, pod, "synod").expect("the member runs");
+        let data = format!("/proc/{}/root/data", member.pid);
+        let folder = File::open(&data).expect("the tests may read their nodes' volumes");
+        let file =
+            File::create(format!("{data}/other")).expect("the tests may write to their nodes' volumes");
+        let mut stranger = Stranger { folder, file };
+        stranger.writes(bytes);
+        stranger
+    }
+
+    fn writes(&mut self, bytes: u64) {
+        match io::copy(&mut io::repeat(b'x').take(bytes), &mut self.file) {
+            Ok(written) => assert!(written == bytes && bytes < u64::MAX, "the disk has an end"),
+            Err(full) => assert_eq!(full.kind(), ErrorKind::StorageFull, "{full}"),
+        }
+    }
+
+    /// Also takes the space that the member keeps for its next start, if that has not given it up already.
+    fn takes_the_reserve(&mut self) {
+        match fs::remove_file(format!("/proc/self/fd/{}/reserve", self.folder.as_raw_fd())) {
+            Err(error) if error.kind() != ErrorKind::NotFound => panic!("{error}"),
+            _ => self.writes(u64::MAX),
+        }
+    }
+}
+
+/// O10: nearly full disks are reported, and full ones as the reason why the log takes no appends, also if a member cannot
+/// start on its disk. With free space the log takes appends again, and has lost nothing.
 #[test]
 fn o10_full_disks_are_told_and_end_no_log() {
     let test = Test::new("full");
@@ -154,19 +177,48 @@ fn o10_full_disks_are_told_and_end_no_log() {
         [("log-0", "node1"), ("log-1", "node2")].map(|(pod, node)| OwnVolume::small(&test, pod, node, 112));
     test.apply_log("log", 3, "");
     test.wait_log("log", 3);
-    assert_eq!(test.append("log-2", &["before"]), [1]);
+    let load = Load::at_sockets(&test, &PODS[2..]);
     test.wait_told("Degraded", "DiskLow", "log-0");
-    let files = ["log-0", "log-1"].map(|pod| fill(&test, pod, u64::MAX));
+    let mut strangers = ["log-0", "log-1"].map(|pod| Stranger::fills(&test, pod, u64::MAX));
     test.wait_told("Available", "DiskFull", "appends are refused");
     wait_event(&test, "disks are full");
-    let append = ["exec", "log-2", "-c", "synod", "--", "synod-sidecar", "append", "meanwhile"];
-    let refused = test.try_kubectl(&append).expect_err("two of three disks are full").to_string();
-    assert!(refused.contains("almost full"), "{refused}");
-    files.iter().for_each(|file| file.set_len(0).expect("a file can be emptied on a full disk"));
+    load.is_refused(&test, "DISK_FULL");
+
+    strangers[1].takes_the_reserve();
+    // The full disk may have ended it already.
+    let _ = test.cluster.container_kill(&test.namespace, "log-1", "synod");
+    strangers[1].writes(u64::MAX);
+    test.wait_told("Available", "DiskFull", "log-1 (it starts when there is space)");
+    println!("{}", test.plugin(&["why", "log"]));
+    let process = || test.cluster.container(&test.namespace, "log-1", "synod").expect("the member runs").pid;
+    let waiting = process();
+    strangers.iter().for_each(|other| other.file.set_len(0).expect("a file can be emptied on a full disk"));
     test.wait_told("Available", "QuorumAvailable", "");
     test.wait_log("log", 3);
-    assert_eq!(test.append("log-2", &["after"]), [2]);
-    assert_eq!(test.log("log-0"), "1\tbefore\n2\tafter\n");
+    assert_eq!(process(), waiting, "the process that waited takes part");
+    load.goes_on(&test);
+    load.judge(&test, &PODS).nothing_was_lost();
+}
+
+/// O10: voters whose disks hang answer the leader and the operator. One of them is told as a risk, two as the reason why
+/// appends wait.
+#[test]
+fn o10_disks_that_hang_are_told() {
+    let test = Test::new("hang");
+    test.install_operator();
+    let _volumes =
+        [("log-0", "node1"), ("log-1", "node2")].map(|(pod, node)| OwnVolume::disk(&test, pod, node, 512));
+    test.apply_log("log", 3, "");
+    test.wait_log("log", 3);
+    let load = Load::at_sockets(&test, &PODS[2..]);
+    let first = Slowness::total(&test, "log-0");
+    test.wait_told("Degraded", "DiskHangs", "log-0");
+    load.goes_on(&test);
+    let second = Slowness::total(&test, "log-1");
+    test.wait_told("Available", "DiskHangs", "log-0, log-1");
+    drop((first, second));
+    test.wait_log("log", 3);
+    load.ends(&test, &PODS);
 }
 
 /// O11: with `storage.autoGrow` all volumes grow once one of them is half full, and no further than `max`. Here the test
@@ -198,7 +250,7 @@ fn o11_volumes_grow_by_themselves() {
         claims.map(|claim| claim["spec"]["resources"]["requests"]["storage"].clone()).collect::<Vec<_>>()
     };
     assert_eq!(requested(), ["256Mi"; 3]);
-    let file = fill(&test, "log-1", 128 << 20);
+    let stranger = Stranger::fills(&test, "log-1", 128 << 20);
     test.wait("larger claims", 180, || (requested() == ["384Mi"; 3]).then_some(()));
     test.wait_told("Ready", "Resizing", "log-");
     for (volume, (pod, node)) in volumes.iter().zip(PODS.iter().zip(nodes)) {
@@ -219,7 +271,7 @@ fn o11_volumes_grow_by_themselves() {
     test.wait_log("log", 3);
     assert_eq!(requested(), ["384Mi"; 3]);
     load.ends(&test, &PODS);
-    drop(file);
+    drop(stranger);
 }
 
 /// O14: manual changes of the StatefulSet are reverted at once, without a restart of any pod. A field that the operator does

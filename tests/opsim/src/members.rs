@@ -291,16 +291,23 @@ impl Members {
     }
 
     fn has_quorum(&self, log: &Log, uid: &str) -> bool {
+        self.quorum_where(log, |member| self.acks(uid, member))
+    }
+
+    fn quorum_where(&self, log: &Log, counts: impl Fn(MemberId) -> bool) -> bool {
         let voters = log.voters();
-        let behind = voters.iter().filter(|m| self.acks(uid, **m)).count();
-        behind >= majority(voters.len())
+        voters.iter().filter(|m| counts(**m)).count() >= majority(voters.len())
+    }
+
+    /// The UID of a member's pod, if it answers the process at `uid`.
+    fn answers(&self, uid: &str, member: MemberId) -> Option<&String> {
+        let (other, process) = self.process_of(member)?;
+        (process.state == MemberState::Active && self.talk(uid, other)).then_some(other)
     }
 
     /// Whether a voter acknowledges proposals of the process at `uid`.
     fn acks(&self, uid: &str, member: MemberId) -> bool {
-        self.process_of(member).is_some_and(|(other, p)| {
-            p.state == MemberState::Active && self.talk(uid, other) && !self.hung.contains(other)
-        })
+        self.answers(uid, member).is_some_and(|other| !self.hung.contains(other))
     }
 
     /// Everything that members do in one second. `coin` decides who is elected.

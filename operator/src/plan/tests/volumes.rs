@@ -113,3 +113,21 @@ fn claims_follow_any_size() {
     assert!(world.o.claims.values().all(|claim| claim.requested == 20_000_000_000), "{:?}", world.o.claims);
     assert_eq!(world.plan().claims, []);
 }
+
+/// O11: full disks have taken the quorum, and their members cannot start. The volumes grow when a person says so, and a pod
+/// whose file system grows only with a restart gets one.
+#[test]
+fn volumes_grow_for_members_that_wait_for_space() {
+    let mut world = World::formed(3);
+    for ordinal in [1, 2] {
+        world.silence(ordinal);
+        world.o.without_space.insert(ordinal);
+    }
+    world.desired = desired(3, |spec| spec.storage.size = "15Gi".into());
+    assert_eq!(requested(&mut world), [15 << 10; 3]);
+    let since = world.o.now - SignedDuration::from_mins(4);
+    world.o.claims.get_mut(&2).unwrap().grows_since = Some(since);
+    world.o.pods.values_mut().for_each(|pod| pod.created = None);
+    let step = world.plan().step;
+    assert!(matches!(step, Some(Step::DeletePod { ordinal: 2, force: false, .. })), "{step:?}");
+}

@@ -53,6 +53,7 @@ pub(crate) fn nothing() -> Observed {
         claims: Default::default(),
         reports: Default::default(),
         silent: Default::default(),
+        without_space: BTreeSet::new(),
         budget: None,
         budget_refused: false,
         refused: BTreeMap::new(),
@@ -403,6 +404,7 @@ pub(crate) fn report(member: MemberId, cluster: Option<ClusterId>) -> Report {
         room: Room::Plenty,
         free_bytes: 9 << 30,
         disk_bytes: 10 << 30,
+        disk_hangs: false,
         trust: Trust::Newest,
         settings: None,
     }

@@ -236,3 +236,13 @@ fn members_that_take_part_out_of_reach_stop_the_recovery() {
     assert_eq!((plan.phase, plan.step), (Phase::Refused, None));
     assert!(plan.message.contains("demo-2 does not answer the operator"), "{}", plan.message);
 }
+
+/// A member that waits for space has its log. A recovery without it would lose what only it has.
+#[test]
+fn a_member_that_waits_for_space_stops_the_recovery() {
+    let mut facts = facts();
+    cluster(&mut facts).without_space.insert("demo-2".into());
+    let plan = plan(&facts);
+    assert_eq!((plan.phase, plan.step), (Phase::Refused, None));
+    assert!(plan.message.contains("demo-2 only waits for space"), "{}", plan.message);
+}

@@ -319,3 +319,41 @@ fn a_full_disk_beside_a_voter_that_is_down_is_not_available() {
     world.o.reports.get_mut(&1).unwrap().room = Room::Full;
     assert_eq!(says(&of(&world), "Available"), ("False", "DiskFull"));
 }
+
+/// Has the member of an ordinal wait for space before it starts.
+fn wait_for_space(world: &mut World, ordinal: u32) {
+    world.silence(ordinal);
+    world.o.without_space.insert(ordinal);
+}
+
+/// O10: members that cannot start on their full disks have lost nothing. `QuorumLost` would lead a person to a recovery.
+#[test]
+fn members_that_wait_for_space_are_no_lost_quorum() {
+    let mut world = World::formed(3);
+    wait_for_space(&mut world, 2);
+    assert_eq!(says(&of(&world), "Available"), ("True", "QuorumAvailable"));
+    assert_eq!(says(&of(&world), "Degraded"), ("True", "DiskFull"));
+    world.o.status = of(&world);
+    world.o.now += SignedDuration::from_secs(601);
+    assert_eq!(says(&of(&world), "Stalled"), ("True", "DiskFull"), "only a person can help");
+    world.o.status.conditions.clear();
+    for ordinal in [1, 0] {
+        wait_for_space(&mut world, ordinal);
+        assert_eq!(says(&of(&world), "Available"), ("False", "DiskFull"));
+        assert_eq!(says(&of(&world), "Ready"), ("False", "DiskFull"));
+    }
+    world.o.without_space.retain(|ordinal| *ordinal == 0);
+    assert_eq!(says(&of(&world), "Available"), ("False", "QuorumLost"), "space would not be enough");
+}
+
+/// O10: voters whose disks hang answer the leader and the operator, and store nothing.
+#[test]
+fn disks_that_hang_are_told() {
+    let mut world = World::formed(3);
+    world.o.reports.get_mut(&1).unwrap().disk_hangs = true;
+    assert_eq!(says(&of(&world), "Available"), ("True", "QuorumAvailable"));
+    assert_eq!(says(&of(&world), "Degraded"), ("True", "DiskHangs"));
+    world.o.reports.get_mut(&2).unwrap().disk_hangs = true;
+    assert_eq!(says(&of(&world), "Available"), ("False", "DiskHangs"));
+    assert_eq!(says(&of(&world), "Ready"), ("False", "DiskHangs"));
+}

@@ -55,6 +55,26 @@ tests:
             exp_annotations:
               summary: "The log ns/shop refuses appends since a disk is full."
               description: "Less than the reserve is free on the leader's disk, or on those of too many voters."
+  - name: "Members that wait for space have no metrics, and the operator says it: of all, or of one"
+    interval: 1m
+    input_series:
+      - {series: 'synod_operator_cluster_condition{namespace="ns", paxoscluster="shop", condition="Available", reason="DiskFull"}', values: '0x22'}
+      - {series: 'synod_operator_cluster_condition{namespace="ns", paxoscluster="web", condition="Degraded", reason="DiskFull"}', values: '1x22'}
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: SynodAppendsRefused
+        exp_alerts:
+          - exp_labels: {severity: critical, namespace: ns, paxoscluster: shop}
+            exp_annotations:
+              summary: "The log ns/shop refuses appends since a disk is full."
+              description: "Less than the reserve is free on the leader's disk, or on those of too many voters."
+      - eval_time: 11m
+        alertname: SynodMemberNotReady
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: ns, paxoscluster: web}
+            exp_annotations:
+              summary: "A member of ns/web takes no part."
+              description: "The log goes on without it. The next loss may stop the log."
   - name: "SynodCallsFail: a refused condition is the caller's business; a missing leader is not"
     interval: 1m
     input_series:

@@ -130,6 +130,16 @@ impl Load {
         });
     }
 
+    /// Waits until an append is refused for this reason, such as `DISK_FULL`.
+    ///
+    /// # Panics
+    /// If none is within two minutes.
+    pub fn is_refused(&self, test: &Test, reason: &str) {
+        test.wait(&format!("an append that is refused with {reason}"), 120, || {
+            self.ledger.refusals().1.filter(|last| last == reason)
+        });
+    }
+
     /// Waits until the writers continue, stops them, and checks the logs of these pods.
     ///
     /// # Panics

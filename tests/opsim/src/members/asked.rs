@@ -206,6 +206,7 @@ impl Members {
             room: if disk.full { Room::Full } else { Room::Plenty },
             free_bytes: 9 << 30,
             disk_bytes: 10 << 30,
+            disk_hangs: self.hung.contains(uid),
             trust: Trust::Newest,
         }
     }

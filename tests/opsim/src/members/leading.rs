@@ -18,7 +18,8 @@ impl Members {
                 continue;
             }
             let newer = process.leads != Some(log.ballot);
-            let quorum = self.has_quorum(log, uid);
+            // A voter whose disk hangs still answers heartbeats.
+            let quorum = self.quorum_where(log, |member| self.answers(uid, member).is_some());
             let lonely = process.alone_since.is_some_and(|since| now - since >= ELECTION);
             if process.state != MemberState::Active || (newer && !self.cut.contains(uid)) || lonely {
                 stale.push(uid.clone());

@@ -1,0 +1,83 @@
+//! What the conditions say about the voters' disks: nearly full, full, or hanging.
+
+use crate::crd::Reason;
+use crate::observed::{Report, Room};
+use crate::plan::{View, majority};
+
+/// A reason and its message.
+type Found = Option<(Reason, String)>;
+
+/// Advice for a disk without free space.
+const GROW: &str = "raise spec.storage.size, or let the log be trimmed (spec.retention)";
+/// The same if something else than the log has taken the last byte.
+const FREE: &str = "raise spec.storage.size, or delete what else has filled the volumes";
+
+/// Why the log takes no appends, if disks are the cause: the leader's is full, or the voters that are up and can write are no
+/// quorum, and would be one with better disks. Without this second part a lost quorum would be blamed on a disk.
+pub(super) fn stop_appends(view: &View<'_>) -> Found {
+    let voters = view.voters();
+    let up = || voters.intersection(&view.heard);
+    let cannot_write = |r: &Report| r.room == Room::Full || (r.disk_hangs && !planted!(HungDisksIgnored));
+    let writing =
+        up().filter(|m| !view.observed.reports.values().any(|r| r.member == **m && cannot_write(r)));
+    // If no member has started, none can say who votes.
+    let count = if voters.is_empty() { view.most_voters() } else { voters.len() };
+    let needed = majority(count);
+    let too_few = writing.count() < needed && up().count() + waiting(view).count() >= needed;
+    let leader_is_full = view.leader.is_some_and(|(_, leader)| leader.room == Room::Full);
+    if !leader_is_full && !too_few {
+        return None;
+    }
+    match (full(view), hanging(view)) {
+        (Some((reason, message)), _) => Some((reason, format!("appends are refused, {message}"))),
+        (None, Some((reason, message))) => Some((reason, format!("appends wait, {message}"))),
+        (None, None) => None,
+    }
+}
+
+/// Voters whose disks are full.
+pub(super) fn full(view: &View<'_>) -> Found {
+    let waits =
+        waiting(view).map(|o| format!("{} (it starts when there is space)", view.desired.name.pod(o)));
+    let pods = with_room(view, Room::Full).chain(waits);
+    // A member that has not started trims nothing.
+    let advice = if waiting(view).next().is_some() { FREE } else { GROW };
+    listed(pods).map(|pods| (Reason::DiskFull, format!("disks are full: {pods}; {advice}")))
+}
+
+/// Voters whose disks are nearly full.
+pub(super) fn low(view: &View<'_>) -> Found {
+    let pods = listed(with_room(view, Room::Low))?;
+    Some((Reason::DiskLow, format!("disks are nearly full: {pods}; {GROW}")))
+}
+
+/// Voters whose disks complete no writes.
+pub(super) fn hanging(view: &View<'_>) -> Found {
+    let pods = listed(reports(view).filter(|(_, r)| r.disk_hangs).map(|(o, _)| view.desired.name.pod(o)))?;
+    Some((
+        Reason::DiskHangs,
+        format!("disks complete no writes: {pods}; look at their storage and their nodes"),
+    ))
+}
+
+fn listed(pods: impl Iterator<Item = String>) -> Option<String> {
+    Some(pods.collect::<Vec<_>>().join(", ")).filter(|pods| !pods.is_empty())
+}
+
+fn with_room(view: &View<'_>, room: Room) -> impl Iterator<Item = String> {
+    let found = reports(view).filter(move |(_, r)| r.room == room);
+    found.map(|(o, r)| format!("{} ({} MiB free)", view.desired.name.pod(o), r.free_bytes >> 20))
+}
+
+/// The ordinals and reports of the voters that answer.
+fn reports<'a>(view: &View<'a>) -> impl Iterator<Item = (u32, &'a Report)> + use<'a> {
+    let voters = view.voters();
+    view.observed.reports.iter().filter(move |(_, r)| voters.contains(&r.member)).map(|(o, r)| (*o, r))
+}
+
+/// The ordinals of the voters that wait for space before they start; all that wait if the voters are not known.
+fn waiting(view: &View<'_>) -> impl Iterator<Item = u32> {
+    let voters = view.voters();
+    let votes = move |o: &u32| voters.is_empty() || view.members_at(*o).iter().any(|m| voters.contains(m));
+    view.observed.without_space.iter().copied().filter(votes)
+}
