@@ -97,16 +97,19 @@ fn o26_a_resource_that_cannot_be_read_stops_no_other() {
 }
 
 /// O36: a namespace is being deleted, and the log's objects are gone before the PaxosCluster. The API server takes no new
-/// ones, which is told in its words, and is no fault of the template.
+/// ones, which is told in its words, and is no fault of the template. The log serves for as long as its pod runs.
 #[test]
 fn o36_a_namespace_that_is_being_deleted_is_no_bad_template() {
     let test = Test::new("terminating");
     test.install_operator();
     test.apply_log("log", 1, "");
     test.wait_log("log", 1);
-    let kept = Lent::policy(&test, "DELETE", "paxosclusters", &["delete", "paxos", "log"]);
+    let load = Load::at_sockets(&test, &PODS[..1]);
+    let kept = [("paxosclusters", "log"), ("pods", "log-0")]
+        .map(|(resource, name)| Lent::policy(&test, "DELETE", resource, &["delete", resource, name]));
     test.kubectl(&["delete", "namespace", &test.namespace, "--wait=false"]);
     test.wait_told("Stalled", "Refused", "being terminated");
+    load.ends(&test, &PODS[..1]);
     drop(kept);
     test.wait("the namespace to go", 120, || test.try_kubectl(&["get", "namespace", &test.namespace]).err());
 }

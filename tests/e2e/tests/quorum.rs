@@ -106,7 +106,8 @@ fn o18_a_voter_that_only_the_operator_hears_does_not_count() {
 #[test]
 fn f13_o38_after_a_total_loss_nothing_is_said_to_be_well() {
     let test = log("total");
-    assert_eq!(test.append("log-0", &["lost"]), [1]);
+    // Nothing can be compared after the loss.
+    Load::at_sockets(&test, &PODS[..1]).ends(&test, &PODS);
     let (members, cluster) = (test.members("log"), test.get("paxos", "log")["status"]["clusterId"].clone());
     test.hibernate();
     PODS.iter().for_each(|pod| test.empty_volume(pod));
@@ -123,4 +124,9 @@ fn f13_o38_after_a_total_loss_nothing_is_said_to_be_well() {
         assert_eq!(log["status"]["clusterId"], cluster);
     }
     assert!(test.plugin(&["why", "log"]).contains("It takes no appends"));
+    for pod in PODS {
+        let append = ["exec", pod, "-c", "synod", "--", "synod-sidecar", "append", "--timeout=5", "new"];
+        let refused = test.try_kubectl(&append).expect_err("there is no log").to_string();
+        assert!(refused.contains("belongs to no cluster"), "{refused}");
+    }
 }
