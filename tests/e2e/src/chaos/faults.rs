@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use serde_json::json;
+use serde_json::{Value, json};
 use synod_cluster::{Cluster, Result, run};
 
 use super::Dice;
@@ -50,6 +50,40 @@ pub enum Fault {
     RetentionChanged,
     /// The Secret with the members' certificates is deleted.
     CertificatesDeleted,
+    /// Somebody installs other images of the operator and the sidecar, or those of before again.
+    Upgraded,
+}
+
+/// What people have asked for so far.
+#[derive(Debug)]
+pub struct Wanted {
+    /// The number of the log's members.
+    pub replicas: u64,
+    /// Images of the operator and the sidecar: those that are installed, then those of the next upgrade.
+    versions: [[String; 2]; 2],
+}
+
+impl Wanted {
+    /// Three members of the installed version. Loads the images of another version, which needs all nodes.
+    pub fn at_first(test: &Test) -> Wanted {
+        let installed = ["synod-operator", "synod-sidecar"].map(|name| test.image(name));
+        let next = [
+            test.next_version("synod-operator", "synod-operator-next"),
+            test.next_version("synod-sidecar", "synod-sidecar-next"),
+        ];
+        Wanted { replicas: 3, versions: [installed, next] }
+    }
+
+    /// Installs the other version, and returns the image of its sidecar.
+    fn upgrade(&mut self, test: &Test) -> Result<String> {
+        let [operator, sidecar] = self.versions[1].clone();
+        let variable = json!({ "name": "SYNOD_SIDECAR_IMAGE", "value": sidecar });
+        let container = json!({ "name": "operator", "image": operator, "env": [variable] });
+        let patch = json!({ "spec": { "template": { "spec": { "containers": [container] } } } }).to_string();
+        test.try_kubectl(&["-n", SYSTEM, "patch", "deployment", "synod-operator", "-p", &patch])?;
+        self.versions.swap(0, 1);
+        Ok(sidecar)
+    }
 }
 
 /// What shows that Kubernetes or the operator has reacted to a fault. Until then a status may be of the time before.
@@ -63,11 +97,13 @@ pub enum Reaction {
     Member(String, String),
     /// The node is Ready again.
     Node(String),
+    /// Every pod has the sidecar that is installed.
+    Sidecars,
 }
 
 impl Reaction {
     /// Whether it can be seen, or never will because the pod is not wanted any more.
-    pub fn is_seen(&self, test: &Test, replicas: u64) -> bool {
+    pub fn is_seen(&self, test: &Test, wanted: &Wanted) -> bool {
         let (pod, seen) = match self {
             Reaction::Process(pod, container, old) => {
                 let now = test.cluster.container(&test.namespace, pod, container);
@@ -82,9 +118,15 @@ impl Reaction {
                 (pod, now.get(pod).is_some_and(|now| !now.is_empty() && now != old))
             }
             Reaction::Node(node) => return test.cluster.ready_nodes().contains(node),
+            Reaction::Sidecars => {
+                let [_, sidecar] = &wanted.versions[0];
+                let has_it = |pod: Value| pod["spec"]["initContainers"][0]["image"] == *sidecar;
+                return (0..wanted.replicas)
+                    .all(|n| test.find("pod", &format!("log-{n}")).is_some_and(has_it));
+            }
         };
         let number = pod.rsplit('-').next().and_then(|number| number.parse::<u64>().ok());
-        seen || number.is_none_or(|number| number >= replicas)
+        seen || number.is_none_or(|number| number >= wanted.replicas)
     }
 }
 
@@ -126,7 +168,7 @@ impl Ongoing {
 
 impl Fault {
     /// All of them.
-    pub const ALL: [Fault; 17] = [
+    pub const ALL: [Fault; 18] = [
         Fault::MemberKilled,
         Fault::MemberPaused,
         Fault::ApplicationKilled,
@@ -144,6 +186,7 @@ impl Fault {
         Fault::BadImage,
         Fault::RetentionChanged,
         Fault::CertificatesDeleted,
+        Fault::Upgraded,
     ];
 
     /// What happens, for the log of the run.
@@ -166,6 +209,7 @@ impl Fault {
             Fault::BadImage => "set an image that does not exist",
             Fault::RetentionChanged => "change the retention to",
             Fault::CertificatesDeleted => "delete Secret",
+            Fault::Upgraded => "install the operator and the sidecar of",
         }
     }
 
@@ -177,16 +221,16 @@ impl Fault {
             Fault::MemberKilled | Fault::ApplicationKilled | Fault::OperatorKilled => 180,
             Fault::PodDeleted | Fault::PodForced | Fault::NodeCut | Fault::KubeletStopped => 180,
             Fault::NodeStopped | Fault::DiskEmptied | Fault::CertificatesDeleted => 300,
-            Fault::Scaled | Fault::Rolled | Fault::BadImage => 400,
+            Fault::Scaled | Fault::Rolled | Fault::BadImage | Fault::Upgraded => 400,
         }
     }
 
-    /// Begins the fault. `replicas` is the number of the log's members, which a change updates.
+    /// Begins the fault. A change by a person updates `wanted`.
     ///
     /// # Errors
     /// If it cannot be caused now, for example because the pod does not run.
-    pub fn begin(self, test: &Test, dice: &mut Dice, replicas: &mut u64) -> Result<Ongoing> {
-        let pod = format!("log-{}", dice.below(*replicas));
+    pub fn begin(self, test: &Test, dice: &mut Dice, wanted: &mut Wanted) -> Result<Ongoing> {
+        let pod = format!("log-{}", dice.below(wanted.replicas));
         let (cluster, namespace) = (test.cluster.clone(), test.namespace.clone());
         Ok(match self {
             Fault::MemberKilled | Fault::ApplicationKilled => {
@@ -240,12 +284,13 @@ impl Fault {
                 Ongoing::seen_by(pod.clone(), Reaction::Member(pod, old))
             }
             Fault::Scaled | Fault::Rolled | Fault::BadImage | Fault::RetentionChanged => {
-                self.by_a_person(test, dice, replicas)?
+                self.by_a_person(test, dice, &mut wanted.replicas)?
             }
             Fault::CertificatesDeleted => {
                 test.try_kubectl(&["delete", "secret", "log-tls"])?;
                 Ongoing::done("log-tls")
             }
+            Fault::Upgraded => Ongoing::seen_by(wanted.upgrade(test)?, Reaction::Sidecars),
         })
     }
 
@@ -266,14 +311,14 @@ impl Fault {
     }
 
     fn by_a_person(self, test: &Test, dice: &mut Dice, replicas: &mut u64) -> Result<Ongoing> {
-        let patch = |change: serde_json::Value| {
+        let patch = |change: Value| {
             test.try_kubectl(&["patch", "paxos", "log", "--type=merge", "-p", &change.to_string()]).map(drop)
         };
         let number = dice.below(1_000_000);
         // The API server may be away at the same time.
-        let template = |field: &str, value: serde_json::Value| -> Result<serde_json::Value> {
+        let template = |field: &str, value: Value| -> Result<Value> {
             let text = test.try_kubectl(&["get", "paxos", "log", "-o", "jsonpath={.spec.template}"])?;
-            let mut template: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
+            let mut template: Value = serde_json::from_str(&text).unwrap_or_default();
             template["spec"]["containers"][0][field] = value;
             Ok(json!({ "spec": { "template": template } }))
         };

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::{Duration, Instant};
 
-pub use faults::{Fault, Ongoing};
+pub use faults::{Fault, Ongoing, Wanted};
 
 use crate::Test;
 use crate::load::{Load, now_ms};
@@ -79,7 +79,7 @@ pub fn run(span: Duration, seed: u64) -> Report {
         println!("round {}", report.rounds);
         let test = Test::new("chaos");
         let load = Load::on_three(&test, "");
-        let mut round = Round { test: &test, load: &load, replicas: 3, began };
+        let mut round = Round { test: &test, load: &load, wanted: Wanted::at_first(&test), began };
         let until = span.min(began.elapsed() + ROUND);
         while began.elapsed() < until {
             round.trouble(&mut dice, &mut report);
@@ -95,7 +95,7 @@ pub fn run(span: Duration, seed: u64) -> Report {
 struct Round<'a> {
     test: &'a Test,
     load: &'a Load,
-    replicas: u64,
+    wanted: Wanted,
     began: Instant,
 }
 
@@ -111,7 +111,7 @@ impl Round<'_> {
                 continue;
             }
             // One fault may have made the other impossible: there is no kubectl without an API server.
-            match fault.begin(self.test, dice, &mut self.replicas) {
+            match fault.begin(self.test, dice, &mut self.wanted) {
                 Ok(ongoing) => {
                     self.say(&format!("{} {}", fault.says(), ongoing.victim));
                     under_way.push((fault, ongoing));
@@ -134,7 +134,7 @@ impl Round<'_> {
         let (ended, bound) = (Instant::now(), faults.iter().map(|fault| fault.bound()).sum::<u64>().max(30));
         for reaction in reactions {
             let what = format!("a reaction: {reaction:?}");
-            self.wait(&what, bound, || reaction.is_seen(self.test, self.replicas));
+            self.wait(&what, bound, || reaction.is_seen(self.test, &self.wanted));
         }
         self.wait("the log to be Ready again", bound, || self.is_ready());
         self.load.goes_on(self.test);
@@ -163,7 +163,7 @@ impl Round<'_> {
         let Ok(log) = serde_json::from_str::<serde_json::Value>(&text) else { return false };
         let current = log["status"]["observedGeneration"] == log["metadata"]["generation"];
         let is_ready = condition(&log, "Ready").is_some_and(|c| c["status"] == "True");
-        current && is_ready && log["status"]["voters"] == self.replicas
+        current && is_ready && log["status"]["voters"] == self.wanted.replicas
     }
 
     fn say(&self, text: &str) {
