@@ -48,6 +48,8 @@ spec:
         image: localhost/coredns:1
         imagePullPolicy: Never
         args: [-conf, /etc/coredns/Corefile]
+        # Without a request it gets no processor on a busy machine, and pods find no peer for minutes.
+        resources: {requests: {cpu: 200m}}
         volumeMounts: [{name: config, mountPath: /etc/coredns}]
         readinessProbe: {httpGet: {path: /ready, port: 8181}, periodSeconds: 2}
       volumes: [{name: config, configMap: {name: coredns}}]

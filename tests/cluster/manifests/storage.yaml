@@ -36,4 +36,8 @@ data:
       terminationGracePeriodSeconds: 1
       tolerations: [{operator: Exists}]
       containers:
-      - {name: helper-pod, image: "localhost/busybox:1", imagePullPolicy: IfNotPresent}
+      - name: helper-pod
+        image: localhost/busybox:1
+        imagePullPolicy: IfNotPresent
+        # Without a request it gets no processor on a busy machine.
+        resources: {requests: {cpu: 100m}}
