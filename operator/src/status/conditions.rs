@@ -227,6 +227,12 @@ fn doing(plan: &Plan) -> Reason {
     }
 }
 
+/// Whether a member takes part. A fenced one stays connected to the leader, so one that does not answer the operator must keep
+/// up, too.
+fn is_up(view: &View<'_>, member: MemberId) -> bool {
+    view.works(member) && (view.answers(member) || view.caught_up(member))
+}
+
 fn available(status: &PaxosClusterStatus, view: &View<'_>) -> Says {
     let voters = view.voters();
     let live = voters.intersection(&view.heard).count();
@@ -239,9 +245,7 @@ fn available(status: &PaxosClusterStatus, view: &View<'_>) -> Says {
     if let Some((reason, message)) = disks::stop_appends(view) {
         return says(false, reason, message);
     }
-    // A fenced member stays connected to the leader, so one that does not answer the operator must keep up, too.
-    let takes_part = |m: MemberId| view.works(m) && (view.answers(m) || view.caught_up(m));
-    let active = voters.iter().filter(|m| takes_part(**m)).count();
+    let active = voters.iter().filter(|m| is_up(view, **m)).count();
     let gate = view.no_quorum();
     // Members that have not been told who the others are have lost nothing.
     let forming = status.bootstrap.as_ref().is_some_and(|bootstrap| !bootstrap.done);

@@ -1,5 +1,6 @@
 //! What the conditions say about the voters' disks: nearly full, full, or hanging.
 
+use super::is_up;
 use crate::crd::Reason;
 use crate::observed::{Report, Room};
 use crate::plan::{View, majority};
@@ -16,7 +17,7 @@ const FREE: &str = "raise spec.storage.size, or delete what else has filled the 
 /// quorum, and would be one with better disks. Without this second part a lost quorum would be blamed on a disk.
 pub(super) fn stop_appends(view: &View<'_>) -> Found {
     let voters = view.voters();
-    let up = || voters.intersection(&view.heard);
+    let up = || voters.iter().filter(|m| is_up(view, **m) || view.hidden_leader == Some(**m));
     let cannot_write = |r: &Report| r.room == Room::Full || (r.disk_hangs && !planted!(HungDisksIgnored));
     let writing =
         up().filter(|m| !view.observed.reports.values().any(|r| r.member == **m && cannot_write(r)));

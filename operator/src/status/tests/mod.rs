@@ -357,3 +357,12 @@ fn disks_that_hang_are_told() {
     assert_eq!(says(&of(&world), "Available"), ("False", "DiskHangs"));
     assert_eq!(says(&of(&world), "Ready"), ("False", "DiskHangs"));
 }
+
+/// A voter that starts makes up for no disk that hangs. Found by the simulator's seeds 648 and 882.
+#[test]
+fn a_disk_that_hangs_beside_a_voter_that_starts_is_not_available() {
+    let mut world = World::formed(3);
+    world.stick(1, MemberState::Recovering);
+    world.o.reports.get_mut(&2).unwrap().disk_hangs = true;
+    assert_eq!(says(&of(&world), "Available"), ("False", "DiskHangs"));
+}
