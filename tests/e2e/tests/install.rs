@@ -149,7 +149,9 @@ fn o32_a_second_operator_for_a_namespace_changes_nothing() {
     // One for all namespaces is refused at once if the chart may see the first.
     let all = ["install", "all", "charts/synod", "--set", "crd.install=false"];
     let refused = test.try_helm(&all, &Value::Null).unwrap_err().to_string();
-    assert!(refused.contains(&format!("An operator is installed in namespace {SYSTEM}")), "{refused}");
+    // The chart names the first that it finds, which may be that of the chart's own test.
+    let names = |namespace| refused.contains(&format!("An operator is installed in namespace {namespace}"));
+    assert!(names(SYSTEM) || names("e2e-helm-"), "{refused}");
     test.kubectl(&["scale", "paxos/log", "--replicas=5"]);
     test.wait_log("log", 5);
     test.helm(&["uninstall", "other", "--wait"]);
