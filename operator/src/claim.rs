@@ -5,7 +5,7 @@
 //! `Contested`, for as long as that lease is in use.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::jiff::Timestamp;
@@ -14,6 +14,7 @@ use kube::Api;
 use crate::context::Context;
 use crate::crd::PaxosClusterStatus;
 use crate::error::{Error, code};
+use crate::lock::lock;
 
 /// Seconds after which an operator that has released its lease is taken for uninstalled. A restart takes less.
 const RELEASED_SECONDS: i64 = 60;
@@ -30,8 +31,7 @@ impl Leases {
     fn is_in_use(&self, name: &str, lease: Option<LeaseSpec>, now: Timestamp) -> bool {
         let holder = lease.as_ref().and_then(|lease| lease.holder_identity.as_deref());
         let patience = if holder.is_some_and(|h| !h.is_empty()) { SILENT_SECONDS } else { RELEASED_SECONDS };
-        // A panic under this lock loses what was seen at worst.
-        let mut leases = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut leases = lock(&self.0);
         let seen = leases.entry(name.to_owned()).or_insert_with(|| (lease.clone(), now));
         if seen.0 != lease {
             *seen = (lease, now);

@@ -2,7 +2,7 @@
 //! may be lost at any time.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use k8s_openapi::jiff::Timestamp;
 use kube::Client;
@@ -12,6 +12,7 @@ use uuid::Uuid;
 use crate::claim::Leases;
 use crate::crd::{PaxosCluster, PaxosClusterStatus};
 use crate::dereference::Raw;
+use crate::lock::lock;
 use crate::members::{Dialled, Members};
 use crate::metrics::Metrics;
 use crate::observed::NodeFacts;
@@ -391,11 +392,6 @@ impl Context {
     pub fn succeeded(&self, uid: &str) {
         self.memory(uid, |m| m.failures = 0);
     }
-}
-
-/// A panic under this lock loses one entry of a cache at worst.
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn count(row: &mut (String, u32), what: &str) -> u32 {

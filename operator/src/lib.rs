@@ -36,6 +36,7 @@ pub mod dereference;
 pub mod election;
 pub mod error;
 pub mod http;
+mod lock;
 #[cfg(test)]
 mod looped;
 pub mod manifests;

@@ -1,7 +1,7 @@
 //! The operator's metrics, in the text format of Prometheus.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 use kube::ResourceExt;
 use prometheus_client::encoding::EncodeLabelSet;
@@ -13,6 +13,7 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
 
 use crate::crd::{PaxosCluster, PaxosClusterStatus};
+use crate::lock::lock;
 use crate::plan::GateKind;
 
 /// One label and its value.
@@ -164,11 +165,6 @@ impl Metrics {
             Err(_) => String::new(),
         }
     }
-}
-
-/// A panic under these locks loses a metric at worst.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -7,8 +7,8 @@ use std::sync::Mutex;
 use kube::ResourceExt;
 use kube::runtime::watcher::{Error, Event};
 
-use crate::context::lock;
 use crate::error::code;
+use crate::lock::lock;
 use crate::names::ANNOTATION_TURN;
 
 /// The turns of all clusters, by their UIDs.

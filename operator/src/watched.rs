@@ -6,12 +6,13 @@
 use std::collections::hash_map::DefaultHasher;
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{Hash, Hasher};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use kube::ResourceExt;
 use kube::runtime::watcher::Event;
 
 use crate::build::Kind;
+use crate::lock::lock;
 
 /// Stamp of an object that does not exist.
 const ABSENT: &str = "absent";
@@ -53,7 +54,7 @@ impl Watched {
     /// Processes an event of a watch. `scope` is the namespace that it watches, or empty for all of them.
     pub fn note<K: ResourceExt>(&self, kind: Kind, scope: &str, event: &Event<K>) {
         let key = |object: &K| (object.namespace().unwrap_or_default(), object.name_any());
-        let mut kinds = self.kinds.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kinds = lock(&self.kinds);
         let known = kinds.entry((kind, scope.to_owned())).or_default();
         match event {
             Event::Init => known.pending.clear(),
@@ -82,7 +83,7 @@ impl Watched {
         event: &Event<K>,
         cluster: impl Fn(&K) -> Option<(String, String)>,
     ) {
-        let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut told = lock(&self.told);
         match event {
             Event::Init => {}
             // Objects that were deleted while the watch was interrupted are missing from the new
@@ -104,7 +105,7 @@ impl Watched {
     pub fn count_said<K: ResourceExt>(&self, scope: &str, event: &Event<K>) {
         let key = |cluster: &K| (cluster.namespace().unwrap_or_default(), cluster.name_any());
         if let Event::InitApply(cluster) | Event::Apply(cluster) = event {
-            let mut told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut told = lock(&self.told);
             let before = told.said.insert(key(cluster), said(cluster));
             if matches!(event, Event::Apply(_)) && before == Some(said(cluster)) {
                 return;
@@ -115,7 +116,7 @@ impl Watched {
 
     /// Number of changes reported for a cluster; `None` until every watch has read its list.
     pub fn told(&self, namespace: &str, name: &str) -> Option<u64> {
-        let told = self.told.lock().unwrap_or_else(PoisonError::into_inner);
+        let told = lock(&self.told);
         let covers = |scope: &str| scope.is_empty() || scope == namespace;
         let complete = told.complete.iter().filter(|(_, scope)| covers(scope)).count();
         let count = told.counts.get(&(namespace.to_owned(), name.to_owned()));
@@ -125,7 +126,7 @@ impl Watched {
     /// Replaces the stamp `old` of an object, which a watch has repeated after a newer one, unless the watch has
     /// reported another one since. Nothing else would replace it while the object does not change.
     pub fn correct(&self, kind: Kind, namespace: &str, name: &str, old: &str, stamp: &str) {
-        let mut kinds = self.kinds.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kinds = lock(&self.kinds);
         let key = (namespace.to_owned(), name.to_owned());
         for scope in [namespace, ""] {
             let known = kinds.get_mut(&(kind, scope.to_owned())).and_then(|known| known.stamps.get_mut(&key));
@@ -137,7 +138,7 @@ impl Watched {
 
     /// The stamp of an object, or `absent` if it does not exist; `None` if that is not known.
     pub fn stamp(&self, kind: Kind, namespace: &str, name: &str) -> Option<String> {
-        let kinds = self.kinds.lock().unwrap_or_else(PoisonError::into_inner);
+        let kinds = lock(&self.kinds);
         let own = kinds.get(&(kind, namespace.to_owned()));
         let known = own.or_else(|| kinds.get(&(kind, String::new()))).filter(|k| k.complete)?;
         let stamp = known.stamps.get(&(namespace.to_owned(), name.to_owned()));

@@ -4,7 +4,7 @@
 mod convert;
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -17,6 +17,7 @@ use synod_proto::v1::{Failure, Reason, StatusRequest};
 use thiserror::Error;
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 
+use crate::lock::lock;
 use crate::names::{ClusterId, MemberId, PORT_ADMIN};
 use crate::observed::Report;
 use crate::plan::Change;
@@ -224,8 +225,7 @@ impl Members for Dialled {
 
 impl Dialled {
     fn with<T>(&self, act: impl FnOnce(&mut BTreeMap<String, (Target, AdminClient)>) -> T) -> T {
-        // A panic under this lock loses one connection at worst.
-        act(&mut self.open.lock().unwrap_or_else(PoisonError::into_inner))
+        act(&mut lock(&self.open))
     }
 }
 
