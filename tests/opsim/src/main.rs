@@ -1,5 +1,6 @@
 //! Runs the simulator of the operator: many seeds, or one to be read.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
@@ -8,6 +9,9 @@ use synod_operator::planted::{self, Bug};
 use synod_opsim::run::run;
 use synod_opsim::sweep::{Seeds, sweep};
 use synod_sim::sweep::parse_time;
+
+/// Number of seeds between two lines of progress: about half a minute on two cores.
+const PROGRESS_EVERY: u64 = 200;
 
 /// Runs Synod's operator against a Kubernetes, members and people in memory, by seeds.
 #[derive(Parser, Debug)]
@@ -102,7 +106,12 @@ fn sweep_seeds(arguments: &Sweep, bug: Option<Bug>) -> anyhow::Result<()> {
         threads: arguments.threads.unwrap_or(cores),
         stop: !arguments.all,
     };
+    let (began, done) = (Instant::now(), AtomicU64::new(0));
     let sums = sweep(seeds, &|| planted::plant(bug), &|outcome| {
+        let done = done.fetch_add(1, Ordering::Relaxed) + 1;
+        if done.is_multiple_of(PROGRESS_EVERY) {
+            eprintln!("{:>5} s  {done} seeds", began.elapsed().as_secs());
+        }
         if let Some(violation) = &outcome.violation {
             println!("seed {}: {}: {}", outcome.seed, violation.rule, violation.evidence);
         }
