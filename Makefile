@@ -68,10 +68,10 @@ e2e-programs: rust
 
 # Tests that wait for real clusters far more than they compute: more of them run at once than there are cores.
 WAITING := package(synod-e2e) or package(synod-conformance)
-# The operator's failure modes under load, the recipes' pods and the plugin take minutes each: each commit has another third
+# The operator's failure modes under load, the recipes' pods and the plugin take minutes each: each commit has another sixth
 # of them, `make e2e` has all.
 MODES := package(synod-e2e) and binary(/^(another|cases|certificates|day_two|edits|elsewhere|failure_modes|placement|plugin|quorum|recipes|upgrades|waiting)$$/)
-THIRD = $(shell echo $$(( 0x$$(git rev-parse --short=7 HEAD 2> /dev/null || echo 0) % 3 + 1 )))
+SIXTH = $(shell echo $$(( 0x$$(git rev-parse --short=7 HEAD 2> /dev/null || echo 0) % 6 + 1 )))
 BEGAN := $(shell date +%s)
 RUN := $(NEXTEST) nextest run --workspace --all-targets --locked --no-fail-fast
 
@@ -92,7 +92,7 @@ test: verify programs ## Everything: verify, unit, protocol, simulation, integra
 	  $(CLUSTER) images --load test; \
 	  $(RUN) --test-threads 4 -E '($(WAITING)) and not ($(MODES))' || failed=1; \
 	  if [ "$$(( $$(date +%s) - $(BEGAN) ))" -lt 4200 ]; then \
-	    $(RUN) --test-threads 4 -E '$(MODES)' --partition 'slice:$(THIRD)/3' || failed=1; \
+	    $(RUN) --test-threads 4 -E '$(MODES)' --partition 'slice:$(SIXTH)/6' || failed=1; \
 	  else echo 'NOT RUN, since 70 minutes are over: the failure modes on Kubernetes. make e2e runs them all.'; fi; \
 	  exit "$$failed"
 
