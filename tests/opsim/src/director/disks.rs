@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
-use synod_operator::names::{ANNOTATION_REPLACE, LABEL_RETIRED, MemberId};
+use synod_operator::names::{ANNOTATION_MEMBER, ANNOTATION_REPLACE, LABEL_RETIRED, MemberId};
 
 use super::Director;
 use crate::api::{CLAIMS, CLUSTER, PODS};
@@ -70,7 +70,7 @@ impl Director {
     }
 }
 
-/// The annotation of claims that a person made without copying the operator's marks.
+/// The annotation of claims that a person made without the operator's marks.
 pub const BY_HAND: &str = "example.com/by-hand";
 
 /// Swaps the volumes of two pods as a user has to: a bound claim cannot get another volume, so both claims are
@@ -87,9 +87,13 @@ fn swap_volumes(world: &mut World, first: &str, second: &str) -> Option<()> {
         world.server.remove(&path(pod));
         let mut metadata = own["metadata"].clone();
         if let (Some(fields), false) = (metadata.as_object_mut(), copies) {
-            fields.insert("annotations".into(), json!({ BY_HAND: "yes" }));
+            fields.remove("annotations");
             fields.remove("ownerReferences");
             fields["labels"].as_object_mut()?.remove(LABEL_RETIRED);
+        }
+        // The marks were not copied, or the operator had not written any yet (seed 3370).
+        if metadata["annotations"][ANNOTATION_MEMBER].is_null() {
+            metadata["annotations"][BY_HAND] = "yes".into();
         }
         let claim = json!({ "metadata": metadata, "spec": other["spec"], "status": other["status"] });
         world.server.make(&path(pod), claim);

@@ -11,6 +11,8 @@ use crate::rules::{Violation, is_available, is_ready};
 pub(super) const PEACE: i64 = 3_600;
 /// Time for which everything must then stay unchanged, in seconds.
 const REST: i64 = 45;
+/// Time after which a person does what the status asks for, in seconds.
+pub(super) const HELP_AFTER: i64 = 300;
 
 impl Run {
     fn status(&self) -> &Value {
@@ -84,12 +86,11 @@ impl Run {
         }
         let end = self.world.now + PEACE * 1_000;
         while self.world.now < end && self.rules.broken.is_none() && !self.is_destroyed() {
-            self.live_until(end.min(self.world.now + 300_000), true).await;
+            self.live_until(end.min(self.world.now + HELP_AFTER * 1_000), true).await;
             if self.is_whole() {
                 break;
             }
-            let help = self.director.help(&mut self.world, &mut self.rules);
-            self.say(help.into_iter().collect());
+            self.help();
         }
         if self.is_destroyed() {
             self.live_until(self.world.now + 120_000, false).await;
@@ -114,6 +115,12 @@ impl Run {
             self.fail("what is whole stays whole", is_ready(&self.world).err().unwrap_or_default());
         }
         false
+    }
+
+    /// Has a person do what only a person may do, if there is such a thing.
+    pub(super) fn help(&mut self) {
+        let help = self.director.help(&mut self.world, &mut self.rules);
+        self.say(help.into_iter().collect());
     }
 
     /// Fails the run unless everything matches the spec.

@@ -4,7 +4,7 @@
 use serde_json::{Value, json};
 
 use super::Run;
-use super::peace::PEACE;
+use super::peace::{HELP_AFTER, PEACE};
 use crate::api::{CLUSTER, PODS};
 use crate::director::Refusal;
 
@@ -40,7 +40,13 @@ impl Run {
         self.world.server.edit(CLUSTER, &patch);
         self.rules.note(&self.world);
         let end = self.world.now + PEACE * 1_000;
+        let mut helped = self.world.now;
         while self.rules.broken.is_none() && self.members() != wanted {
+            // A log that grows may meet a kept claim whose node is gone. Under `Manual` only a person gives it up (seed 3077).
+            if self.world.now >= helped + HELP_AFTER * 1_000 {
+                helped = self.world.now;
+                self.help();
+            }
             if self.world.now >= end {
                 let evidence =
                     format!("{} of {wanted} members while {method} {path} is refused", self.members());
