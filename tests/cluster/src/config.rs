@@ -7,7 +7,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::layout::{Kubernetes, Layout, Node};
+use crate::layout::{Layout, Node};
 use crate::policies::QUEUE;
 
 /// Names of the images that every node needs before anything else runs.
@@ -62,10 +62,11 @@ pub(crate) fn api_server(layout: &Layout) -> Vec<String> {
         // The storage provisioner and Kubernetes' own tests need it; Synod's namespaces do not allow it.
         flag("allow-privileged", true),
     ];
-    if layout.inside.kubernetes == Kubernetes::V1_33 {
+    let version = layout.inside.kubernetes.mutating_policy_version();
+    if version != "v1" {
         // Tests imitate platforms with such policies, which are generally available in 1.36.
         args.push(flag("feature-gates", "MutatingAdmissionPolicy=true"));
-        args.push(flag("runtime-config", "admissionregistration.k8s.io/v1alpha1=true"));
+        args.push(flag("runtime-config", format!("admissionregistration.k8s.io/{version}=true")));
     }
     args
 }

@@ -27,13 +27,27 @@ pub const MAX_NODES: u8 = 20;
 /// The minor versions of Kubernetes that a cluster can run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ValueEnum)]
 pub enum Kubernetes {
-    /// The usual one
+    /// The newest that conda-forge has prebuilt
     #[default]
+    #[value(name = "1.34")]
+    V1_34,
+    /// The newest that Synod is tested on; built from source
     #[value(name = "1.36")]
     V1_36,
-    /// The oldest that Synod's chart allows
+    /// The oldest that Synod's chart allows; built from source
     #[value(name = "1.33")]
     V1_33,
+}
+
+impl Kubernetes {
+    /// The API version of MutatingAdmissionPolicy.
+    pub fn mutating_policy_version(self) -> &'static str {
+        match self {
+            Kubernetes::V1_33 => "v1alpha1",
+            Kubernetes::V1_34 => "v1beta1",
+            Kubernetes::V1_36 => "v1",
+        }
+    }
 }
 
 impl fmt::Display for Kubernetes {

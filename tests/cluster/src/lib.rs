@@ -35,5 +35,5 @@ pub use config::{BUSYBOX_IMAGE, COREDNS_IMAGE, PAUSE_IMAGE};
 pub use error::{Error, Output, Result};
 pub use faults::{Container, Exec};
 pub use layout::{Inside, Kubernetes, Layout, Link, MAX_NODES, Node, find_root};
-pub use programs::{KUBERNETES_VERSION, Programs, SETS, Set, cache_dir};
+pub use programs::{Programs, cache_dir};
 pub use progress::{Progress, Step};

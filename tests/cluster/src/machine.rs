@@ -7,7 +7,7 @@ use serde::Serialize;
 
 use crate::config::CNI_PLUGINS;
 use crate::error::{Error, Result};
-use crate::programs::{NEEDED, Programs};
+use crate::programs::Programs;
 use crate::progress::Step;
 use crate::run;
 
@@ -60,8 +60,8 @@ pub fn doctor() -> Vec<Check> {
         let missing = programs.missing_for_cluster();
         let names: Vec<&str> = missing.iter().map(|set| set.name).collect();
         match names.len() {
-            0 => format!("all {} in the cache", NEEDED.len()),
-            _ => format!("to be built by the next `up` or by `programs`: {}", names.join(", ")),
+            0 => "all in the cache".to_owned(),
+            _ => format!("to be installed by the next `up` or by `programs`: {}", names.join(", ")),
         }
     });
     checks.push(check("Kubernetes programs", built));

@@ -14,8 +14,8 @@ use synod_cluster::{
 /// A real Kubernetes on this machine, without Docker: a control plane and some nodes, each in
 /// namespaces of its own.
 ///
-/// `up` installs and builds what is missing (the first time takes about ten minutes on two
-/// processors), `down` removes every process, mount, link and namespace again. Both may be repeated
+/// `up` installs and builds what is missing (the first time takes some minutes, and a quarter of
+/// an hour without micromamba), `down` removes every process, mount, link and namespace again. Both may be repeated
 /// at any time, also after an interrupt.
 #[derive(Parser)]
 #[command(name = "synod-cluster", version, max_term_width = 80)]
@@ -47,7 +47,7 @@ struct Which {
 
 #[derive(Args)]
 struct Version {
-    /// The version of Kubernetes. Another than the usual one is built when it is first needed
+    /// The version of Kubernetes. It is installed when it is first needed
     #[arg(long, value_name = "VERSION", value_enum, default_value_t)]
     kubernetes: Kubernetes,
 }
@@ -113,7 +113,7 @@ enum Action {
         #[arg(long, conflicts_with = "release")]
         no_build: bool,
     },
-    /// Build the Kubernetes programs that are not in the cache
+    /// Install the Kubernetes programs that are not in the cache
     Programs(Version),
     /// Say what this machine lacks, and how to get it; changes nothing
     Doctor,
@@ -176,7 +176,7 @@ fn run(cli: &Cli) -> Result<ExitCode> {
         Action::Programs(version) => {
             let programs = Programs::cached_for(version.kubernetes)?;
             programs.ensure_all(&progress)?;
-            print(cli, &programs.search_path(), || "all programs are built".into());
+            print(cli, &programs.search_path(), || "all programs are installed".into());
         }
         Action::Doctor => {
             let checks = machine::doctor();

@@ -12,7 +12,6 @@ use crate::error::Result;
 use crate::layout::Node;
 use crate::network::in_namespace;
 use crate::process::wait_until;
-use crate::programs::Programs;
 use crate::progress::Progress;
 use crate::run;
 
@@ -25,7 +24,7 @@ impl Cluster {
     /// # Errors
     /// If a program cannot be built or does not start, or a rule cannot be set.
     pub fn policies_enforce(&self) -> Result<()> {
-        Programs::cached()?.ensure_all(&Progress::silent())?;
+        self.programs().ensure_all(&Progress::silent())?;
         for node in self.nodes() {
             let process = self.components().policies(node);
             process.ensure(self.layout())?;

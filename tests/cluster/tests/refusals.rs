@@ -17,6 +17,7 @@ fn said(output: &Output) -> String {
 }
 
 #[test]
+#[ignore = "suite: process"]
 fn a_user_who_is_not_root_is_told_to_be() {
     // In a user namespace without a mapping, no user is root.
     let output =
@@ -26,6 +27,7 @@ fn a_user_who_is_not_root_is_told_to_be() {
 }
 
 #[test]
+#[ignore = "suite: process"]
 fn addresses_in_use_are_named_and_nothing_is_changed() {
     let script = "ip link add taken type bridge && ip address add 10.255.254.1/24 dev taken && \
                   \"$1\" up --name refused --link 10.255.254.4/30; status=$?; ip -o link >&2; exit $status";
@@ -40,6 +42,7 @@ fn addresses_in_use_are_named_and_nothing_is_changed() {
 }
 
 #[test]
+#[ignore = "suite: process"]
 fn a_cluster_with_another_kubernetes_is_named_and_kept() {
     let root = find_root(Path::new(env!("CARGO_MANIFEST_DIR"))).unwrap();
     let run = Layout::new(&root, "refused", None).unwrap().run;
@@ -50,7 +53,7 @@ fn a_cluster_with_another_kubernetes_is_named_and_kept() {
     let mut unshare = Command::new("unshare");
     unshare.args(["--mount", "sh", "-c", script, "sh", program()]).arg(run).arg(about);
     let text = said(&unshare.output().unwrap());
-    assert!(text.contains("`refused` runs Kubernetes 1.36, not 1.33"), "{text}");
+    assert!(text.contains("`refused` runs Kubernetes 1.34, not 1.33"), "{text}");
     assert!(text.contains("`synod-cluster down --name refused`") && text.ends_with("about.json\n"), "{text}");
 }
 
@@ -64,7 +67,7 @@ fn wrong_arguments_are_refused() {
         (&["status", "--name", "absent"], "start it with `synod-cluster up --name absent`"),
         (&["down", "--root", "/"], "is in no checkout"),
         (&["up", "--unknown"], "unexpected argument"),
-        (&["up", "--kubernetes", "1.2"], "possible values: 1.36, 1.33"),
+        (&["up", "--kubernetes", "1.2"], "possible values: 1.34, 1.36, 1.33"),
     ] {
         let output = Command::new(program()).args(args).output().unwrap();
         let text = said(&output);
@@ -73,6 +76,7 @@ fn wrong_arguments_are_refused() {
 }
 
 #[test]
+#[ignore = "suite: process"]
 fn taking_down_what_is_not_there_is_no_error() {
     let output = Command::new(program()).args(["down", "--name", "absent", "--quiet"]).output().unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

@@ -39,14 +39,13 @@ fn user_of_a_pod(test: &Test, wanted: Option<i64>) -> synod_cluster::Result<Valu
 /// O23: a platform assigns users and groups and refuses others, as OpenShift does. A log that wants its own user says so in
 /// the platform's words; with `podSecurity: Platform` it runs as the one it gets, and so does the operator by the chart.
 #[test]
+#[ignore = "suite: e2e"]
 fn o23_a_platform_that_assigns_users_runs_log_and_operator() {
     let test = Test::new("platform");
     test.install_operator();
-    let mut policies = PLATFORM.replace("NAMESPACE", &test.namespace);
-    if test.cluster.layout().inside.kubernetes == Kubernetes::V1_33 {
-        // There, mutating policies are an alpha feature, which the cluster has switched on.
-        policies = policies.replace("/v1\nkind: Mutating", "/v1alpha1\nkind: Mutating");
-    }
+    let version = test.cluster.layout().inside.kubernetes.mutating_policy_version();
+    let policies = PLATFORM.replace("NAMESPACE", &test.namespace);
+    let policies = policies.replace("/v1\nkind: Mutating", &format!("/{version}\nkind: Mutating"));
     let _policies = Lent::new(&test, policies);
     test.wait("the platform to assign users", 60, || {
         let assigned = user_of_a_pod(&test, None).is_ok_and(|user| user == FIRST);
@@ -78,6 +77,7 @@ fn o23_a_platform_that_assigns_users_runs_log_and_operator() {
 /// Limits and a quota that the log does not fit in are told in the API server's words. When it fits, it is formed without
 /// further help.
 #[test]
+#[ignore = "suite: e2e"]
 fn a_log_that_fits_no_quota_says_so_and_is_formed_when_it_does() {
     let test = Test::new("quota");
     test.install_operator();
@@ -126,7 +126,8 @@ impl Drop for Zones<'_> {
 
 /// In three zones, the voters are in three, and the status names them where Kubernetes labels pods with their zones.
 #[test]
-fn voters_are_in_three_zones_and_the_status_names_them() {
+#[ignore = "suite: e2e"]
+fn alone_voters_are_in_three_zones_and_the_status_names_them() {
     let test = Test::new("zones");
     test.install_operator();
     let _zones = Zones::new(&test);
@@ -139,7 +140,7 @@ fn voters_are_in_three_zones_and_the_status_names_them() {
         let node = test.node_of(member["pod"].as_str().expect("a member has a pod"));
         let zone = match test.cluster.layout().inside.kubernetes {
             Kubernetes::V1_36 => json!(format!("zone-of-{node}")),
-            Kubernetes::V1_33 => Value::Null,
+            Kubernetes::V1_33 | Kubernetes::V1_34 => Value::Null,
         };
         assert_eq!(member["zone"], zone);
         nodes.insert(node);
@@ -169,6 +170,7 @@ impl Drop for Enforced<'_> {
 /// The namespaces of operator and log deny by default. With the policy that is shipped and `networkPolicy` the log is formed,
 /// and others reach nothing but the health port.
 #[test]
+#[ignore = "suite: e2e"]
 fn alone_a_log_is_formed_where_the_network_denies_by_default() {
     let test = Test::new("deny");
     test.install_operator();
@@ -233,6 +235,7 @@ fn difference(test: &Test, manifest: &str) -> String {
 /// GitOps: neither the API server nor the operator changes what was applied, and the health is that of kstatus, also of a
 /// hibernated log.
 #[test]
+#[ignore = "suite: e2e"]
 fn gitops_sees_no_difference_and_the_health() {
     let test = Test::new("gitops");
     test.install_operator();

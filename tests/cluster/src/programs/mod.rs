@@ -1,11 +1,11 @@
-//! The Kubernetes programs, built from one Go module and kept in the user's cache directory.
+//! Installs the Kubernetes programs in the user's cache directory.
 //!
-//! Kubernetes, etcd, containerd, CoreDNS, Helm and the storage provisioner share a go.mod, so that their
-//! common packages (two of five) are compiled once. The module's files are embedded in this program. The
-//! cache's key, a hash of them and of the build's flags, therefore belongs to the code that uses it, and
-//! a fresh clone on the same machine finds what an older clone built. The programs are built in a
-//! temporary directory, which is renamed when all of them are complete: an interrupted build is never
-//! taken for a complete one.
+//! A set of programs comes from conda-forge if it is there and the machine has micromamba; otherwise it is built
+//! from a Go module whose files are embedded in this program. The cache's key is a hash of these files, of the
+//! build's flags and of the packages' versions, so a fresh clone on the same machine finds what an older clone
+//! installed. A set is installed in a temporary directory, which is renamed when it is complete.
+
+mod sets;
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -19,117 +19,7 @@ use crate::layout::{Kubernetes, hex};
 use crate::lock::Lock;
 use crate::progress::Progress;
 use crate::run;
-
-/// The version of Kubernetes that clusters run unless they ask for another.
-pub const KUBERNETES_VERSION: &str = "v1.36.3";
-
-/// Programs that are built together.
-pub struct Set {
-    /// Name of the set in messages and in the cache.
-    pub name: &'static str,
-    /// The version of its main module.
-    pub version: &'static str,
-    /// The module's files: their paths and content.
-    files: &'static [(&'static str, &'static str)],
-    /// Variables that the linker sets. Without them, programs report no version, and clients
-    /// misjudge what they support.
-    stamps: &'static [(&'static str, &'static str)],
-    packages: &'static [&'static str],
-    /// The resulting programs, named by the last part of their package's path (without a version
-    /// suffix such as `v3`).
-    pub programs: &'static [&'static str],
-    /// Number of compiled packages, measured once and used only to show progress.
-    size: usize,
-}
-
-/// All sets but [`OTHERS`].
-pub const SETS: &[Set] = &[KUBERNETES, POLICIES];
-
-/// The sets that every cluster needs.
-pub(crate) const NEEDED: &[Set] = &[KUBERNETES];
-
-/// Other minor versions of Kubernetes. In clusters that ask for one, its programs replace those of [`KUBERNETES`]. They are
-/// built for such clusters only.
-const OTHERS: &[(Kubernetes, Set)] = &[(Kubernetes::V1_33, KUBERNETES_1_33)];
-
-const KUBERNETES: Set = Set {
-    name: "kubernetes",
-    version: KUBERNETES_VERSION,
-    files: &[
-        ("go.mod", include_str!("../programs/go.mod")),
-        ("go.sum", include_str!("../programs/go.sum")),
-        ("coredns/main.go", include_str!("../programs/coredns/main.go")),
-    ],
-    stamps: &[
-        ("k8s.io/component-base/version.gitVersion", KUBERNETES_VERSION),
-        ("github.com/containerd/containerd/v2/version.Version", "v2.3.8"),
-        ("helm.sh/helm/v4/internal/version.version", "v4.2.4"),
-    ],
-    packages: &[
-        "k8s.io/kubernetes/cmd/kube-apiserver",
-        "k8s.io/kubernetes/cmd/kube-controller-manager",
-        "k8s.io/kubernetes/cmd/kube-scheduler",
-        "k8s.io/kubernetes/cmd/kubelet",
-        "k8s.io/kubernetes/cmd/kube-proxy",
-        "k8s.io/kubernetes/cmd/kubectl",
-        "github.com/containerd/containerd/v2/cmd/containerd",
-        "github.com/containerd/containerd/v2/cmd/containerd-shim-runc-v2",
-        "github.com/containerd/containerd/v2/cmd/ctr",
-        "go.etcd.io/etcd/server/v3",
-        "go.etcd.io/etcd/etcdctl/v3",
-        "github.com/rancher/local-path-provisioner",
-        "helm.sh/helm/v4/cmd/helm",
-        "./coredns",
-    ],
-    programs: &[
-        "kube-apiserver",
-        "kube-controller-manager",
-        "kube-scheduler",
-        "kubelet",
-        "kube-proxy",
-        "kubectl",
-        "containerd",
-        "containerd-shim-runc-v2",
-        "ctr",
-        "server",
-        "etcdctl",
-        "local-path-provisioner",
-        "helm",
-        "coredns",
-    ],
-    size: 3_600,
-};
-
-/// Number of programs that come from Kubernetes itself. They are the first in [`KUBERNETES`].
-const OWN: usize = 6;
-
-const KUBERNETES_1_33: Set = Set {
-    name: "kubernetes",
-    version: "v1.33.13",
-    files: &[
-        ("go.mod", include_str!("../programs/kubernetes-1.33/go.mod")),
-        ("go.sum", include_str!("../programs/kubernetes-1.33/go.sum")),
-    ],
-    stamps: &[("k8s.io/component-base/version.gitVersion", "v1.33.13")],
-    packages: KUBERNETES.packages.split_at(OWN).0,
-    programs: KUBERNETES.programs.split_at(OWN).0,
-    size: 2_400,
-};
-
-/// What enforces NetworkPolicies, which only their tests need. Its module has the versions of the first one, so little is compiled a second time.
-const POLICIES: Set = Set {
-    name: "network-policies",
-    version: "v0.7.0",
-    files: &[
-        ("go.mod", include_str!("../programs/policies/go.mod")),
-        ("go.sum", include_str!("../programs/policies/go.sum")),
-        ("main.go", include_str!("../programs/policies/main.go")),
-    ],
-    stamps: &[],
-    packages: &["./"],
-    programs: &["policies"],
-    size: 900,
-};
+use sets::{HELM, POLICIES, RUNTIME, Set};
 
 /// The user's cache folder for Synod: `$XDG_CACHE_HOME/synod`, by default `~/.cache/synod`.
 ///
@@ -169,79 +59,103 @@ impl Programs {
 
     /// The file of one program. Panics if no set has it, because names are constants of this crate.
     pub fn path(&self, program: &str) -> PathBuf {
-        let set = self.own_and(SETS).find(|set| set.programs.contains(&program));
+        let set = self.all().find(|set| set.programs.contains(&program));
         let set = set.unwrap_or_else(|| panic!("no set of programs has `{program}`"));
         self.place(set).join(program)
     }
 
     /// The directories of all sets, for the `PATH` of a process.
     pub fn search_path(&self) -> String {
-        let folders: Vec<String> =
-            self.own_and(SETS).map(|set| self.place(set).display().to_string()).collect();
+        let folders: Vec<String> = self.all().map(|set| self.place(set).display().to_string()).collect();
         format!("{}:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", folders.join(":"))
     }
 
-    /// The sets that are not built yet.
-    pub fn missing(&self) -> Vec<&'static Set> {
-        self.missing_of(SETS)
-    }
-
-    /// The sets that a cluster needs and that are not built yet.
+    /// The sets that a cluster needs and that are not installed yet.
     pub(crate) fn missing_for_cluster(&self) -> Vec<&'static Set> {
-        self.missing_of(NEEDED)
+        self.needed().filter(|set| !self.is_installed(set)).collect()
     }
 
-    fn missing_of(&self, sets: &'static [Set]) -> Vec<&'static Set> {
-        let is_built =
-            |set: &&Set| set.programs.iter().all(|program| self.place(set).join(program).is_file());
-        self.own_and(sets).filter(|set| !is_built(set)).collect()
+    fn is_installed(&self, set: &Set) -> bool {
+        set.programs.iter().all(|program| self.place(set).join(program).is_file())
     }
 
-    /// The set of this version of Kubernetes, unless it is the usual one, and then these.
-    fn own_and(&self, sets: &'static [Set]) -> impl Iterator<Item = &'static Set> {
-        let own = OTHERS.iter().find(|(kubernetes, _)| *kubernetes == self.kubernetes);
-        own.map(|(_, set)| set).into_iter().chain(sets)
+    /// The sets that every cluster needs.
+    fn needed(&self) -> impl Iterator<Item = &'static Set> {
+        [sets::kubernetes(self.kubernetes), &RUNTIME, &HELM].into_iter()
+    }
+
+    fn all(&self) -> impl Iterator<Item = &'static Set> {
+        self.needed().chain([&POLICIES])
     }
 
     /// Hash of everything from which the programs are built.
     pub fn key(&self) -> String {
-        let keys: String = self.own_and(SETS).map(key).collect();
+        let keys: String = self.all().map(key).collect();
         hex(&Sha256::digest(keys)[..6])
     }
 
-    /// Builds what every cluster needs and is missing. Two simultaneous runs wait for each other.
+    /// Installs what every cluster needs and is missing. Two simultaneous runs wait for each other.
     ///
     /// # Errors
     /// The error of the first set that cannot be built, with the log of its build.
     pub fn ensure(&self, progress: &Progress) -> Result<()> {
-        self.ensure_sets(NEEDED, progress)
+        self.ensure_sets(self.needed(), progress)
     }
 
-    /// Builds all that is missing, also what only some tests need, but no other version of Kubernetes than this one.
+    /// Installs all that is missing, also what only some tests need, but no other version of Kubernetes than this one.
     ///
     /// # Errors
     /// As [`Programs::ensure`].
     pub fn ensure_all(&self, progress: &Progress) -> Result<()> {
-        self.ensure_sets(SETS, progress)
+        self.ensure_sets(self.all(), progress)
     }
 
-    fn ensure_sets(&self, sets: &'static [Set], progress: &Progress) -> Result<()> {
-        if self.missing_of(sets).is_empty() {
-            return Ok(());
-        }
-        fs::create_dir_all(&self.dir).at("create", &self.dir)?;
-        let _lock = Lock::wait(&self.dir.join("lock"))?;
-        for set in self.missing_of(sets) {
-            let log = self.dir.join(format!("{}-{}.log", set.name, set.version));
-            let name = format!("Build {} {} (once)", set.name, set.version);
-            progress.step(&name, Some(log.clone()), |step| {
-                self.build(set, &log, |done, package| {
-                    let percent = (done * 100 / set.size).min(99);
-                    step.at(&format!("{percent}% {package}"));
-                })
-            })?;
+    fn ensure_sets(&self, sets: impl Iterator<Item = &'static Set>, progress: &Progress) -> Result<()> {
+        for set in sets.filter(|set| !self.is_installed(set)) {
+            fs::create_dir_all(&self.dir).at("create", &self.dir)?;
+            let _lock = Lock::wait(&self.dir.join("lock"))?;
+            // Another run may have held the lock to install the same set.
+            if !self.is_installed(set) {
+                self.install(set, progress)?;
+            }
         }
         Ok(())
+    }
+
+    fn install(&self, set: &Set, progress: &Progress) -> Result<()> {
+        let what = format!("{} {} (once)", set.name, set.version);
+        if !set.prebuilt.is_empty() && run::output(Command::new("micromamba").arg("--version")).is_ok() {
+            match progress.step(&format!("Download {what}"), None, |_| self.download(set)) {
+                Ok(()) => return Ok(()),
+                Err(error) => progress.note(&format!("{error}; building it from source instead")),
+            }
+        }
+        let log = self.dir.join(format!("{}-{}.log", set.name, set.version));
+        progress.step(&format!("Build {what}"), Some(log.clone()), |step| {
+            self.build(set, &log, |done, package| {
+                let percent = (done * 100 / set.size).min(99);
+                step.at(&format!("{percent}% {package}"));
+            })
+        })
+    }
+
+    fn download(&self, set: &Set) -> Result<()> {
+        let place = self.place(set);
+        let partial = place.with_extension("partial");
+        let prefix = partial.join("conda");
+        let _ = fs::remove_dir_all(&partial);
+        let mut command = Command::new("micromamba");
+        // The programs need only the machine's C library.
+        command.args(["create", "--quiet", "--yes", "--no-deps", "--always-copy"]);
+        command.args(["--override-channels", "--channel", "conda-forge", "--prefix"]);
+        run::output(command.arg(&prefix).args(set.prebuilt))?;
+        for program in set.programs {
+            let file = prefix.join("bin").join(program);
+            fs::rename(&file, partial.join(program)).at("move", &file)?;
+        }
+        let _ = fs::remove_dir_all(&prefix);
+        let _ = fs::remove_dir_all(&place);
+        fs::rename(&partial, &place).at("rename to", &place)
     }
 
     fn place(&self, set: &Set) -> PathBuf {
@@ -321,7 +235,9 @@ fn key(set: &Set) -> String {
         hash.update(part);
         hash.update([0]);
     }
-    for part in arguments(set).iter().map(String::as_str).chain(set.packages.iter().copied()) {
+    for part in
+        arguments(set).iter().map(String::as_str).chain(set.packages.iter().chain(set.prebuilt).copied())
+    {
         hash.update(part);
         hash.update([0]);
     }
@@ -343,21 +259,19 @@ mod tests {
     #[test]
     fn every_program_is_found_by_its_name() {
         for programs in all_versions(Path::new("/cache")) {
-            let mut seen = Vec::new();
-            for set in programs.own_and(SETS) {
+            for set in programs.all() {
                 assert_eq!(set.programs.len(), set.packages.len(), "{} {}", set.name, set.version);
-                for program in set.programs.iter().filter(|program| !seen.contains(program)) {
+                for program in set.programs {
                     let path = programs.path(program);
                     assert!(path.starts_with(programs.place(set)), "{}", path.display());
                 }
-                seen.extend(set.programs);
             }
         }
     }
 
     #[test]
     fn the_module_asks_for_the_versions_named_here() {
-        for set in SETS.iter().chain(OTHERS.iter().map(|(_, set)| set)) {
+        for set in all_versions(Path::new("/cache")).iter().flat_map(Programs::all) {
             let (_, module) = set.files[0];
             for (variable, version) in set.stamps {
                 let asked = module.lines().any(|line| line.contains(&format!(" {version}")));
@@ -391,10 +305,8 @@ mod tests {
     fn nothing_is_taken_for_built_in_an_empty_cache() {
         let folder = tempfile::tempdir().unwrap();
         for programs in all_versions(folder.path()) {
-            // Another version is built only for those who ask for it.
-            let own = usize::from(programs.kubernetes != Kubernetes::default());
-            assert_eq!(programs.missing().len(), SETS.len() + own);
-            assert_eq!(programs.missing_for_cluster().len(), NEEDED.len() + own);
+            let missing: Vec<&str> = programs.missing_for_cluster().iter().map(|set| set.name).collect();
+            assert_eq!(missing, ["kubernetes", "runtime", "helm"]);
         }
     }
 }

@@ -1,0 +1,144 @@
+//! Which programs a cluster runs, in which versions, and where they come from.
+
+use crate::layout::Kubernetes;
+
+/// Programs that are installed together.
+pub(crate) struct Set {
+    /// Name of the set in messages and in the cache.
+    pub(crate) name: &'static str,
+    /// The version of its main module.
+    pub(super) version: &'static str,
+    /// conda-forge packages that contain the programs, as `NAME=VERSION`. Empty: they are always built from source.
+    pub(super) prebuilt: &'static [&'static str],
+    /// The Go module's files: their paths and content.
+    pub(super) files: &'static [(&'static str, &'static str)],
+    /// Variables that the linker sets. Without them, programs report no version, and clients
+    /// misjudge what they support.
+    pub(super) stamps: &'static [(&'static str, &'static str)],
+    pub(super) packages: &'static [&'static str],
+    /// The resulting programs, named by the last part of their package's path (without a version
+    /// suffix such as `v3`).
+    pub(super) programs: &'static [&'static str],
+    /// Approximate number of compiled packages, used only to show progress.
+    pub(super) size: usize,
+}
+
+/// The control plane, kubelet, kube-proxy and kubectl of one version.
+pub(super) fn kubernetes(version: Kubernetes) -> &'static Set {
+    match version {
+        Kubernetes::V1_33 => &KUBERNETES_1_33,
+        Kubernetes::V1_34 => &KUBERNETES_1_34,
+        Kubernetes::V1_36 => &KUBERNETES_1_36,
+    }
+}
+
+/// One module for several sets, so that Go compiles their common packages once.
+const SHARED_MODULE: &[(&str, &str)] = &[
+    ("go.mod", include_str!("../../programs/go.mod")),
+    ("go.sum", include_str!("../../programs/go.sum")),
+    ("coredns/main.go", include_str!("../../programs/coredns/main.go")),
+];
+
+const KUBERNETES_1_36: Set = Set {
+    name: "kubernetes",
+    version: "v1.36.3",
+    prebuilt: &[],
+    files: SHARED_MODULE,
+    stamps: &[("k8s.io/component-base/version.gitVersion", "v1.36.3")],
+    packages: &[
+        "k8s.io/kubernetes/cmd/kube-apiserver",
+        "k8s.io/kubernetes/cmd/kube-controller-manager",
+        "k8s.io/kubernetes/cmd/kube-scheduler",
+        "k8s.io/kubernetes/cmd/kubelet",
+        "k8s.io/kubernetes/cmd/kube-proxy",
+        "k8s.io/kubernetes/cmd/kubectl",
+    ],
+    programs: &[
+        "kube-apiserver",
+        "kube-controller-manager",
+        "kube-scheduler",
+        "kubelet",
+        "kube-proxy",
+        "kubectl",
+    ],
+    size: 2_400,
+};
+
+const KUBERNETES_1_34: Set = Set {
+    version: "v1.34.3",
+    prebuilt: &["kubernetes-server=1.34.3", "kubernetes-node=1.34.3", "kubernetes-client=1.34.3"],
+    files: &[
+        ("go.mod", include_str!("../../programs/kubernetes-1.34/go.mod")),
+        ("go.sum", include_str!("../../programs/kubernetes-1.34/go.sum")),
+    ],
+    stamps: &[("k8s.io/component-base/version.gitVersion", "v1.34.3")],
+    ..KUBERNETES_1_36
+};
+
+const KUBERNETES_1_33: Set = Set {
+    version: "v1.33.13",
+    files: &[
+        ("go.mod", include_str!("../../programs/kubernetes-1.33/go.mod")),
+        ("go.sum", include_str!("../../programs/kubernetes-1.33/go.sum")),
+    ],
+    stamps: &[("k8s.io/component-base/version.gitVersion", "v1.33.13")],
+    ..KUBERNETES_1_36
+};
+
+/// containerd, etcd, the storage provisioner and CoreDNS, for every version of Kubernetes. conda-forge has no
+/// usable version of any of them.
+pub(super) const RUNTIME: Set = Set {
+    name: "runtime",
+    version: "v2.3.8",
+    prebuilt: &[],
+    files: SHARED_MODULE,
+    stamps: &[("github.com/containerd/containerd/v2/version.Version", "v2.3.8")],
+    packages: &[
+        "github.com/containerd/containerd/v2/cmd/containerd",
+        "github.com/containerd/containerd/v2/cmd/containerd-shim-runc-v2",
+        "github.com/containerd/containerd/v2/cmd/ctr",
+        "go.etcd.io/etcd/server/v3",
+        "go.etcd.io/etcd/etcdctl/v3",
+        "github.com/rancher/local-path-provisioner",
+        "./coredns",
+    ],
+    programs: &[
+        "containerd",
+        "containerd-shim-runc-v2",
+        "ctr",
+        "server",
+        "etcdctl",
+        "local-path-provisioner",
+        "coredns",
+    ],
+    size: 1_800,
+};
+
+/// The prebuilt Helm and the one from source differ in their patch version.
+pub(super) const HELM: Set = Set {
+    name: "helm",
+    version: "v4.2",
+    prebuilt: &["kubernetes-helm=4.2.0"],
+    files: SHARED_MODULE,
+    stamps: &[("helm.sh/helm/v4/internal/version.version", "v4.2.4")],
+    packages: &["helm.sh/helm/v4/cmd/helm"],
+    programs: &["helm"],
+    size: 600,
+};
+
+/// What enforces NetworkPolicies, which only their tests need. Its module has the versions of the shared one, so
+/// little is compiled a second time.
+pub(super) const POLICIES: Set = Set {
+    name: "network-policies",
+    version: "v0.7.0",
+    prebuilt: &[],
+    files: &[
+        ("go.mod", include_str!("../../programs/policies/go.mod")),
+        ("go.sum", include_str!("../../programs/policies/go.sum")),
+        ("main.go", include_str!("../../programs/policies/main.go")),
+    ],
+    stamps: &[],
+    packages: &["./"],
+    programs: &["policies"],
+    size: 900,
+};
