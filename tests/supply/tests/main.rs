@@ -1,0 +1,6 @@
+//! Checks of the repository itself: bills of materials, images, citations and imports.
+
+mod arrows;
+mod citations;
+mod images;
+mod sbom;
