@@ -13,7 +13,6 @@ use indicatif::{ProgressBar, ProgressStyle};
 use programs::{Programs, Seen};
 use serde::Serialize;
 use std::path::PathBuf;
-use std::process::Command;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use synod_sim::shown::{self, Shown};
@@ -28,15 +27,11 @@ const WIDTH: u16 = 80;
 struct Options {
     /// Only these bugs; default: all.
     bugs: Vec<String>,
-    /// Try one bug out of this many, others for each commit; each must be detected by what detected it
-    /// before.
+    /// Do not search: each bug must be detected by what tests/sim/planted.txt names.
     #[arg(long)]
-    share: Option<usize>,
-    /// Which of the shares; default: derived from the commit's hash.
-    #[arg(long, env = "SYNOD_TURN")]
-    turn: Option<u64>,
-    /// Write what detected each bug to tests/sim/planted.txt, which --share uses.
-    #[arg(long, conflicts_with = "share")]
+    verify: bool,
+    /// Write what detected each bug to tests/sim/planted.txt, which --verify uses.
+    #[arg(long, conflicts_with = "verify")]
     write: bool,
     /// Only build the programs that look for bugs.
     #[arg(long)]
@@ -80,20 +75,6 @@ fn chosen(wanted: &[String]) -> anyhow::Result<Vec<String>> {
     Ok(if wanted.is_empty() { all } else { wanted.to_vec() })
 }
 
-/// Returns one bug out of every `share`, starting with the `turn`-th.
-fn one_of(bugs: &[String], share: usize, turn: u64) -> Vec<String> {
-    let share = share.max(1);
-    let first = usize::try_from(turn % share as u64).unwrap_or(0);
-    bugs.iter().skip(first).step_by(share).cloned().collect()
-}
-
-/// Returns the first digits of the commit's hash, as the Makefile reads them; 0 without a repository.
-fn commit() -> u64 {
-    let head = Command::new("git").args(["rev-parse", "--short=7", "HEAD"]).output();
-    let hash = head.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default();
-    u64::from_str_radix(hash.trim(), 16).unwrap_or(0)
-}
-
 /// Rewrites the table with the new results, and keeps the lines of bugs that were not tried.
 fn write_table(lines: &[Line]) -> anyhow::Result<()> {
     let comment = shown::TABLE.lines().take_while(|line| line.starts_with('#'));
@@ -121,9 +102,9 @@ fn try_all(programs: &Programs, bugs: &[String], options: &Options) -> anyhow::R
                     let at = next.fetch_add(1, Ordering::Relaxed);
                     let Some(name) = bugs.get(at) else { break };
                     progress.set_message(name.clone());
-                    let seen = match options.share {
-                        Some(_) => programs.demand(name),
-                        None => programs.try_bug(name, options.patience),
+                    let seen = match options.verify {
+                        true => programs.demand(name),
+                        false => programs.try_bug(name, options.patience),
                     };
                     let line = seen.map(|seen| line(name, seen));
                     if let Ok(line) = &line {
@@ -177,16 +158,12 @@ fn print(lines: &[Line]) {
 
 fn main() -> anyhow::Result<()> {
     let options = Options::parse();
-    let mut bugs = chosen(&options.bugs)?;
-    if let Some(share) = options.share {
-        bugs = one_of(&bugs, share, options.turn.unwrap_or_else(commit));
-        println!("{} bugs", bugs.len());
-    }
+    let bugs = chosen(&options.bugs)?;
     let programs = Programs::build()?;
     if options.build {
         return Ok(());
     }
-    if options.share.is_none() {
+    if !options.verify {
         programs.pass_without_a_bug()?;
     }
     let lines = try_all(&programs, &bugs, &options)?;
@@ -221,7 +198,5 @@ mod tests {
             names.iter().all(|name| super::shown::shown(name).is_some()),
             "`make mutants` finds what shows them"
         );
-        let shares: Vec<_> = (7..10).flat_map(|turn| super::one_of(&names, 3, turn)).collect();
-        assert!(names.iter().all(|name| shares.contains(name)) && shares.len() == names.len());
     }
 }

@@ -7,8 +7,15 @@ use std::process::{Command, Output, Stdio};
 use std::time::Instant;
 use synod_sim::shown::{SEEDS, Shown, shown};
 
-/// The test programs of the core and of the journal that plant the bug in `SYNOD_PLANTED`.
-const TESTS: &[&str] = &["protocol", "sessions", "configurations", "papers", "scripts", "journal"];
+/// The test modules that plant the bug in `SYNOD_PLANTED`, each with its executable.
+const TESTS: &[(&str, &str)] = &[
+    ("protocol", "paxos"),
+    ("sessions", "paxos"),
+    ("configurations", "paxos"),
+    ("papers", "paxos"),
+    ("scripts", "paxos"),
+    ("journal", "sim"),
+];
 /// Number of seeds that must pass without a bug.
 const SOUND_SEEDS: &str = "200";
 
@@ -26,6 +33,7 @@ pub(crate) struct Seen {
 #[derive(Debug)]
 pub(crate) struct Programs {
     simulator: PathBuf,
+    /// Each test module with its executable.
     tests: Vec<(String, PathBuf)>,
 }
 
@@ -35,7 +43,7 @@ fn cargo(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO"));
     command
         .args(arguments)
-        .args(["--workspace", "--quiet", "--locked", "--message-format=json"])
+        .args(["--workspace", "--locked", "--message-format=json"])
         .current_dir(workspace())
         .stderr(Stdio::inherit());
     command
@@ -61,11 +69,14 @@ impl Programs {
         let simulator = ["build", "--bin", "synod-sim-planted", "--features", "synod-sim/planted"];
         let simulator = executables(cargo(&simulator))?.pop();
         let (_, simulator) = simulator.context("the simulator was built, and cargo does not say where")?;
-        let mut tests = vec!["test", "--no-run", "--features", "synod-sim/planted"];
-        TESTS.iter().for_each(|test| tests.extend(["--test", test]));
-        let mut tests = executables(cargo(&tests))?;
-        // The programs that an integration test may start are built with it.
-        tests.retain(|(name, _)| TESTS.contains(&name.as_str()));
+        let tests = ["test", "--no-run", "--features", "synod-sim/planted", "--test=paxos", "--test=sim"];
+        let built = executables(cargo(&tests))?;
+        let locate = |(module, executable): &(&str, &str)| {
+            let (_, path) = built.iter().find(|(name, _)| name == executable)?;
+            Some(((*module).to_owned(), path.clone()))
+        };
+        let tests =
+            TESTS.iter().map(locate).collect::<Option<_>>().context("a test executable is missing")?;
         Ok(Programs { simulator, tests })
     }
 
@@ -76,7 +87,13 @@ impl Programs {
             bail!("without a planted bug: {}", String::from_utf8_lossy(&sound.stdout));
         }
         for (name, path) in &self.tests {
-            if !Command::new(path).current_dir(core()).output()?.status.success() {
+            if !Command::new(path)
+                .args([&format!("{name}::"), "--include-ignored"])
+                .current_dir(core())
+                .output()?
+                .status
+                .success()
+            {
                 bail!("{name} fails without a planted bug");
             }
         }
@@ -110,7 +127,7 @@ impl Programs {
             Some(Shown::Test { program, name }) => {
                 let program = self.tests.iter().find(|(test, _)| *test == program);
                 let program = program.with_context(|| format!("{bug}: there is no such test program"))?;
-                let only = ["--exact", &name];
+                let only = ["--exact", &format!("{}::{name}", program.0)];
                 // A test that also fails without the bug shows nothing.
                 let sound = run_test(program, None, &only)?.is_none();
                 Ok(run_test(program, Some(bug), &only)?.filter(|_| sound))
@@ -139,9 +156,10 @@ impl Programs {
 
     fn test(&self, bug: &str) -> anyhow::Result<Option<Seen>> {
         // The tests of slow disks and links take ten times as long as all others together.
-        for only in [&["--skip", "slow"][..], &["slow"]] {
+        for skip in [&["--skip", "slow"][..], &[]] {
             for program in &self.tests {
-                let seen = run_test(program, Some(bug), only)?;
+                let module = format!("{}::", program.0);
+                let seen = run_test(program, Some(bug), &[&[module.as_str()], skip].concat())?;
                 if seen.is_some() {
                     return Ok(seen);
                 }
@@ -164,9 +182,11 @@ fn run_test(
 ) -> anyhow::Result<Option<Seen>> {
     let began = Instant::now();
     let planted = bug.map(|bug| ("SYNOD_PLANTED", bug));
-    let run = Command::new(path).args(only).envs(planted).current_dir(core()).output()?;
+    let run =
+        Command::new(path).arg("--include-ignored").args(only).envs(planted).current_dir(core()).output()?;
     let said = String::from_utf8_lossy(&run.stdout);
-    let failed = said.lines().find_map(|line| line.strip_prefix("test ")?.strip_suffix(" ... FAILED"));
+    let prefix = format!("test {name}::");
+    let failed = said.lines().find_map(|line| line.strip_prefix(&prefix)?.strip_suffix(" ... FAILED"));
     Ok(failed.filter(|_| !run.status.success()).map(|test| Seen {
         by: Shown::Test { program: name.clone(), name: test.to_owned() },
         property: String::new(),
