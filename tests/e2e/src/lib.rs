@@ -1,15 +1,16 @@
 //! Common parts of the end-to-end tests: one running Kubernetes, a namespace for each test, kubectl.
 //!
-//! `make test` starts the cluster `test` before the tests and removes it afterwards. To do this by hand:
+//! `make test-kubernetes` starts the cluster `test` before the tests and removes it afterwards. To do this by hand:
 //!
 //! ```text
 //! cargo run -p synod-cluster -- up --name test
 //! cargo run -p synod-cluster -- images --load test
-//! cargo test -p synod-e2e
+//! cargo test --workspace --test e2e -- --ignored NAME
 //! ```
 //! `SYNOD_TEST_CLUSTER` names another cluster, so that several runs can go on at the same time.
 //! If there is no cluster, a test fails and is not skipped. The name of a test that disturbs a node starts
-//! with `node_fault`: the test runner then runs no other test at the same time.
+//! with `node_fault`, and of one that disturbs the operator or needs the whole machine with `alone`: nextest
+//! then runs no other test at the same time.
 
 pub mod chaos;
 pub mod dashboard;
@@ -221,7 +222,11 @@ impl Drop for Test {
     fn drop(&mut self) {
         let mut row = self.row.lock().unwrap_or_else(PoisonError::into_inner).clone();
         // The test runner gives the thread the name of the test.
-        row.name = std::thread::current().name().unwrap_or(&self.namespace).replace("::", "_");
+        row.name = std::thread::current()
+            .name()
+            .and_then(|path| path.rsplit("::").next())
+            .unwrap_or(&self.namespace)
+            .to_owned();
         row.seconds = self.began.elapsed().as_secs_f64();
         row.verdict = if std::thread::panicking() { "failed" } else { "passed" }.to_owned();
         if let Err(error) = report::keep(&root(), &row) {
@@ -248,7 +253,7 @@ impl Drop for Test {
 /// If it does not run; the message says how to start it.
 pub fn cluster() -> synod_cluster::Result<Cluster> {
     let hint = "cargo run -p synod-cluster -- up --name test` and `cargo run -p synod-cluster -- images \
-                --load test` (`make test` does both)";
+                --load test` (`make test-kubernetes` does both)";
     let name = std::env::var("SYNOD_TEST_CLUSTER").unwrap_or_else(|_| "test".into());
     Cluster::attach(&root(), &name, hint)
 }
@@ -303,7 +308,7 @@ mod tests {
         assert_eq!(modes.len(), 23, "{modes:?}");
         for mode in modes {
             let named = |prefix: &str| tests.contains(&format!("fn {prefix}f{mode}_"));
-            assert!(named("") || named("node_fault_"), "F{mode} has no test");
+            assert!(named("") || named("node_fault_") || named("alone_"), "F{mode} has no test");
         }
     }
 }

@@ -46,7 +46,8 @@ fn addresses<'a>(object: &'a Value, list: &str) -> Vec<&'a str> {
 /// an operator that was not told of that domain look for each other in vain. Once it is told, it forms the log from the same
 /// disks, and the log grows.
 #[test]
-fn o22_o35_a_log_on_ipv6_under_a_domain_that_was_told_late() {
+#[ignore = "suite: e2e"]
+fn alone_o22_o35_a_log_on_ipv6_under_a_domain_that_was_told_late() {
     let another = Another::up();
     let test = Test::on(another.0.clone(), "another");
     test.install_operator();

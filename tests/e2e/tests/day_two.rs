@@ -8,6 +8,7 @@ use synod_e2e::synod::{PODS, log, log_manifest};
 
 /// F1: most of the pods are deleted at once; their disks are intact.
 #[test]
+#[ignore = "suite: kubernetes"]
 fn f1_most_pods_are_deleted_at_once() {
     let test = Test::new("most");
     let load = Load::on_three(&test, "");
@@ -20,6 +21,7 @@ fn f1_most_pods_are_deleted_at_once() {
 
 /// F2: a member returns with an empty disk. It is replaced by one with another id, while the log continues.
 #[test]
+#[ignore = "suite: kubernetes"]
 fn f2_a_member_with_an_empty_disk_is_replaced() {
     let test = Test::new("empty");
     let load = Load::on_three(&test, "");
@@ -56,18 +58,21 @@ fn seven_three_five(name: &str, when_scaled: &str) {
 
 /// F3 if disks are deleted with their members.
 #[test]
+#[ignore = "suite: e2e"]
 fn f3_seven_three_five_where_disks_are_deleted() {
     seven_three_five("delete", "Delete");
 }
 
 /// F3 if disks are kept.
 #[test]
+#[ignore = "suite: e2e"]
 fn f3_seven_three_five_where_disks_are_kept() {
     seven_three_five("retain", "Retain");
 }
 
 /// F8: all pods are deleted at once, and return with other addresses.
 #[test]
+#[ignore = "suite: e2e"]
 fn f8_all_pods_get_new_addresses_at_once() {
     let test = Test::new("addresses");
     let load = Load::on_three(&test, "");
@@ -80,6 +85,7 @@ fn f8_all_pods_get_new_addresses_at_once() {
 
 /// F9: the leader's pod is evicted, and transfers leadership first.
 #[test]
+#[ignore = "suite: kubernetes"]
 fn f9_the_leaders_pod_is_evicted() {
     let test = Test::new("leader");
     let load = Load::on_three(&test, "");
@@ -94,7 +100,8 @@ fn f9_the_leaders_pod_is_evicted() {
 /// F12: the log is scaled to zero, the StatefulSet deleted and the operator stopped; scaled to five, it
 /// is the same log.
 #[test]
-fn f12_scaled_to_nothing_it_is_found_again_as_five() {
+#[ignore = "suite: e2e"]
+fn alone_f12_scaled_to_nothing_it_is_found_again_as_five() {
     let test = Test::new("nothing");
     test.install_operator();
     test.apply_log("log", 3, "");
@@ -116,6 +123,7 @@ fn f12_scaled_to_nothing_it_is_found_again_as_five() {
 
 /// F20: the log is scaled up, and down again before that is complete.
 #[test]
+#[ignore = "suite: e2e"]
 fn f20_the_spec_is_edited_in_the_middle_of_growing() {
     let test = Test::new("edited");
     let load = Load::on_three(&test, "");
@@ -131,6 +139,7 @@ fn f20_the_spec_is_edited_in_the_middle_of_growing() {
 
 /// F22: the application fails at once in every pod. The log still works, and no drain costs its quorum.
 #[test]
+#[ignore = "suite: e2e"]
 fn f22_an_application_that_crashes_everywhere_leaves_the_log_alone() {
     let test = Test::new("crash");
     test.install_operator();
@@ -164,6 +173,7 @@ fn bundle(test: &Test) -> (usize, String) {
 /// F23: a restricted namespace, an application with its own user, a new authority and a rolling restart at
 /// the same time: no call fails.
 #[test]
+#[ignore = "suite: e2e"]
 fn f23_a_new_authority_and_a_rolling_restart_at_once() {
     let test = Test::new("authority");
     test.install_operator();
@@ -191,6 +201,7 @@ fn f23_a_new_authority_and_a_rolling_restart_at_once() {
 /// O5: if someone deletes the pods' certificates, they are issued again by the same authority; a deleted
 /// authority is replaced by a new one. No call fails, and a member that starts then can join.
 #[test]
+#[ignore = "suite: e2e"]
 fn o5_deleted_secrets_are_issued_again() {
     let test = Test::new("secret");
     let load = Load::on_three(&test, "");
@@ -211,6 +222,7 @@ fn o5_deleted_secrets_are_issued_again() {
 /// O5: certificates are given up and taken on again while the log is hibernated, and the operator reaches its members
 /// either way.
 #[test]
+#[ignore = "suite: e2e"]
 fn o5_a_hibernated_log_changes_its_mode() {
     let test = log("mode");
     let load = Load::at_sockets(&test, &PODS[..1]);
@@ -228,6 +240,7 @@ fn o5_a_hibernated_log_changes_its_mode() {
 
 /// F17: two nodes are drained while the pods are rolled: the second drain waits, and no call fails.
 #[test]
+#[ignore = "suite: e2e"]
 fn node_fault_f17_two_drains_and_a_roll() {
     let test = Test::new("drains");
     let load = Load::on_three(&test, "");
