@@ -1,7 +1,6 @@
 //! Leader election against a small API server in memory: one Lease, with resourceVersions that count.
 
 // The server's own helpers are test code too, which the lint cannot see.
-#![allow(clippy::unwrap_used)]
 
 use std::sync::{Arc, Mutex};
 

@@ -1,6 +1,5 @@
 //! The operator's metrics as it serves them: docs/metrics.md lists them, and the alerts and the dashboard name
 //! only those that exist.
-#![allow(clippy::unwrap_used)]
 
 #[path = "../../sidecar/cli/tests/monitoring/live.rs"]
 mod live;
@@ -40,6 +39,7 @@ fn trouble(metrics: &Metrics) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn the_operator_exports_what_the_page_the_alerts_and_the_dashboard_name() {
     let (metrics, address) = (Arc::new(Metrics::new()), free_address());
     metrics.leading(true);

@@ -1,6 +1,5 @@
 //! What was promised is kept: no message, field, value or call of `descriptors.txt` is gone or means another thing.
 //! `SYNOD_WRITE=1` adds what is new.
-#![allow(clippy::unwrap_used)]
 
 use prost::Message;
 use prost_types::{DescriptorProto, FileDescriptorSet};

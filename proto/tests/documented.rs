@@ -1,5 +1,4 @@
 //! Documents that are generated from the .proto files are current. `SYNOD_WRITE=1` writes them.
-#![allow(clippy::unwrap_used)]
 
 use std::path::Path;
 
@@ -16,5 +15,8 @@ fn the_table_of_reasons_is_current() {
         std::fs::write(&path, format!("{before}{}{wanted}{}{after}", MARKS.0, MARKS.1)).unwrap();
         return;
     }
-    assert_eq!(found, wanted, "to write it: SYNOD_WRITE=1 cargo test -p synod-proto --test documented");
+    assert_eq!(
+        found, wanted,
+        "to write it: SYNOD_WRITE=1 cargo test -p synod-proto --test proto documented::"
+    );
 }

@@ -1,5 +1,4 @@
 //! Every message, field, value and call for applications, the operator and the tools says what it is.
-#![allow(clippy::unwrap_used)]
 
 use prost::Message;
 use prost_types::{FileDescriptorProto, FileDescriptorSet, source_code_info::Location};

@@ -3,12 +3,9 @@
 //!
 //! `disk_faults.rs` enumerates the points at which such faults can occur; here each fault occurs
 //! once, with its outcome.
-#![allow(clippy::unwrap_used)]
 
-mod medium;
-
+use crate::medium::{Disk, Image, Operation, Power};
 use bytes::Bytes;
-use medium::{Disk, Image, Operation, Power};
 use std::time::Duration;
 use synod_member::storage::{Opened, Options, StorageError, open_on};
 use synod_paxos::{Ballot, ClusterId, DurableState, MemberId, Row, Slot, Storage, Write, row};

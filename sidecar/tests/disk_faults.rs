@@ -1,12 +1,9 @@
 //! The storage on a failing disk: every write, sync, creation, rename and removal in a scripted sequence of
 //! commits, for all files, with every fault (docs: reliability.md, layers of testing, 4; faults 1 to 3, 8,
 //! 13, 14, 35, 37).
-#![allow(clippy::unwrap_used)]
 
-mod medium;
-
+use crate::medium::{Disk, Image, Operation, Power, old_state, write_old};
 use bytes::Bytes;
-use medium::{Disk, Image, Operation, Power, old_state, write_old};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_member::storage::{Files, LEGACY, Opened, Options, StorageError, open_on};

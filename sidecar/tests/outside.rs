@@ -1,10 +1,8 @@
 //! Runs the corpus of the fuzz targets (`fuzz/corpus`), and slightly damaged versions of its files, through
 //! the same decoders (docs: reliability.md, fault 53: malformed input is refused before the log).
 //!
-//! `UPDATE=1 cargo test -p synod-member --test outside` regenerates the seeds from what a small cluster
+//! `UPDATE=1 cargo test -p synod-member --test member outside::` regenerates the seeds from what a small cluster
 //! really sends and stores.
-
-mod outside_seeds;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -86,7 +84,7 @@ fn every_decoder_is_fuzzed() {
 /// seeds of the corpus.
 #[test]
 fn seeds_are_accepted() {
-    for (target, name, bytes) in outside_seeds::all() {
+    for (target, name, bytes) in crate::outside_seeds::all() {
         let (_, decode) =
             DECODERS.iter().find(|(decoder, _)| *decoder == target).expect("seeds are for decoders");
         decode(&bytes);

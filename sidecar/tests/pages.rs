@@ -1,11 +1,8 @@
 //! Damages every page of each of a member's files, one at a time (docs: reliability.md, scorecard 6;
 //! faults 4 to 6).
-#![allow(clippy::unwrap_used)]
 
-mod medium;
-
+use crate::medium::{Disk, Image};
 use bytes::Bytes;
-use medium::{Disk, Image};
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;

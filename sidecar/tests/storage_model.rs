@@ -1,10 +1,7 @@
 //! Compares the redb storage with the core's own model of a disk, `DurableState::apply`.
-#![allow(clippy::unwrap_used)]
 
-mod medium;
-
+use crate::medium::{old_state, write_old};
 use bytes::Bytes;
-use medium::{old_state, write_old};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use std::collections::BTreeMap;

@@ -1,10 +1,7 @@
 //! Bad input: every case gets a clear error that says what to do, and changes nothing.
-#![allow(clippy::unwrap_used)]
 
-mod common;
-
+use crate::common::{Cluster, Member, PATIENCE, binary, command, id, stderr, until};
 use bytes::Bytes;
-use common::{Cluster, Member, PATIENCE, binary, command, id, stderr, until};
 use futures::{StreamExt, TryStreamExt};
 use prost::Message;
 use std::time::Duration;
@@ -33,6 +30,7 @@ async fn refused(cluster: &Cluster, entries: Vec<Bytes>) -> CallError {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn calls_beyond_their_bounds() {
     let cluster = Cluster::of(1).await;
     let large = Bytes::from(vec![b'x'; (1 << 20) + 1]);
@@ -72,6 +70,7 @@ async fn calls_beyond_their_bounds() {
 
 /// A stream of appends that a stopping member does not read to its end does not look as if all of it were appended.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_stream_that_is_not_read_to_its_end_says_so() {
     let mut cluster = Cluster::of(1).await;
     let mut log = LogClient::new(channel(&cluster.members[0].socket).unwrap());
@@ -88,6 +87,7 @@ async fn a_stream_that_is_not_read_to_its_end_says_so() {
 
 /// Every bound of headers, over gRPC and HTTP; headers just within the bounds are accepted.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn headers_out_of_their_bounds() {
     let cluster = Cluster::of(1).await;
     let mut log = LogClient::new(channel(&cluster.members[0].socket).unwrap());
@@ -180,6 +180,7 @@ impl Encoder for Raw {
 
 /// docs: reliability.md, fault 53: malformed protobuf ends its call, not the member.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn malformed_messages() {
     let cluster = Cluster::of(1).await;
     for garbage in [&b"\xff\xff\xff\xff"[..], b"\x0a\xff\xff\xff\xff\x0f", b"\x0a\x05ab"] {
@@ -197,6 +198,7 @@ async fn malformed_messages() {
 
 /// Fault S13: an unreadable append ended the stream with all other calls on it.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_malformed_append_ends_that_call_only() {
     let cluster = Cluster::of(1).await;
     let good = |tag| {
@@ -222,6 +224,7 @@ async fn a_malformed_append_ends_that_call_only() {
 
 /// Fault S13: at the deadline, a unary append returned UNAVAILABLE and a streamed one DEADLINE_EXCEEDED.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_deadline_has_one_code_on_every_call() {
     let mut cluster = Cluster::of(3).await;
     let stays = cluster.leader().await;
@@ -257,6 +260,7 @@ async fn a_deadline_has_one_code_on_every_call() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn socket_paths() {
     let dir = tempfile::tempdir().unwrap();
     let mut member = Member::new(dir.path(), "m");
@@ -287,6 +291,7 @@ async fn socket_paths() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn data_directories() {
     let cluster = Cluster::of(1).await;
     let owner = &cluster.members[0];
@@ -317,6 +322,7 @@ async fn data_directories() {
 
 /// docs: reliability.md, fault 11: a full disk refuses appends with a clear error, and reads continue.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_disk_without_room() {
     let mut cluster = Cluster::of(1).await;
     let key = || {
@@ -339,6 +345,7 @@ async fn a_disk_without_room() {
 /// docs: reliability.md, fault 8: when a write fails, the process ends and says what to do. The disk is a
 /// small one in its own mount namespace.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_full_disk_ends_the_process() {
     let dir = tempfile::tempdir().unwrap();
     let mut member = Member::new(dir.path(), "small");
@@ -378,6 +385,7 @@ async fn a_full_disk_ends_the_process() {
 }
 
 #[test]
+#[ignore = "suite: process"]
 fn command_lines() {
     let output = command(&["run", "--no-such-flag"]);
     assert_eq!(output.status.code(), Some(2));
@@ -397,6 +405,7 @@ fn command_lines() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn admin_calls() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
@@ -424,6 +433,7 @@ async fn admin_calls() {
 
 /// A name that members could not read back is refused without harm: the log continues, also after a restart.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn names_are_refused_before_the_log() {
     let mut cluster = Cluster::of(3).await;
     let leader = cluster.leader().await;
@@ -453,6 +463,7 @@ async fn names_are_refused_before_the_log() {
 
 /// A member answers before it belongs to a cluster, and says what to do.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn an_uninitialized_member_says_so() {
     let cluster = Cluster::empty(1).await;
     let error = refused(&cluster, vec!["early".into()]).await;

@@ -1,10 +1,7 @@
 //! Members that return to a log that continued without them (docs: storage.md, "Catching up").
-#![allow(clippy::unwrap_used)]
 
-mod common;
-
+use crate::common::{Cluster, Member, stderr, until};
 use bytes::Bytes;
-use common::{Cluster, Member, stderr, until};
 use futures::{StreamExt, TryStreamExt};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,7 +22,8 @@ impl Appends {
             tasks.spawn(async move {
                 let entry = Bytes::from(vec![task; 10_000]);
                 while !stop.load(Ordering::Relaxed) {
-                    let options = AppendOptions { timeout: common::PATIENCE, ..AppendOptions::default() };
+                    let options =
+                        AppendOptions { timeout: crate::common::PATIENCE, ..AppendOptions::default() };
                     client.append_with(vec![entry.clone()], options).await.unwrap();
                 }
             });

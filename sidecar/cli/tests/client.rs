@@ -1,10 +1,7 @@
 //! The Rust SDK against real members.
-#![allow(clippy::unwrap_used)]
 
-mod common;
-
+use crate::common::{Cluster, Member, until};
 use bytes::Bytes;
-use common::{Cluster, Member, until};
 use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt};
 use rustix::process::{Pid, Signal};
@@ -52,6 +49,7 @@ async fn appends_are_in_the_order_of_their_calls() {
 
 /// Fault S9: four unread streams used up the window of the only connection, and appends waited forever.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn appends_do_not_wait_for_readers() {
     let cluster = Cluster::of(1).await;
     let client = cluster.members[0].client();
@@ -75,6 +73,7 @@ async fn appends_do_not_wait_for_readers() {
 
 /// Fault S17: a timeout beyond the range of the clock caused a panic.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn any_timeout_will_do() {
     let cluster = Cluster::of(1).await;
     let client = cluster.members[0].client().timeout(Duration::MAX);
@@ -87,6 +86,7 @@ async fn any_timeout_will_do() {
 
 /// Fault S14: calls waited without a limit for a member that hangs.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn calls_to_a_member_that_stands_still_end() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
@@ -116,6 +116,7 @@ fn subscribed(client: &Client) -> Subscription {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn subscriptions_begin_and_end_where_they_are_told() {
     let cluster = Cluster::of(1).await;
     let client = cluster.members[0].client();

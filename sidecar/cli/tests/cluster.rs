@@ -1,10 +1,7 @@
 //! Clusters of real processes: formed by admin calls, reconfigured, killed and restarted.
-#![allow(clippy::unwrap_used)]
 
-mod common;
-
+use crate::common::{Cluster, id, stderr, until};
 use bytes::Bytes;
-use common::{Cluster, id, stderr, until};
 use futures::TryStreamExt;
 use std::time::Duration;
 use synod_client::wire::channel;
@@ -179,6 +176,7 @@ async fn members_come_and_go() {
 /// docs: operator-rules.md, rule 5: a founder that waits for one whose disk is lost has promised nothing: it
 /// gives up its identity, and the cluster is formed again.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_founder_that_waits_for_a_lost_one_starts_over() {
     let cluster = Cluster::empty(1).await;
     let member = &cluster.members[0];
@@ -212,7 +210,7 @@ async fn leadership_is_handed_over() {
     assert!(output.status.success(), "{}", stderr(&output));
     assert_eq!(cluster.leader().await, target);
     let dir = cluster.members[target].data_dir.to_str().unwrap();
-    let output = common::command(&["prestop", "--data-dir", dir]);
+    let output = crate::common::command(&["prestop", "--data-dir", dir]);
     assert!(output.status.success() && stderr(&output).contains("does not lead"), "{}", stderr(&output));
     assert_ne!(cluster.leader().await, target);
 }
@@ -220,6 +218,7 @@ async fn leadership_is_handed_over() {
 /// docs: protocol.md, "Leases and reads": without a quorum, sequential reads continue and
 /// linearizable ones do not.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_lone_member_still_reads() {
     let mut cluster = Cluster::of(3).await;
     append(&cluster.members[0].client(), "kept").await;
@@ -242,6 +241,7 @@ async fn a_lone_member_still_reads() {
 /// docs: reliability.md, fault 47: a leader that gets a stop signal transfers leadership before it ends. No
 /// election timeout passes: when its process has ended, another member leads.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_leader_that_is_stopped_hands_over() {
     let mut cluster = Cluster::of(3).await;
     for _ in 0..3 {
@@ -260,6 +260,7 @@ async fn a_leader_that_is_stopped_hands_over() {
 
 /// Calls without a key that arrive while there is no leader wait for one, and each is appended once.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn calls_wait_for_the_next_leader() {
     const CALLS: usize = 300;
     let mut cluster = Cluster::of(3).await;
@@ -282,7 +283,7 @@ async fn calls_wait_for_the_next_leader() {
         calls.spawn(async move {
             let entries = vec![format!("call {number}").into()];
             let mut request = tonic::Request::new(AppendRequest { entries, ..AppendRequest::default() });
-            request.set_timeout(common::PATIENCE);
+            request.set_timeout(crate::common::PATIENCE);
             log.append(request).await
         });
     }

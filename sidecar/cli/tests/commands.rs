@@ -1,9 +1,6 @@
 //! The commands for people and scripts, with their output, and `dev`.
-#![allow(clippy::unwrap_used)]
 
-mod common;
-
-use common::{Cluster, binary, command, stderr};
+use crate::common::{Cluster, binary, command, stderr};
 use serde_json::Value;
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -129,6 +126,7 @@ fn hurts(dir: &Path, arguments: &[&str]) -> String {
 /// Each fault of a dev cluster, and its effect on an application: the log continues as long as two
 /// of three members can.
 #[test]
+#[ignore = "suite: process"]
 fn dev_members_are_hurt_on_command() {
     let dir = tempfile::tempdir().unwrap();
     let (dev, sockets) = start_dev(dir.path(), "3");
@@ -172,6 +170,7 @@ fn dev_members_are_hurt_on_command() {
 
 /// `make try`.
 #[test]
+#[ignore = "suite: process"]
 fn a_killed_leader_loses_nothing() {
     let folder = Path::new(env!("CARGO_BIN_EXE_synod")).parent().unwrap();
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/try/run");
@@ -183,6 +182,7 @@ fn a_killed_leader_loses_nothing() {
 
 /// Lines are appended quickly and in order, and none is lost if the reader of the indexes ends.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn lines_are_appended_together() {
     let cluster = Cluster::of(1).await;
     let socket = cluster.members[0].socket.to_str().unwrap();
@@ -225,6 +225,7 @@ const ASKING: [&[&str]; 11] = [
 
 /// docs: guides/troubleshooting.md, "Commands": a member that is paused, and a socket that is missing.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_silent_member_is_told_from_one_that_refuses() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
@@ -258,14 +259,15 @@ async fn a_silent_member_is_told_from_one_that_refuses() {
 
 /// A member that takes no part in a cluster says so: within the timeout if it may join one, otherwise at once.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_member_that_takes_no_part_says_so() {
     let mut cluster = Cluster::of(2).await;
     let leader = cluster.leader().await;
     let gone = 1 - leader;
-    let id = common::id(cluster.members[gone].answers().await.member);
+    let id = crate::common::id(cluster.members[gone].answers().await.member);
     let removed = cluster.members[leader].admin(&["remove", "--member", &id]);
     assert!(removed.status.success(), "{}", stderr(&removed));
-    common::until("it knows that it is removed", || async {
+    crate::common::until("it knows that it is removed", || async {
         let state = cluster.members[gone].answers().await.state();
         if state == synod_proto::v1::MemberState::Removed { Ok(()) } else { Err(state) }
     })
@@ -293,13 +295,14 @@ async fn a_member_that_takes_no_part_says_so() {
 /// The last entries are those that are there, also if the log was trimmed. Failures have the numbers that
 /// they have over HTTP.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn the_last_entries_of_a_trimmed_log_are_printed() {
     let cluster = Cluster::of(1).await;
     let (member, socket) = (&cluster.members[0], &cluster.members[0].socket);
     let settings = member.admin(&["settings", "--retain-entries", "1"]);
     assert!(settings.status.success(), "{}", stderr(&settings));
     let many = vec!["x"; 1_000];
-    let first = common::until("the log is trimmed", || async {
+    let first = crate::common::until("the log is trimmed", || async {
         at(socket, &[&["append"], &many[..]].concat());
         let first =
             member.client().bounds(synod_client::Consistency::Linearizable).await.unwrap().first_index;
@@ -321,6 +324,7 @@ async fn the_last_entries_of_a_trimmed_log_are_printed() {
 
 /// 1: refused, 3: outcome unknown, 4: no answer, 5: done but not printed. With `-o json` the error is JSON.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn exit_codes_tell_how_it_ended() {
     let cluster = Cluster::of(1).await;
     let (socket, nobody) = (cluster.members[0].socket.clone(), cluster.dir.path().join("nobody.sock"));
@@ -360,6 +364,7 @@ async fn exit_codes_tell_how_it_ended() {
 
 /// A file is appended whatever headers its lines get. If a line cannot be an entry, what is in the log is said.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn lines_before_one_that_is_no_entry_are_told() {
     let cluster = Cluster::of(1).await;
     let headers: String = (0..9).map(|n| format!(" --header h{n}=1")).collect();
@@ -375,16 +380,18 @@ async fn lines_before_one_that_is_no_entry_are_told() {
 
 /// The leader removes itself, hands over, and takes no part any more: that is no failure.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_leader_may_be_asked_to_remove_itself() {
     let cluster = Cluster::of(3).await;
     let leader = &cluster.members[cluster.leader().await];
-    let id = common::id(leader.answers().await.member);
+    let id = crate::common::id(leader.answers().await.member);
     let removed = leader.admin(&["remove", "--member", &id]);
     assert!(removed.status.success(), "{}", stderr(&removed));
 }
 
 /// An entry is printed on one line, whatever it contains.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn entries_are_escaped() {
     let cluster = Cluster::of(1).await;
     let socket = &cluster.members[0].socket;
@@ -416,6 +423,7 @@ async fn entries_are_escaped() {
 /// A leader that stops right after an append records what is chosen, so that its disk shows every acknowledged
 /// entry.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn the_disk_of_a_stopped_leader_shows_what_it_acknowledged() {
     let mut cluster = Cluster::of(1).await;
     let member = &mut cluster.members[0];
@@ -431,6 +439,7 @@ async fn the_disk_of_a_stopped_leader_shows_what_it_acknowledged() {
 
 /// Entries are read by index, never beyond the end; the role is printed as one line for scripts.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn entries_are_read_by_index_and_the_role_is_told() {
     let cluster = Cluster::of(1).await;
     let socket = &cluster.members[0].socket;

@@ -1,10 +1,7 @@
 //! Consumers: durable named positions that hold back trimming (docs: socket.md, "Consumers").
-#![allow(clippy::unwrap_used)]
 
-mod common;
-
+use crate::common::{Cluster, Member, binary, stderr, until};
 use bytes::Bytes;
-use common::{Cluster, Member, binary, stderr, until};
 use futures::TryStreamExt;
 use serde_json::Value;
 use synod_client::{CallError, Client, Consistency, Consumer, ReadOptions, Reason};
@@ -82,6 +79,7 @@ async fn positions_are_durable_and_only_advance() {
 
 /// Invalid input never reaches the log, and each refusal has a reason (docs: docs/socket.md).
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn refusals_have_reasons() {
     let cluster = Cluster::of(1).await;
     let client = cluster.members[0].client();
@@ -107,6 +105,7 @@ async fn refusals_have_reasons() {
 
 /// docs: protocol.md, "Snapshots": the log is trimmed only as far as the slowest cursor allows.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn the_slowest_consumer_holds_back_the_trim() {
     let cluster = Cluster::of(3).await;
     let client = cluster.members[0].client();
@@ -145,6 +144,7 @@ fn run(member: &Member, arguments: &[&str]) -> std::process::Output {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn the_commands_do_the_same() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];

@@ -1,11 +1,8 @@
 //! Sessions, keys, freshness of reads and settings, from the view of an application (docs: protocol.md,
 //! "Sessions: exactly once" and "Leases and reads").
-#![allow(clippy::unwrap_used)]
 
-mod common;
-
+use crate::common::{Cluster, Member, stderr, until};
 use bytes::Bytes;
-use common::{Cluster, Member, stderr, until};
 use futures::TryStreamExt;
 use serde_json::Value;
 use std::time::Duration;
@@ -130,6 +127,7 @@ async fn a_killed_member_costs_no_append() {
 
 /// docs: reliability.md, fault 40: a retry that the log no longer remembers is refused, and appends nothing.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_retry_after_expiry_is_told_so() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
@@ -195,6 +193,7 @@ async fn a_retry_after_expiry_is_told_so() {
 
 /// A closed client leaves nothing in the session table. If it is used again, it opens another session.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_closed_client_is_forgotten() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
@@ -250,6 +249,7 @@ async fn other_content_and_gaps_are_refused() {
 /// docs: protocol.md, "Leases and reads": sequential reads never go backwards, whichever member serves them
 /// and across a restart; if that is impossible, they fail with a reason.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn sequential_never_goes_back() {
     let mut cluster = Cluster::of(3).await;
     let leader = cluster.leader().await;
@@ -308,6 +308,7 @@ async fn reads_after_a_leader_change() {
 /// docs: protocol.md, "Leases and reads"; operator-rules.md, rule 10: an entry in the log turns leases on or
 /// off; with leases the leader answers without a round.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn leases_are_switched_by_a_log_entry() {
     let cluster = Cluster::of(3).await;
     let leader = cluster.leader().await;
@@ -352,6 +353,7 @@ async fn leases_are_switched_by_a_log_entry() {
 /// docs: reliability.md, fault 41: a read of trimmed entries fails with the index from which to continue; a
 /// session outlives the entries that it appended.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn what_was_trimmed_is_told_so() {
     let cluster = Cluster::of(3).await;
     let session = open_session(&cluster.members[0]).await;

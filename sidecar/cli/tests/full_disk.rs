@@ -1,12 +1,9 @@
 //! Disks that are really full: appends are refused, reads and trimming continue, and nothing is lost
 //! (docs: reliability.md, fault 11).
-#![allow(clippy::unwrap_used)]
 
-mod common;
-
+use crate::common::mounts::{Filler, Mounts, free};
+use crate::common::{Cluster, Member, free_address, stderr, until};
 use bytes::Bytes;
-use common::mounts::{Filler, Mounts, free};
-use common::{Cluster, Member, free_address, stderr, until};
 use futures::TryStreamExt;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -122,6 +119,7 @@ async fn retain(cluster: &Cluster, bytes: u64) {
 /// reads, retention and settings continue; and appends work again when there is space, from a larger
 /// volume or from a trim.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn full_disks_refuse_appends_only() {
     let mounts = Mounts::new();
     let (mut cluster, places) = cluster(&mounts, 96).await;
@@ -181,6 +179,7 @@ async fn full_disks_refuse_appends_only() {
 /// docs: storage.md, "A full disk": a log without a retention fills its disks; lowering the retention makes
 /// room, although not a byte can be appended.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_log_without_a_retention_makes_room() {
     let mounts = Mounts::new();
     let (cluster, _) = cluster(&mounts, 160).await;
@@ -203,6 +202,7 @@ async fn a_log_without_a_retention_makes_room() {
 /// members continue. The affected member starts with its reserve, serves reads, and takes part again
 /// when there is space.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn one_disk_without_a_byte_left() {
     let mounts = Mounts::new();
     let (mut cluster, _) = cluster(&mounts, 128).await;
@@ -250,6 +250,7 @@ async fn one_disk_without_a_byte_left() {
 
 /// Property: a disk without a free inode accepts appends, and a member can start on it.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_member_starts_without_an_inode_left() {
     let mounts = Mounts::new();
     let mut cluster = Cluster::prepared(1, |member| {
@@ -280,6 +281,7 @@ async fn a_member_starts_without_an_inode_left() {
 
 /// O10: the smallest volume that a PaxosCluster may have takes appends with the default reserve, and has a ballast.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn the_smallest_volume_takes_appends() {
     let mounts = Mounts::new();
     let cluster = Cluster::prepared(1, |member| {
@@ -297,6 +299,7 @@ async fn the_smallest_volume_takes_appends() {
 /// O10: another program has taken the last byte, and the ballast is gone. The member does not end: it says why it waits, can
 /// be stopped, and starts by itself when there is space.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_member_without_space_waits_for_it() {
     let mounts = Mounts::new();
     let admin = free_address();

@@ -1,11 +1,8 @@
 //! A quorum is lost for good after the log continued beyond a checkpoint: the application's state is
 //! recovered as well (docs: guides/recover.md).
-#![allow(clippy::unwrap_used)]
 
-mod common;
-
+use crate::common::{Cluster, Member, command, stderr, until};
 use bytes::Bytes;
-use common::{Cluster, Member, command, stderr, until};
 use futures::TryStreamExt;
 use serde_json::{Value, json};
 use std::fs;
@@ -55,6 +52,7 @@ async fn stopped(state: &[u8]) -> Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_lost_quorum_takes_the_applications_state_along() {
     let state: Vec<u8> = (0..3_000_000_u32).flat_map(u32::to_le_bytes).take(3_000_000).collect();
     let cluster = stopped(&state).await;
@@ -116,6 +114,7 @@ async fn a_lost_quorum_takes_the_applications_state_along() {
 /// A log with a chosen entry that no version can read: no member starts on it, and `recover` leaves the entry
 /// out if a person specifies its slot and digest.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn an_entry_that_nobody_reads_is_left_out_by_an_explicit_act() {
     let cluster = stopped(b"state").await;
     let old = synod_member::storage::Offline::open(&cluster.members[0].data_dir, None).unwrap();
@@ -163,6 +162,7 @@ async fn an_entry_that_nobody_reads_is_left_out_by_an_explicit_act() {
 /// Nothing is recovered without a report first, even if every voter's directory is given: the log may
 /// still be running elsewhere.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn nothing_is_recovered_without_a_report() {
     let cluster = stopped(b"a state").await;
     let to = cluster.dir.path().join("new");
@@ -181,6 +181,7 @@ async fn nothing_is_recovered_without_a_report() {
 /// together, later copies remember more about earlier ones than those contain. A new log can be recovered
 /// from all of them, with everything that they contain.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn copies_of_different_times_begin_a_log_again() {
     let mut cluster = Cluster::of(3).await;
     let place = cluster.dir.path().to_owned();
@@ -190,7 +191,7 @@ async fn copies_of_different_times_begin_a_log_again() {
         for _ in 0..5 {
             appended += 1;
             let client = cluster.members[(n + 1) % 3].client();
-            let patient = AppendOptions { timeout: common::PATIENCE, ..AppendOptions::default() };
+            let patient = AppendOptions { timeout: crate::common::PATIENCE, ..AppendOptions::default() };
             client.append_with(vec![Bytes::from(format!("entry {appended}"))], patient).await.unwrap();
         }
         // Stop a member, copy it and start it again; the log continues without it.

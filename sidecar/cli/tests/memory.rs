@@ -2,13 +2,10 @@
 //!
 //! `SYNOD_MEMORY_SECONDS` sets how long the disk hangs, `SYNOD_MEMORY_KEYS` the number of keys in each
 //! snapshot; with either, the test prints its measurements.
-#![allow(clippy::unwrap_used)]
 
-mod common;
-
+use crate::common::mounts::{Mounts, stand_still};
+use crate::common::{Cluster, Member, stderr, until};
 use bytes::Bytes;
-use common::mounts::{Mounts, stand_still};
-use common::{Cluster, Member, stderr, until};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -44,12 +41,9 @@ fn judge(what: &str, members: &[Member]) {
 
 /// A follower's disk hangs while the log grows: its queue is bounded, the others continue, and it catches up.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "suite: process"]
 async fn a_follower_whose_disk_stands_still() {
     let mounts = Mounts::new();
-    if !mounts.can_stand_still() {
-        println!("no disk stands still here: that takes root and loop devices");
-        return;
-    }
     let seconds = number("SYNOD_MEMORY_SECONDS", 8);
     let cluster = Cluster::prepared(3, |member| {
         member.data_dir = mounts.disk(&member.data_dir.clone(), 16_384);
@@ -90,6 +84,7 @@ async fn a_follower_whose_disk_stands_still() {
 
 /// A forgotten consumer and a full table of keys: every mark has a snapshot, which is kept on disk.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "suite: process"]
 async fn snapshots_that_a_forgotten_consumer_holds() {
     let keys = number("SYNOD_MEMORY_KEYS", 10_000);
     let mut cluster = Cluster::of(3).await;
@@ -121,7 +116,7 @@ async fn snapshots_that_a_forgotten_consumer_holds() {
     judge(&format!("{keys} keys"), &cluster.members);
     for member in &mut cluster.members {
         member.terminate();
-        let said = common::command(&["verify", member.data_dir.to_str().unwrap()]);
+        let said = crate::common::command(&["verify", member.data_dir.to_str().unwrap()]);
         let said = String::from_utf8_lossy(&said.stdout).into_owned();
         let words: Vec<&str> = said.split_whitespace().collect();
         let at = words.iter().position(|word| word.starts_with("snapshots")).unwrap();

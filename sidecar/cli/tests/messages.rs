@@ -1,11 +1,8 @@
 //! Messages from the view of a new user: each one says what happened and to what, and nothing
 //! appears twice (fault S23).
-#![allow(clippy::unwrap_used)]
 
-mod common;
-
+use crate::common::{Cluster, binary, stderr, until};
 use bytes::Bytes;
-use common::{Cluster, binary, stderr, until};
 use std::process::{Output, Stdio};
 use std::time::Duration;
 use synod_client::{AppendError, AppendOptions, Consistency, ReadOptions, Reason, Repeats};
@@ -22,6 +19,7 @@ fn unprinted(socket: &std::path::Path, arguments: &[&str]) -> Output {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_full_output_is_not_told_as_a_full_disk() {
     let cluster = Cluster::of(1).await;
     let socket = &cluster.members[0].socket;
@@ -40,6 +38,7 @@ async fn a_full_output_is_not_told_as_a_full_disk() {
 
 /// Its log lines are lost, and nothing else.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_member_outlives_a_full_output() {
     let dir = tempfile::tempdir().unwrap();
     let socket = dir.path().join("socket");
@@ -60,6 +59,7 @@ async fn a_member_outlives_a_full_output() {
 
 /// An append and a read need different messages for an unknown outcome.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn an_outcome_is_told_once_and_of_appends_only() {
     let mut cluster = Cluster::of(3).await;
     for member in 1..3 {
@@ -89,6 +89,7 @@ async fn an_outcome_is_told_once_and_of_appends_only() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn numbers_agree_with_their_nouns() {
     let cluster = Cluster::of(1).await;
     let client = cluster.members[0].client();
@@ -103,6 +104,6 @@ async fn numbers_agree_with_their_nouns() {
     let status = String::from_utf8(status.stdout).unwrap();
     assert!(status.contains("1 voter, 0 learners"), "{status}");
     // A member has a name for people in addition to its id.
-    let named = format!("{} (n0)", common::id(cluster.members[0].answers().await.member));
+    let named = format!("{} (n0)", crate::common::id(cluster.members[0].answers().await.member));
     assert_eq!(status.matches(&named).count(), 2, "{status}");
 }

@@ -1,9 +1,6 @@
 //! The metrics of calls on the health port.
-#![allow(clippy::unwrap_used)]
 
-mod common;
-
-use common::{Cluster, Member, until};
+use crate::common::{Cluster, Member, until};
 use futures::{StreamExt, TryStreamExt};
 use std::collections::BTreeMap;
 use std::process::{Command, Stdio};
@@ -46,6 +43,7 @@ fn curl(member: &Member, path: &str, arguments: &[&str]) {
 
 /// Fault S18: refusals had no metric, a counter was a gauge, and there were neither labels nor durations.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn calls_are_counted_by_name_and_reason() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];

@@ -1,5 +1,4 @@
 //! `inspect`, `verify`, `export` and `recover` on the directories of a stopped cluster.
-#![allow(clippy::unwrap_used)]
 
 #[path = "../../tests/medium/mod.rs"]
 mod medium;
@@ -108,6 +107,7 @@ fn damage_is_named_and_never_exported() {
 /// reliability.md, fault 5: a damaged snapshot is named, and no new log begins with it. Everything else is
 /// shown, and the member continues without it.
 #[test]
+#[ignore = "suite: process"]
 fn a_damaged_snapshot_is_named_and_not_used() {
     let dir = directory(&[]);
     let mut opened = open(dir.path(), None).unwrap();
@@ -143,6 +143,7 @@ fn a_damaged_snapshot_is_named_and_not_used() {
 
 /// The files of a copy that was cut off are no member, and the next copy removes them.
 #[test]
+#[ignore = "suite: process"]
 fn a_copy_is_whole_or_none() {
     let (dir, other) = (directory(&[]), tempfile::tempdir().unwrap());
     let half = other.path().join("successor").join(DIRECTORY);
@@ -158,6 +159,7 @@ fn a_copy_is_whole_or_none() {
 }
 
 #[test]
+#[ignore = "suite: process"]
 fn what_is_no_stopped_member_is_refused_with_a_hint() {
     let empty = tempfile::tempdir().unwrap();
     let refused = run(&["inspect", text(empty.path())]);
@@ -176,6 +178,7 @@ fn what_is_no_stopped_member_is_refused_with_a_hint() {
 /// docs: decisions/0009: all segments are shown, checked and exported; a damaged one is named with
 /// the command to run.
 #[test]
+#[ignore = "suite: process"]
 fn every_segment_is_looked_at_and_a_damaged_one_is_named() {
     let dir = directory(&[]);
     let options = Options { most_bytes: 8 << 10, least_bytes: 4 << 10, background: false };
@@ -223,6 +226,7 @@ fn every_segment_is_looked_at_and_a_damaged_one_is_named() {
 /// docs: storage.md, "Format 1": inspecting a directory must not change it, so an old one is
 /// inspected in a copy.
 #[test]
+#[ignore = "suite: process"]
 fn a_directory_of_format_1_is_looked_at_in_a_copy() {
     let (dir, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let state = old_state(CLUSTER, batch(4, "four"));
@@ -238,6 +242,7 @@ fn a_directory_of_format_1_is_looked_at_in_a_copy() {
 /// docs: protocol.md, "Quorum lost for good": a dry run first, an attestation for each missing voter, an
 /// untouched source, and a cluster of one that continues from the recovered log.
 #[test]
+#[ignore = "suite: process"]
 fn a_lost_quorum_is_recovered_only_with_every_attestation() {
     let (dir, target) = (directory(&[]), tempfile::tempdir().unwrap());
     let to = target.path().join("new");

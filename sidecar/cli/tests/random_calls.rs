@@ -1,12 +1,9 @@
 //! Sends random messages to every call of the socket, based on its descriptor: values at their bounds,
 //! omitted and repeated fields, and invalid bytes. Each call gets an answer with a reason, and no other call
 //! on the socket is affected.
-#![allow(clippy::unwrap_used)]
 
-mod common;
-
+use crate::common::{Cluster, PATIENCE};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use common::{Cluster, PATIENCE};
 use futures::StreamExt;
 use hyper_util::rt::TokioIo;
 use prost::Message;
@@ -308,6 +305,7 @@ fn streamed(answer: Bytes) -> Option<&'static str> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn whatever_is_said_is_answered_with_a_reason() {
     let seed = std::env::var("SYNOD_CALLS_SEED").map_or(0x5eed_0fca_1105_eed5, |seed| seed.parse().unwrap());
     println!("SYNOD_CALLS_SEED={seed}");

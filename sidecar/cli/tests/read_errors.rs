@@ -1,11 +1,8 @@
 //! Reads that fail temporarily although no byte is damaged: no member ends because of an old row, none is
 //! marked as damaged for good, and requests are answered in the end (docs: reliability.md, fault 4).
-#![allow(clippy::unwrap_used)]
 
-mod common;
-
+use crate::common::{Cluster, Member, preload, until};
 use bytes::Bytes;
-use common::{Cluster, Member, preload, until};
 use futures::TryStreamExt;
 use std::fs;
 use std::path::PathBuf;
@@ -94,7 +91,7 @@ fn payload(number: usize) -> Bytes {
 }
 
 async fn append_all(client: &Client) {
-    let patient = || AppendOptions { timeout: common::PATIENCE, ..AppendOptions::default() };
+    let patient = || AppendOptions { timeout: crate::common::PATIENCE, ..AppendOptions::default() };
     for number in 0..ENTRIES {
         client.append_with(vec![payload(number)], patient()).await.unwrap();
     }
@@ -185,12 +182,14 @@ async fn failing(errno: i32) {
 
 /// A disk that returns `EIO` for a while.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn an_input_output_error_of_an_old_segment_ends_no_member() {
     failing(5).await;
 }
 
 /// A kernel that is short of memory for a while (`ENOMEM`).
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_read_for_which_there_is_no_memory_ends_no_member() {
     failing(12).await;
 }

@@ -1,11 +1,8 @@
 //! A quorum is lost for good, and a survivor goes on with what all survivors have, in its own process (docs:
 //! decisions/0090).
-#![allow(clippy::unwrap_used)]
 
-mod common;
-
+use crate::common::{Cluster, Member, until};
 use bytes::Bytes;
-use common::{Cluster, Member, until};
 use futures::TryStreamExt;
 use std::path::Path;
 use std::process::Command;
@@ -85,6 +82,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn one_of_three_goes_on_alone_and_the_old_members_are_barred() {
     let mut cluster = Cluster::of(3).await;
     let ids = ids(&cluster).await;
@@ -121,7 +119,7 @@ async fn one_of_three_goes_on_alone_and_the_old_members_are_barred() {
     assert_eq!(log(&cluster.members[0]).await, expected(20));
     append(&cluster.members[0], 21..=21).await;
     // The old log is kept beside the new one.
-    let kept = cluster.members[0].data_dir.join(format!("log.{}", common::id(ids[0])));
+    let kept = cluster.members[0].data_dir.join(format!("log.{}", crate::common::id(ids[0])));
     assert!(kept.is_dir());
 
     // The disk that was said to be destroyed comes back.
@@ -144,6 +142,7 @@ async fn one_of_three_goes_on_alone_and_the_old_members_are_barred() {
 
 /// Two of five are left. One was stopped while the log went on, so that only the other has the end.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn what_only_another_survivor_has_is_kept() {
     let mut cluster = Cluster::of(5).await;
     let ids = ids(&cluster).await;
@@ -169,7 +168,7 @@ async fn what_only_another_survivor_has_is_kept() {
             other => Err(format!("{other:?}")),
         }
     });
-    assert!(answer.await.message().contains(&common::id(ids[ahead])));
+    assert!(answer.await.message().contains(&crate::common::id(ids[ahead])));
     let survivors = [ids[behind], ids[ahead]];
     let plan = planned(&cluster, behind, &survivors).await;
     assert_eq!((plan.last_index, plan.survivors.len(), plan.must_be_destroyed.len()), (40, 2, 3), "{plan:?}");
@@ -184,6 +183,7 @@ async fn what_only_another_survivor_has_is_kept() {
 /// The survivor is killed later and later while it recovers. Each time it comes back with the old log or the
 /// new one, and the same request goes on from there.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_kill_at_any_moment_leaves_the_old_log_or_the_new_one() {
     let mut cluster = Cluster::of(3).await;
     let ids = ids(&cluster).await;
@@ -217,6 +217,7 @@ async fn a_kill_at_any_moment_leaves_the_old_log_or_the_new_one() {
 
 /// A recovery takes the memory of one more copy of the log, as it says when it refuses a log that is too large.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_recovery_has_the_log_in_memory_once() {
     const ENTRIES: u64 = 96;
     let mut cluster = Cluster::of(3).await;

@@ -1,11 +1,8 @@
 //! The scrubber finds damage on a running member's disk before the data is needed (docs: storage.md, "The
 //! scrubber"; reliability.md, fault 4).
-#![allow(clippy::unwrap_used)]
 
-mod common;
-
+use crate::common::{Cluster, Member, stderr, until};
 use bytes::Bytes;
-use common::{Cluster, Member, stderr, until};
 use futures::TryStreamExt;
 use std::fs;
 use std::io::Read;
@@ -59,7 +56,7 @@ async fn scrubbed() -> (Cluster, usize) {
 }
 
 async fn append_all(client: &Client) {
-    let patient = || AppendOptions { timeout: common::PATIENCE, ..AppendOptions::default() };
+    let patient = || AppendOptions { timeout: crate::common::PATIENCE, ..AppendOptions::default() };
     for number in 0..ENTRIES {
         client.append_with(vec![payload(number)], patient()).await.unwrap();
     }
@@ -78,7 +75,7 @@ async fn two_passes(member: &Member) {
 fn verify(mut cluster: Cluster, member: usize) {
     let member = &mut cluster.members[member];
     assert_eq!(member.terminate(), Some(0));
-    let verified = common::command(&["verify", member.data_dir.to_str().unwrap()]);
+    let verified = crate::common::command(&["verify", member.data_dir.to_str().unwrap()]);
     assert!(verified.status.success(), "{}{}", String::from_utf8_lossy(&verified.stdout), stderr(&verified));
 }
 
@@ -150,6 +147,7 @@ async fn reads_all(client: &Client) {
 /// Property: unreadable pages of an old segment end no member and no read: readers wait while the rows
 /// are healed from peers.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_reader_of_lost_pages_waits_while_they_heal() {
     let cluster = Cluster::of(3).await;
     let follower = (cluster.leader().await + 1) % 3;
@@ -172,6 +170,7 @@ async fn a_reader_of_lost_pages_waits_while_they_heal() {
 
 /// Property: the same if only the first block of a segment is left, also across a restart.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_segment_of_which_nothing_is_left_heals() {
     let mut cluster = Cluster::of(3).await;
     let follower = (cluster.leader().await + 1) % 3;
@@ -189,6 +188,7 @@ async fn a_segment_of_which_nothing_is_left_heals() {
 /// Property: if the newest segment is damaged while its member is down, the member continues in the next one,
 /// and the lost rows are healed.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_start_on_a_damaged_newest_segment_goes_on_in_the_next() {
     let mut cluster = Cluster::of(3).await;
     let follower = (cluster.leader().await + 1) % 3;
@@ -213,6 +213,7 @@ async fn a_start_on_a_damaged_newest_segment_goes_on_in_the_next() {
 /// Property: a flipped bit in a snapshot is found as well, and healed from memory; a trimmed log may begin
 /// with any of them.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_flipped_bit_in_a_snapshot_is_found_and_healed() {
     let (cluster, follower) = scrubbed().await;
     let victim = &cluster.members[follower];

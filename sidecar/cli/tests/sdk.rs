@@ -1,10 +1,7 @@
 //! What the Rust SDK reports about its member, and how long it waits.
-#![allow(clippy::unwrap_used)]
 
-mod common;
-
+use crate::common::{Cluster, Member, PATIENCE, until};
 use bytes::Bytes;
-use common::{Cluster, Member, PATIENCE, until};
 use futures::{Stream, StreamExt, TryStreamExt};
 use rustix::process::{Pid, Signal, kill_process};
 use std::collections::HashMap;
@@ -59,6 +56,7 @@ async fn appends_by_minted_keys_stand_once() {
 
 /// A key stays in the table when the client ends, while a session would be closed.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn an_append_by_a_minted_key_needs_no_session() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
@@ -75,6 +73,7 @@ async fn an_append_by_a_minted_key_needs_no_session() {
 /// The client has had no answer for so long that the log may have forgotten keys created since: the SDK
 /// creates a new key.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_minted_key_is_as_old_as_the_append() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
@@ -114,6 +113,7 @@ fn signal(member: &Member, signal: Signal) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn connections_tell_what_becomes_of_them() {
     let mut cluster = Cluster::of(1).await;
     let client = cluster.members[0].client();
@@ -137,6 +137,7 @@ async fn connections_tell_what_becomes_of_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn roles_are_told_and_a_silent_member_leads_nothing() {
     let mut cluster = Cluster::of(3).await;
     let leader = cluster.leader().await;
@@ -172,6 +173,7 @@ async fn roles_are_told_and_a_silent_member_leads_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_subscription_gives_up_when_it_is_told_to() {
     let mut cluster = Cluster::of(1).await;
     let client = cluster.members[0].client();
@@ -194,6 +196,7 @@ async fn a_subscription_gives_up_when_it_is_told_to() {
 
 /// Fault S14: closing must not wait without a limit for a member that hangs.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn closing_does_not_wait_for_a_member_that_stands_still() {
     let cluster = Cluster::of(1).await;
     let client = cluster.members[0].client().timeout(Duration::from_millis(300));

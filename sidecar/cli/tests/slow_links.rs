@@ -1,12 +1,9 @@
 //! Real processes on links of a few megabytes per second, with entries of one megabyte
 //! (docs: reliability.md, "Slow links").
-#![allow(clippy::unwrap_used)]
 
-mod common;
-
+use crate::common::narrow::Narrow;
+use crate::common::{Cluster, free_address, until};
 use bytes::Bytes;
-use common::narrow::Narrow;
-use common::{Cluster, free_address, until};
 use futures::TryStreamExt;
 use std::time::{Duration, Instant};
 use synod_client::{AppendError, AppendOptions, Entry, ReadOptions};
@@ -73,6 +70,7 @@ fn sent(links: &[Narrow]) -> u64 {
 /// Property: every value crosses a narrow link once (docs: reliability.md, "Slow links"; in the reported
 /// case, 17 to 22 bytes were sent for each acknowledged one).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "suite: process"]
 async fn a_value_crosses_a_narrow_link_once() {
     let (cluster, links) = cluster().await;
     let follower = (cluster.leader().await + 1) % 3;
@@ -95,6 +93,7 @@ async fn a_value_crosses_a_narrow_link_once() {
 /// what was acknowledged (docs: reliability.md, "Slow links"; in the reported case, there was none within
 /// 60 and 90 s).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "suite: process"]
 async fn a_leader_is_found_over_narrow_links_with_large_values_undecided() {
     let (mut cluster, links) = cluster().await;
     let leader = cluster.leader().await;

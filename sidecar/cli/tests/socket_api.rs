@@ -1,9 +1,6 @@
 //! The calls of the socket, in the form that a client in any language makes them.
-#![allow(clippy::unwrap_used)]
 
-mod common;
-
-use common::{Cluster, Member, until};
+use crate::common::{Cluster, Member, until};
 use futures::TryStreamExt;
 use std::time::Duration;
 use synod_client::wire::channel;
@@ -84,6 +81,7 @@ async fn all(member: &Member, start: Start, end: End) -> Vec<SubscribeResponse> 
 /// docs: socket.md, "Subscribing": begins with the first entry that has this time or a later
 /// one, wherever it is.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_subscription_begins_at_a_time() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
@@ -127,6 +125,7 @@ async fn a_subscription_begins_at_a_time() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_subscription_says_when_it_has_caught_up() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
@@ -162,6 +161,7 @@ async fn a_subscription_says_when_it_has_caught_up() {
 
 /// Fault S8: members that take no part continued to serve, and a subscription at an uninitialized one hung.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_member_that_takes_no_part_serves_nothing() {
     let mut cluster = Cluster::of(3).await;
     append(&cluster.members[0], 2).await;
@@ -172,9 +172,9 @@ async fn a_member_that_takes_no_part_serves_nothing() {
         .await
         .unwrap()
         .into_inner();
-    let id = common::id(cluster.members[gone].answers().await.member);
+    let id = crate::common::id(cluster.members[gone].answers().await.member);
     let removed = cluster.members[stays].admin(&["remove", "--member", &id]);
-    assert!(removed.status.success(), "{}", common::stderr(&removed));
+    assert!(removed.status.success(), "{}", crate::common::stderr(&removed));
     let ended = loop {
         match live.message().await {
             Ok(Some(_)) => {}
@@ -224,6 +224,7 @@ async fn serves_nothing(member: &Member, state: MemberState) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn every_answer_names_the_log_and_another_can_be_refused() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
@@ -248,6 +249,7 @@ async fn every_answer_names_the_log_and_another_can_be_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_role_is_watched_across_a_change() {
     let cluster = Cluster::of(3).await;
     let leader = cluster.leader().await;
@@ -260,10 +262,10 @@ async fn a_role_is_watched_across_a_change() {
     let first = before.message().await.unwrap().unwrap();
     assert!(first.leads && first.fencing_epoch > 0, "{first:?}");
     assert!(!after.message().await.unwrap().unwrap().leads);
-    let to = common::id(cluster.members[next].answers().await.member);
+    let to = crate::common::id(cluster.members[next].answers().await.member);
     until("leadership is handed over", || async {
         let output = cluster.members[leader].admin(&["transfer-leader", "--to", &to]);
-        if output.status.success() { Ok(()) } else { Err(common::stderr(&output)) }
+        if output.status.success() { Ok(()) } else { Err(crate::common::stderr(&output)) }
     })
     .await;
     let mut epochs = vec![first.fencing_epoch];
@@ -296,6 +298,7 @@ async fn a_role_is_watched_across_a_change() {
 /// A member reports only roles that it knows: right after a start, it used to report that there is no
 /// leader, with epoch 0.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_member_that_starts_anew_says_nothing_before_it_knows_a_leadership() {
     let mut cluster = Cluster::of(3).await;
     cluster.leader().await;
@@ -317,6 +320,7 @@ async fn a_member_that_starts_anew_says_nothing_before_it_knows_a_leadership() {
 
 /// Members and operators of the previous version use the former names.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn the_former_names_are_answered() {
     let cluster = Cluster::of(1).await;
     let socket = cluster.members[0].data_dir.join("admin.sock");
@@ -331,6 +335,7 @@ async fn the_former_names_are_answered() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_consumer_says_how_far_it_is_behind() {
     use synod_proto::v1::consumers_client::ConsumersClient;
     use synod_proto::v1::{GetConsumerRequest, RegisterConsumerRequest};
@@ -352,6 +357,7 @@ async fn a_consumer_says_how_far_it_is_behind() {
 
 /// Tools can list the services, and ask whether they are healthy.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn health_and_descriptors_are_told() {
     use tonic_health::pb::{HealthCheckRequest, health_client::HealthClient};
     use tonic_reflection::pb::v1::server_reflection_client::ServerReflectionClient;

@@ -2,6 +2,7 @@
 //! "Acceptor", "Leader" rule 2). The compiler enforces it for drivers.
 
 #[test]
+#[ignore = "suite: simulation"]
 fn nothing_gated_leaves_before_its_write() {
     trybuild::TestCases::new().compile_fail("tests/compile_fail/*.rs");
 }

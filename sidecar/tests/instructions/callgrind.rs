@@ -20,7 +20,11 @@ pub(crate) fn count(test: &str) -> Counts {
     let mut command = Command::new(String::from_utf8(found.stdout).unwrap().trim());
     command.args(["--tool=callgrind", "--compress-strings=no", "--compress-pos=no"]);
     command.arg(format!("--callgrind-out-file={}", file.display()));
-    command.arg(std::env::current_exe().unwrap()).args(["--exact", test, "--test-threads=1"]);
+    command.arg(std::env::current_exe().unwrap()).args([
+        "--exact",
+        &format!("instructions::{test}"),
+        "--test-threads=1",
+    ]);
     let output = command.env_remove("UPDATE").output().unwrap();
     assert!(
         output.status.success(),

@@ -8,7 +8,7 @@ use synod_cluster::run;
 
 use crate::{Test, root};
 
-/// The folder of the previous version, which `make e2e-programs` builds.
+/// The folder of the previous version, which `make test-e2e` builds.
 ///
 /// # Panics
 /// If it cannot be built.

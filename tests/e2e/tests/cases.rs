@@ -30,6 +30,7 @@ fn starts(test: &Test, pods: &[&str]) -> Vec<Value> {
 /// O7: an object that the API server refuses is reported with its message, and everything else continues.
 /// Here two ports of the application's Service are equal, which only the server checks.
 #[test]
+#[ignore = "suite: e2e"]
 fn o7_a_refused_object_is_told_and_holds_up_nothing() {
     let test = log("refusal");
     let load = Load::at_sockets(&test, &PODS[..1]);
@@ -48,6 +49,7 @@ fn o7_a_refused_object_is_told_and_holds_up_nothing() {
 /// O7, O9: an admission policy refuses every label of a pod. A drain beside a voter that is cut off is refused all the same,
 /// a lost disk is replaced, and the log grows.
 #[test]
+#[ignore = "suite: e2e"]
 fn o7_refused_labels_hold_up_nothing() {
     let test = log("labels");
     let load = Load::at_sockets(&test, &PODS[..1]);
@@ -70,6 +72,7 @@ fn o7_refused_labels_hold_up_nothing() {
 
 /// O7: an admission policy protects all claims. The log shrinks by two members all the same, and their claims go once they may.
 #[test]
+#[ignore = "suite: e2e"]
 fn o7_claims_that_may_not_be_deleted_hold_up_nothing() {
     let test = log("protected");
     let load = Load::at_sockets(&test, &PODS[..1]);
@@ -87,6 +90,7 @@ fn o7_claims_that_may_not_be_deleted_hold_up_nothing() {
 
 /// O7: a policy refuses every change of the StatefulSet. The log cannot grow, and a lost disk is replaced all the same.
 #[test]
+#[ignore = "suite: e2e"]
 fn o7_a_refused_number_of_pods_stops_no_healing() {
     let test = log("frozen");
     let load = Load::at_sockets(&test, &PODS[..1]);
@@ -105,6 +109,7 @@ fn o7_a_refused_number_of_pods_stops_no_healing() {
 
 /// O7: if a volume cannot grow, the API server's message is reported.
 #[test]
+#[ignore = "suite: e2e"]
 fn o7_a_size_that_the_class_refuses_is_told() {
     let test = log("size");
     let load = Load::at_sockets(&test, &PODS[..1]);
@@ -116,6 +121,7 @@ fn o7_a_size_that_the_class_refuses_is_told() {
 /// O8: a template with an invalid field is reported; lost disks are replaced and the log grows with
 /// the last valid template.
 #[test]
+#[ignore = "suite: e2e"]
 fn o8_a_bad_template_does_not_stop_healing() {
     let test = journal("template");
     let load = Load::at_sockets(&test, &PODS[..1]);
@@ -170,6 +176,7 @@ impl Stranger {
 /// O10: nearly full disks are reported, and full ones as the reason why the log takes no appends, also if a member cannot
 /// start on its disk. With free space the log takes appends again, and has lost nothing.
 #[test]
+#[ignore = "suite: e2e"]
 fn o10_full_disks_are_told_and_end_no_log() {
     let test = Test::new("full");
     test.install_operator();
@@ -203,6 +210,7 @@ fn o10_full_disks_are_told_and_end_no_log() {
 /// O10: voters whose disks hang answer the leader and the operator. One of them is told as a risk, two as the reason why
 /// appends wait.
 #[test]
+#[ignore = "suite: e2e"]
 fn o10_disks_that_hang_are_told() {
     let test = Test::new("hang");
     test.install_operator();
@@ -224,6 +232,7 @@ fn o10_disks_that_hang_are_told() {
 /// O11: with `storage.autoGrow` all volumes grow once one of them is half full, and no further than `max`. Here the test
 /// does what a storage driver does.
 #[test]
+#[ignore = "suite: e2e"]
 fn o11_volumes_grow_by_themselves() {
     let test = Test::new("grow");
     test.install_operator();
@@ -277,6 +286,7 @@ fn o11_volumes_grow_by_themselves() {
 /// O14: manual changes of the StatefulSet are reverted at once, without a restart of any pod. A field that the operator does
 /// not set, and that contradicts its own, is removed.
 #[test]
+#[ignore = "suite: e2e"]
 fn o14_a_template_changed_by_hand_restarts_nothing() {
     let test = log("hand");
     let load = Load::at_sockets(&test, &PODS[..1]);
@@ -299,6 +309,7 @@ fn o14_a_template_changed_by_hand_restarts_nothing() {
 
 /// O15: deleted objects are back within seconds.
 #[test]
+#[ignore = "suite: e2e"]
 fn o15_deleted_objects_come_back() {
     let test = log("deleted");
     let load = Load::at_sockets(&test, &PODS[..1]);
@@ -318,6 +329,7 @@ fn o15_deleted_objects_come_back() {
 
 /// O20: the application may not mount the members' keys or the log, whatever name it gives the volume.
 #[test]
+#[ignore = "suite: e2e"]
 fn o20_the_application_may_not_mount_what_is_the_members() {
     let test = log("mounts");
     let load = Load::at_sockets(&test, &PODS[..1]);
@@ -357,6 +369,7 @@ fn o20_the_application_may_not_mount_what_is_the_members() {
 
 /// O29: on nodes without zones, the voters of a log are distributed over the nodes.
 #[test]
+#[ignore = "suite: e2e"]
 fn o29_voters_are_spread_over_nodes_without_zones() {
     let test = log("spread");
     let load = Load::at_sockets(&test, &PODS[..1]);
@@ -380,6 +393,7 @@ fn o29_voters_are_spread_over_nodes_without_zones() {
 /// O30: the number is restored after `kubectl scale` on the StatefulSet. Kubernetes deletes two pods at once before that, so
 /// appends wait until one is back; none fails.
 #[test]
+#[ignore = "suite: e2e"]
 fn o30_a_statefulset_scaled_by_hand_is_put_back() {
     let test = journal("set");
     let load = Load::start(&test, &PODS[..1]);
@@ -393,6 +407,7 @@ fn o30_a_statefulset_scaled_by_hand_is_put_back() {
 
 /// O31: a revision whose application runs for some seconds and ends stops at its first pod, and is reported.
 #[test]
+#[ignore = "suite: e2e"]
 fn o31_a_bad_revision_stops_at_its_first_pod() {
     let test = journal("revision");
     let load = Load::at_sockets(&test, &PODS[..1]);
@@ -420,6 +435,7 @@ fn o31_a_bad_revision_stops_at_its_first_pod() {
 /// O33: claims that someone deletes are reported, and their members are replaced one after the other
 /// while the log continues.
 #[test]
+#[ignore = "suite: e2e"]
 fn o33_claims_that_are_being_deleted_are_told_and_replaced_in_order() {
     let test = Test::new("claims");
     let load = Load::on_three(&test, "");
@@ -439,6 +455,7 @@ fn o33_claims_that_are_being_deleted_are_told_and_replaced_in_order() {
 /// O34: if a pod's volume cannot be mounted, the kubelet's own message is reported. The new revision stops at this
 /// pod, and is rolled out once the volume exists.
 #[test]
+#[ignore = "suite: e2e"]
 fn o34_a_volume_that_cannot_be_mounted_is_told() {
     let test = journal("mount");
     let load = Load::at_sockets(&test, &PODS[..1]);

@@ -1,6 +1,5 @@
 //! Certificates provided by a user, on a real Kubernetes and under load (docs: operator.md, "Certificates").
 //! `day_two.rs` covers those that the operator issues.
-#![allow(clippy::unwrap_used)]
 
 use rcgen::string::Ia5String;
 use rcgen::{
@@ -98,6 +97,7 @@ fn apply_provided(test: &Test) -> Load {
 /// Provided pairs are replaced by those of another authority, in the usual three steps: trust both, replace
 /// the pairs, remove the old authority. No call fails, and a member that starts afterwards can join.
 #[test]
+#[ignore = "suite: e2e"]
 fn tls_provided_authorities_change_under_load() {
     let test = Test::new("provided");
     test.install_operator();
@@ -114,6 +114,7 @@ fn tls_provided_authorities_change_under_load() {
 /// A member starts with an expired pair: its peers refuse it, and the log continues. This is reported, and
 /// with a new pair the member can connect without a restart.
 #[test]
+#[ignore = "suite: e2e"]
 fn tls_a_member_whose_pair_has_expired_gets_in_again() {
     let test = Test::new("expired");
     test.install_operator();

@@ -1,7 +1,6 @@
 //! The chart as Helm renders it: each value has an effect, wrong ones are refused, and typical installations are
 //! as the files in `chart/` say. `SYNOD_WRITE=1` writes these. tests/install.rs compares the defaults with the
 //! manifest and runs the chart.
-#![allow(clippy::unwrap_used)]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -88,6 +87,7 @@ fn leaves(schema: &Value, at: &str, found: &mut BTreeSet<String>) {
 }
 
 #[test]
+#[ignore = "suite: kubernetes"]
 fn each_value_of_the_schema_has_an_effect() {
     let schema = fs::read_to_string(root().join("charts/synod/values.schema.json")).unwrap();
     let mut known = BTreeSet::new();
@@ -105,6 +105,7 @@ fn each_value_of_the_schema_has_an_effect() {
 }
 
 #[test]
+#[ignore = "suite: kubernetes"]
 fn wrong_values_are_refused_by_name() {
     let wrong = [
         ("replica", json!(1)),
@@ -126,6 +127,7 @@ fn wrong_values_are_refused_by_name() {
 }
 
 #[test]
+#[ignore = "suite: kubernetes"]
 fn an_image_may_be_named_by_its_digest() {
     let digest = format!("sha256:{}", "0".repeat(64));
     let rendered = render(&json!({ "image": { "tag": digest }, "sidecarImage": { "tag": digest } })).unwrap();
@@ -140,6 +142,7 @@ fn an_image_may_be_named_by_its_digest() {
 
 /// Each `chart/NAME.values.yaml` renders to `chart/NAME.yaml`, without what is compared elsewhere.
 #[test]
+#[ignore = "suite: kubernetes"]
 fn typical_installations_are_as_written_down() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/chart");
     let mut count = 0;
@@ -160,6 +163,7 @@ fn typical_installations_are_as_written_down() {
 
 /// The alerts and the dashboard in the chart are the files that are tested with Prometheus.
 #[test]
+#[ignore = "suite: kubernetes"]
 fn the_chart_brings_the_tested_alerts_and_dashboard() {
     let values = json!({ "monitoring": { "alerts": true, "dashboard": true, "runbooks": "https://wiki" } });
     let documents = render(&values).unwrap();
@@ -181,6 +185,7 @@ fn the_chart_brings_the_tested_alerts_and_dashboard() {
 
 /// What Artifact Hub shows is what the chart installs.
 #[test]
+#[ignore = "suite: kubernetes"]
 fn the_annotations_name_the_images_and_definitions() {
     let chart = fs::read_to_string(root().join("charts/synod/Chart.yaml")).unwrap();
     let chart: Value = serde_yaml::from_str(&chart).unwrap();

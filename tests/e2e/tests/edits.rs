@@ -9,6 +9,7 @@ use synod_e2e::synod::{PODS, condition, log_manifest};
 /// F10: labels, the number of replicas and the image change in one edit. Every pod follows, and no call fails. An edit is
 /// no reason for a warning that the log is not ready (O38).
 #[test]
+#[ignore = "suite: e2e"]
 fn f10_labels_replicas_and_image_change_in_one_edit() {
     let test = Test::new("edit");
     let load = Load::on_three(&test, "");
@@ -30,6 +31,7 @@ fn f10_labels_replicas_and_image_change_in_one_edit() {
 
 /// O25: a field does what it says. What no member could run with is refused, and what only a node can find out is told.
 #[test]
+#[ignore = "suite: e2e"]
 fn o25_fields_do_what_they_say() {
     let test = Test::new("fields");
     test.install_operator();
@@ -70,6 +72,7 @@ fn o25_fields_do_what_they_say() {
 
 /// O26: one PaxosCluster has a status that the operator cannot read. It is told there, and the others go on.
 #[test]
+#[ignore = "suite: e2e"]
 fn o26_a_resource_that_cannot_be_read_stops_no_other() {
     let test = Test::new("unreadable");
     test.install_operator();
@@ -99,6 +102,7 @@ fn o26_a_resource_that_cannot_be_read_stops_no_other() {
 /// O36: a namespace is being deleted, and the log's objects are gone before the PaxosCluster. The API server takes no new
 /// ones, which is told in its words, and is no fault of the template. The log serves for as long as its pod runs.
 #[test]
+#[ignore = "suite: e2e"]
 fn o36_a_namespace_that_is_being_deleted_is_no_bad_template() {
     let test = Test::new("terminating");
     test.install_operator();

@@ -1,7 +1,6 @@
 //! Further failure modes on a real Kubernetes, under load: lost nodes and operators, and temporarily invalid
 //! specs (docs: operator-rules.md, "Failure modes"). Each test is named after its failure mode, and checks
 //! the history of its writers.
-#![allow(clippy::unwrap_used)]
 
 use std::cell::Cell;
 use std::path::Path;
@@ -18,6 +17,7 @@ use synod_e2e::volumes::OwnVolume;
 /// F4: the only member of the beginning restarts while the log grows to three, and the last pod finds no node. That one
 /// neither has a vote nor keeps the first from coming back.
 #[test]
+#[ignore = "suite: e2e"]
 fn f4_the_first_member_restarts_while_the_third_has_not_started() {
     let test = Test::new("first");
     test.install_operator();
@@ -45,6 +45,7 @@ fn f4_the_first_member_restarts_while_the_third_has_not_started() {
 /// F11: an image that does not exist stops the roll at its first pod; once it is corrected, the
 /// roll completes by itself.
 #[test]
+#[ignore = "suite: e2e"]
 fn f11_a_bad_image_that_is_mended_rolls_on_by_itself() {
     let test = Test::new("mended");
     let load = Load::on_three(&test, "");
@@ -65,6 +66,7 @@ fn f11_a_bad_image_that_is_mended_rolls_on_by_itself() {
 /// F14: no pod is Ready because the application reports that it is not; a member with an emptied disk is
 /// replaced all the same.
 #[test]
+#[ignore = "suite: e2e"]
 fn f14_pods_that_are_not_ready_do_not_hold_up_a_repair() {
     let test = Test::new("unready");
     test.install_operator();
@@ -95,6 +97,7 @@ fn f14_pods_that_are_not_ready_do_not_hold_up_a_repair() {
 /// F16: the PaxosCluster is deleted while its claims are kept, and then created again: the disks are
 /// adopted as they are.
 #[test]
+#[ignore = "suite: e2e"]
 fn f16_a_resource_that_is_made_again_takes_on_its_disks() {
     let test = Test::new("again");
     let load = Load::on_three(&test, "");
@@ -125,6 +128,7 @@ fn third_node(test: &Test) -> String {
 /// force-deleted. Its member still takes part, so nothing is lost. A person replaces it, and the old process
 /// gets no vote beside the new member.
 #[test]
+#[ignore = "suite: e2e"]
 fn node_fault_f15_a_pod_that_runs_on_elsewhere_has_no_vote() {
     let test = Test::new("elsewhere");
     let load = Load::on_three(&test, "");
@@ -163,6 +167,7 @@ fn node_fault_f15_a_pod_that_runs_on_elsewhere_has_no_vote() {
 
 /// F21: a node and its local volume are lost for good: another member replaces the lost one, on another node.
 #[test]
+#[ignore = "suite: e2e"]
 fn node_fault_f21_a_node_with_its_local_volume_is_gone() {
     let test = Test::new("gone");
     let load = Load::on_three(&test, ", replaceLost: {after: 20s}");
@@ -183,6 +188,7 @@ fn node_fault_f21_a_node_with_its_local_volume_is_gone() {
 /// O4: a node loses its power, and then its Node object. A disk that other nodes can use is used on one of them, by the same
 /// member. One that is bound to the lost node is kept for the time that was set, and is there when the node returns.
 #[test]
+#[ignore = "suite: e2e"]
 fn node_fault_o4_a_vanished_node_object_costs_no_disk() {
     let test = Test::new("vanished");
     test.install_operator();
@@ -218,6 +224,7 @@ fn node_fault_o4_a_vanished_node_object_costs_no_disk() {
 /// the one before is well, and the others say that they wait. A bad version stops at its first log, also if the operator is
 /// restarted meanwhile.
 #[test]
+#[ignore = "suite: e2e"]
 fn node_fault_o13_an_upgrade_restarts_one_log_after_the_other() {
     let test = Test::new("upgrade");
     test.install_operator();
@@ -258,6 +265,7 @@ fn node_fault_o13_an_upgrade_restarts_one_log_after_the_other() {
 /// F18: the operator is killed repeatedly, at any of its calls, while the log grows to five and shrinks to
 /// three. `tests/opsim` does this at each call.
 #[test]
+#[ignore = "suite: e2e"]
 fn node_fault_f18_the_operator_is_killed_again_and_again() {
     let test = Test::new("killed");
     let load = Load::on_three(&test, "");
@@ -300,6 +308,7 @@ impl Drop for Asleep {
 /// F19: of two operators, the active one is paused until after its lease expires, and continues while the
 /// other one changes the log.
 #[test]
+#[ignore = "suite: e2e"]
 fn node_fault_f19_two_operators_of_which_one_wakes_late() {
     let test = Test::new("two");
     let load = Load::on_three(&test, "");

@@ -1,6 +1,5 @@
 //! Runs the commands in README.md and docs/guides that need Kubernetes, as they are
 //! written (blocks `sh cluster`).
-#![allow(clippy::unwrap_used)]
 
 #[path = "../../../sidecar/cli/tests/guides/page.rs"]
 mod page;
@@ -41,6 +40,7 @@ kubectl() {
 
 /// O27: there is a page for each thing that a person has to do, and its commands work.
 #[test]
+#[ignore = "suite: e2e"]
 fn o27_the_guides_hold_on_a_kubernetes() {
     let test = Test::new("guides");
     test.install_operator();

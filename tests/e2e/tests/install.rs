@@ -1,7 +1,5 @@
 //! The installation: the operator's effective rights, and the two ways to install it.
 
-#![allow(clippy::unwrap_used)]
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::process::Command;
@@ -65,6 +63,7 @@ fn manifest() -> Vec<Value> {
 /// Property: the operator's rights in its own namespace are exactly those of its roles, apart from what
 /// everyone may query about themselves (docs: operator-rules.md, "Rights").
 #[test]
+#[ignore = "suite: kubernetes"]
 fn the_api_server_gives_the_operator_what_its_roles_say() {
     let test = Test::new("roles");
     test.install_operator();
@@ -93,6 +92,7 @@ fn the_api_server_gives_the_operator_what_its_roles_say() {
 
 /// Property: Helm and the single manifest install the same objects; the manifest also contains the namespace.
 #[test]
+#[ignore = "suite: kubernetes"]
 fn the_chart_and_the_manifest_are_the_same() {
     let test = Test::new("chart");
     let root = synod_cluster::find_root(Path::new(env!("CARGO_MANIFEST_DIR"))).unwrap();
@@ -121,6 +121,7 @@ fn the_chart_and_the_manifest_are_the_same() {
 
 /// The chart as a user runs it, in one namespace: it installs, its own test passes, and nothing is left of it.
 #[test]
+#[ignore = "suite: kubernetes"]
 fn the_chart_installs_and_passes_its_test() {
     let test = Test::new("helm");
     test.install_operator();
@@ -134,6 +135,7 @@ fn the_chart_installs_and_passes_its_test() {
 /// O32: a second operator is installed for the log's namespace. It changes nothing and says so, and the first one still runs
 /// the log.
 #[test]
+#[ignore = "suite: e2e"]
 fn o32_a_second_operator_for_a_namespace_changes_nothing() {
     let test = Test::new("contested");
     let load = Load::on_three(&test, "");
@@ -167,6 +169,7 @@ fn script(path: &str, arguments: &[&str]) -> String {
 /// The previous version's chart is upgraded with its values, uninstalled, and the chart is installed again under another
 /// name. The log runs on, and no pod restarts.
 #[test]
+#[ignore = "suite: e2e"]
 fn alone_a_log_outlives_its_chart() {
     let test = Test::new("upgrade");
     test.uninstall_operator();
@@ -200,6 +203,7 @@ fn alone_a_log_outlives_its_chart() {
 /// The bundle for the Operator Lifecycle Manager has no field that this does not know, and passes the check that catalogs
 /// run.
 #[test]
+#[ignore = "suite: e2e"]
 fn the_bundle_is_valid() {
     let test = Test::new("bundle");
     test.install_operator();

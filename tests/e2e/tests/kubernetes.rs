@@ -66,6 +66,7 @@ fn reaches(test: &Test, pod: &str, other: &str) -> bool {
 }
 
 #[test]
+#[ignore = "suite: e2e"]
 fn volumes_belong_to_the_group_and_names_resolve() {
     let test = Test::new("members");
     members(&test);
@@ -79,6 +80,7 @@ fn volumes_belong_to_the_group_and_names_resolve() {
 }
 
 #[test]
+#[ignore = "suite: e2e"]
 fn a_pod_that_is_not_restricted_is_refused() {
     let test = Test::new("restricted");
     let refused = test
@@ -92,6 +94,7 @@ fn a_pod_that_is_not_restricted_is_refused() {
 }
 
 #[test]
+#[ignore = "suite: e2e"]
 fn an_isolated_pod_is_alone_and_comes_back() {
     let test = Test::new("isolate");
     members(&test);
@@ -122,6 +125,7 @@ fn an_isolated_pod_is_alone_and_comes_back() {
 }
 
 #[test]
+#[ignore = "suite: e2e"]
 fn a_killed_container_comes_back_as_another_process() {
     let test = Test::new("kill");
     members(&test);
@@ -137,6 +141,7 @@ fn a_killed_container_comes_back_as_another_process() {
 }
 
 #[test]
+#[ignore = "suite: e2e"]
 fn node_fault_a_cut_node_goes_on_inside_and_can_be_watched() {
     let test = Test::new("cut");
     members(&test);
@@ -177,6 +182,7 @@ fn node_fault_a_cut_node_goes_on_inside_and_can_be_watched() {
 }
 
 #[test]
+#[ignore = "suite: e2e"]
 fn node_fault_a_stopped_node_comes_back_with_its_volumes() {
     let test = Test::new("stop");
     members(&test);

@@ -6,6 +6,7 @@ use synod_e2e::synod::log_manifest;
 
 /// `manifests/install.yaml` alone installs a working operator, and one PaxosCluster creates a working log.
 #[test]
+#[ignore = "suite: kubernetes"]
 fn install_manifest_alone_gives_a_log_that_grows_and_shrinks() {
     let test = Test::new("log");
     test.install_operator();
@@ -43,6 +44,7 @@ fn install_manifest_alone_gives_a_log_that_grows_and_shrinks() {
 /// docs: operator-rules.md, rule 10: an entry in the log turns leases on while the cluster runs. No pod
 /// restarts, the membership stays, and from then on the leader reads without a round.
 #[test]
+#[ignore = "suite: kubernetes"]
 fn leases_are_switched_on_a_running_log() {
     let test = Test::new("leases");
     test.install_operator();
@@ -88,6 +90,7 @@ fn leases_are_switched_on_a_running_log() {
 
 /// The API server refuses invalid specs with advice, and nothing changes.
 #[test]
+#[ignore = "suite: kubernetes"]
 fn bad_specs_are_refused_with_advice() {
     let test = Test::new("refused");
     test.install_operator();
@@ -108,6 +111,7 @@ fn bad_specs_are_refused_with_advice() {
 
 /// Of more members than may vote, the others follow the log.
 #[test]
+#[ignore = "suite: kubernetes"]
 fn members_above_the_most_voters_follow_without_a_vote() {
     let test = Test::new("follower");
     test.install_operator();
@@ -125,6 +129,7 @@ fn members_above_the_most_voters_follow_without_a_vote() {
 
 /// Storage can only grow.
 #[test]
+#[ignore = "suite: kubernetes"]
 fn storage_does_not_shrink() {
     let test = Test::new("storage");
     test.install_operator();
@@ -141,6 +146,7 @@ fn storage_does_not_shrink() {
 /// An image that does not exist is reported, the quorum stays, and the log recovers by itself
 /// once it is corrected.
 #[test]
+#[ignore = "suite: kubernetes"]
 fn a_missing_image_is_reported_and_keeps_the_quorum() {
     let test = Test::new("image");
     test.install_operator();
@@ -168,6 +174,7 @@ fn a_missing_image_is_reported_and_keeps_the_quorum() {
 
 /// The operator has exactly the rights in its role.
 #[test]
+#[ignore = "suite: kubernetes"]
 fn the_operator_may_do_what_it_needs_and_no_more() {
     let test = Test::new("rights");
     test.install_operator();

@@ -12,6 +12,7 @@ use synod_e2e::synod::{PODS, log_manifest, volume};
 /// without a quorum. A new log with the same name contains what was appended. Without that word the disks go, and the next
 /// log is a new one.
 #[test]
+#[ignore = "suite: e2e"]
 fn o1_the_disks_follow_what_the_resource_says_when_it_is_deleted() {
     let test = Test::new("keep");
     test.install_operator();
@@ -49,6 +50,7 @@ fn o1_the_disks_follow_what_the_resource_says_when_it_is_deleted() {
 /// O2, O37: a member whose disk is damaged beyond reading says so, and how to have it replaced. Then it is replaced, by a
 /// new member with a vote and the whole log, although automatic replacement is disabled.
 #[test]
+#[ignore = "suite: e2e"]
 fn o2_o37_a_member_with_a_damaged_disk_is_replaced_by_hand() {
     let test = Test::new("replace");
     test.install_operator();
@@ -81,6 +83,7 @@ fn o2_o37_a_member_with_a_damaged_disk_is_replaced_by_hand() {
 /// O9: while a voter is cut off from its peers, no drain may evict another one: the eviction is
 /// refused, and appends continue.
 #[test]
+#[ignore = "suite: kubernetes"]
 fn o9_a_drain_beside_a_voter_that_is_cut_off_is_refused() {
     let test = Test::new("drain");
     test.install_operator();

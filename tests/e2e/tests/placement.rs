@@ -1,5 +1,4 @@
 //! Where members and their disks are, on a real Kubernetes: F6, F7, O3 and O24.
-#![allow(clippy::unwrap_used)]
 
 use std::fs;
 
@@ -12,6 +11,7 @@ use synod_e2e::volumes::OwnVolume;
 /// F6: the disks of two pods change places while the log is hibernated. Their members are the same as before, each in
 /// the other one's pod.
 #[test]
+#[ignore = "suite: e2e"]
 fn f6_disks_that_changed_places_are_the_same_members() {
     let test = Test::new("places");
     let load = Load::on_three(&test, "");
@@ -32,6 +32,7 @@ fn f6_disks_that_changed_places_are_the_same_members() {
 
 /// F7: of eleven members the last one is replaced, and then removed. Neither `log-1` nor `log-9` is taken for `log-10`.
 #[test]
+#[ignore = "suite: e2e"]
 fn f7_eleven_members_whose_ids_are_not_their_ordinals() {
     let test = Test::new("eleven");
     test.install_operator();
@@ -77,6 +78,7 @@ impl Drop for Renamed<'_> {
 /// nodes. One volume is bound to a node by a host name that is not the node's name: when its member is silent,
 /// that node is not taken for gone, and the disk stays. Other tests' volumes are bound to that node, too.
 #[test]
+#[ignore = "suite: e2e"]
 fn node_fault_o3_o24_labels_say_where_members_and_disks_are() {
     let test = Test::new("labels");
     test.install_operator();

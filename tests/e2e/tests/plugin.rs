@@ -1,5 +1,4 @@
 //! Every command of `kubectl synod` on one log, in the order in which a person would meet them.
-#![allow(clippy::unwrap_used)]
 
 use std::path::Path;
 use std::process::Command;
@@ -14,6 +13,7 @@ fn json(text: &str) -> Value {
 }
 
 #[test]
+#[ignore = "suite: e2e"]
 fn the_plugin_looks_after_a_log() {
     let test = Test::new("plugin");
     test.install_operator();
@@ -65,6 +65,7 @@ fn the_plugin_looks_after_a_log() {
 
 /// The package of operator/krew, installed by krew itself, shows a log.
 #[test]
+#[ignore = "suite: e2e"]
 fn krew_installs_the_plugin() {
     let test = Test::new("krew");
     test.install_operator();
@@ -96,6 +97,7 @@ fn krew_installs_the_plugin() {
 }
 
 #[test]
+#[ignore = "suite: e2e"]
 fn a_deployment_becomes_a_log_with_the_same_pods() {
     let test = Test::new("convert");
     test.install_operator();

@@ -1,5 +1,4 @@
 //! Logs that have no quorum, or could lose it, on a real Kubernetes: O6, O11, O18 and F13.
-#![allow(clippy::unwrap_used)]
 
 use serde_json::json;
 use synod_e2e::Test;
@@ -14,6 +13,7 @@ const PEERS: u16 = 7400;
 /// O6: the first members are recorded but cannot agree yet, and one of them loses its disk. The log is formed with the
 /// new disk.
 #[test]
+#[ignore = "suite: e2e"]
 fn o6_a_founder_is_lost_before_the_log_is_formed() {
     let test = Test::new("founder");
     test.install_operator();
@@ -51,6 +51,7 @@ fn o6_a_founder_is_lost_before_the_log_is_formed() {
 /// O11: claims grow without a quorum too, since full disks may be what took it. The log is Ready when its volumes have
 /// their new size, and not before.
 #[test]
+#[ignore = "suite: e2e"]
 fn o11_volumes_are_enlarged_without_a_quorum() {
     let test = Test::new("enlarged");
     test.install_operator();
@@ -87,6 +88,7 @@ fn o11_volumes_are_enlarged_without_a_quorum() {
 /// O18: one voter's port for its peers is cut off. It still answers the operator, but does not count: no other voter is
 /// removed before it is back, and appends go on.
 #[test]
+#[ignore = "suite: e2e"]
 fn o18_a_voter_that_only_the_operator_hears_does_not_count() {
     let test = journal("heard");
     let [writer, cut] = if test.leader("log") == "log-1" { ["log-1", "log-0"] } else { ["log-0", "log-1"] };
@@ -104,6 +106,7 @@ fn o18_a_voter_that_only_the_operator_hears_does_not_count() {
 /// F13, O38: the disks of all members are lost. No condition says that all is well, and no new log is formed in place of
 /// the lost one.
 #[test]
+#[ignore = "suite: e2e"]
 fn f13_o38_after_a_total_loss_nothing_is_said_to_be_well() {
     let test = log("total");
     // Nothing can be compared after the loss.

@@ -1,5 +1,4 @@
 //! A recipe of each language in pods: nothing that was written is lost when the leader's pod is deleted.
-#![allow(clippy::unwrap_used)]
 
 use serde_json::Value;
 use synod_cluster::{Result, run};
@@ -67,16 +66,19 @@ fn survives_a_deleted_leader_by_path(language: &str) {
 }
 
 #[test]
+#[ignore = "suite: e2e"]
 fn go_survives_a_deleted_leader() {
     survives_a_deleted_leader_by_path("go");
 }
 
 #[test]
+#[ignore = "suite: e2e"]
 fn rust_survives_a_deleted_leader() {
     survives_a_deleted_leader_by_path("rust");
 }
 
 #[test]
+#[ignore = "suite: e2e"]
 fn python_survives_a_deleted_leader() {
     let test = Test::new("recipe-python");
     test.install_operator();
@@ -95,6 +97,7 @@ fn python_survives_a_deleted_leader() {
 }
 
 #[test]
+#[ignore = "suite: e2e"]
 fn typescript_survives_a_deleted_leader() {
     let test = Test::new("recipe-typescript");
     test.install_operator();

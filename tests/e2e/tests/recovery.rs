@@ -1,6 +1,5 @@
 //! The way on from a quorum that is lost for good, on a real Kubernetes (docs: operator-rules.md,
 //! "PaxosRecovery").
-#![allow(clippy::unwrap_used)]
 
 use std::fs;
 use std::path::Path;
@@ -42,6 +41,7 @@ fn lose_two(test: &Test) {
 /// O21: two of three volumes are destroyed. The third one's log goes on with every entry, three members vote again,
 /// and a member that comes back with its old disk gets no vote.
 #[test]
+#[ignore = "suite: kubernetes"]
 fn o21_two_of_three_volumes_are_destroyed_and_every_entry_is_there() {
     let test = Test::new("recovery");
     test.install_operator();
@@ -114,6 +114,7 @@ fn o21_two_of_three_volumes_are_destroyed_and_every_entry_is_there() {
 /// The same with `kubectl synod recover`, as a person types it, wrong things first. Each answer says what to do, and
 /// nothing changes before the command that the report ends with.
 #[test]
+#[ignore = "suite: e2e"]
 fn a_person_recovers_a_log_with_the_plugin() {
     let test = Test::new("recover");
     test.install_operator();

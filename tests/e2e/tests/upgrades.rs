@@ -1,6 +1,5 @@
 //! An installation of the previous version, with its own operator, definitions and sidecars, becomes one of this version
 //! under load, as docs/guides/upgrade.md says.
-#![allow(clippy::unwrap_used)]
 
 use std::fs;
 
@@ -30,6 +29,7 @@ fn wait_rolled(test: &Test, sidecar: &str) {
 /// The chart's release is upgraded, rolled back and upgraded again while writers append. Each time the members follow one
 /// after the other, and no call fails. The log's own manifest can then be applied as before, with more members.
 #[test]
+#[ignore = "suite: e2e"]
 fn alone_a_release_goes_up_and_back_down_under_load() {
     let test = Test::new("release");
     test.uninstall_operator();
@@ -77,6 +77,7 @@ fn apply_pinned(test: &Test, journal: &str, sidecar: &str) {
 /// This version's manifest is applied over the previous one's. A log that names its image keeps its sidecars, and a new log
 /// of that image is formed. One edit then upgrades the log's sidecars and its application together.
 #[test]
+#[ignore = "suite: e2e"]
 fn alone_a_log_with_an_image_of_its_own_waits_for_its_user() {
     let test = Test::new("own-image");
     test.uninstall_operator();

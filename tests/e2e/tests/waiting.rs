@@ -32,6 +32,7 @@ fn a_fourth_holds_up_nothing(test: &Test, reason: &str, why: &str, entries: &[u8
 
 /// F5: a learner never catches up, since its disk is too small for the log.
 #[test]
+#[ignore = "suite: e2e"]
 fn f5_a_learner_that_never_catches_up_holds_up_nothing() {
     let test = Test::new("learner");
     let _volume = OwnVolume::small(&test, "log-3", "node1", 12);
@@ -41,6 +42,7 @@ fn f5_a_learner_that_never_catches_up_holds_up_nothing() {
 
 /// O17: no node can run a pod.
 #[test]
+#[ignore = "suite: e2e"]
 fn o17_a_pending_pod_holds_up_nothing() {
     let test = Test::new("pending");
     let _volume = OwnVolume::at(&test, "log-3", "e2e.synod.dev/hostname", "no-such-host");
@@ -50,6 +52,7 @@ fn o17_a_pending_pod_holds_up_nothing() {
 /// O12: a budget of somebody else has the log's name. It is left as it is, told only if the log wants one of its own, and
 /// the log grows in either case. The operator does not try again and again.
 #[test]
+#[ignore = "suite: e2e"]
 fn o12_a_budget_of_somebody_else_is_left_alone() {
     let test = Test::new("budget");
     test.install_operator();
@@ -82,6 +85,7 @@ fn o12_a_budget_of_somebody_else_is_left_alone() {
 /// O16, O19: an image does not exist. This is told at once, but the log is stalled only after its deadline, so that tools
 /// do not give up during a slow pull. The wait costs few requests.
 #[test]
+#[ignore = "suite: e2e"]
 fn o16_o19_a_missing_image_is_no_stall_at_once_and_costs_little() {
     let test = Test::new("patience");
     test.install_operator();

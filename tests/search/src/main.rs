@@ -16,7 +16,7 @@ struct Arguments {
     /// while leaders compete), or `all`
     #[arg(default_value = "all", value_parser = ["leaders", "growth", "all"])]
     case: String,
-    /// Use the small bounds of `make test`
+    /// Use the small bounds of `make test-search`
     #[arg(long)]
     small: bool,
     /// Writes take time: a member may process further input before they are durable

@@ -36,6 +36,7 @@ fn build() -> PathBuf {
 /// Property: the search finds each of these bugs (docs: protocol.md, "Planted bugs"), and the same program
 /// finds nothing without one.
 #[test]
+#[ignore = "suite: mutants"]
 fn planted_bugs_are_found() {
     let program = build();
     let search = |arguments: &[&str]| {

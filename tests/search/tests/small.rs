@@ -15,18 +15,21 @@ fn check(case: Case, crashes: u8, slow_disks: bool) {
 
 /// docs: reliability.md, "Layers of testing", 3: 3 members, 2 slots, two competing leaders, one crash.
 #[test]
+#[ignore = "suite: search"]
 fn leaders_compete_and_one_member_crashes() {
     check(Case::Leaders, 1, false);
 }
 
 /// The same with slow writes: no property depends on when a write becomes durable.
 #[test]
+#[ignore = "suite: search"]
 fn leaders_compete_with_slow_disks() {
     check(Case::Leaders, 0, true);
 }
 
 /// docs: reliability.md, "Layers of testing", 3: one reconfiguration, 2 members become 3, alpha 2; and one crash.
 #[test]
+#[ignore = "suite: search"]
 fn two_members_become_three() {
     check(Case::Growth, 1, false);
 }
@@ -43,6 +46,7 @@ fn judged(case: Case, change: impl Fn(&mut Bounds)) -> Report {
 /// Reductions hide nothing: without each one, and without any, the members reach the same votes and applied
 /// logs, in the same combinations (docs of the crate, "Reductions").
 #[test]
+#[ignore = "suite: search"]
 fn reductions_hide_nothing() {
     let (all, none) = (Reductions::ALL, Reductions::NONE);
     let fewer = [
@@ -68,6 +72,7 @@ fn reductions_hide_nothing() {
 /// The same with two rounds: each leader campaigns twice, or one of them does and a member crashes, so that
 /// messages of four ballots are in transit.
 #[test]
+#[ignore = "suite: search"]
 fn reductions_hide_nothing_in_later_rounds() {
     let all = Reductions::ALL;
     // Without `mail`, a complete search is only possible without crashes and with one leader that campaigns
@@ -93,6 +98,7 @@ fn reductions_hide_nothing_in_later_rounds() {
 
 /// The same while a member becomes a voter.
 #[test]
+#[ignore = "suite: search"]
 fn reductions_hide_nothing_while_a_member_gets_a_vote() {
     let search = |reductions| judged(Case::Growth, |b| (b.crashes, b.reductions) = (0, reductions));
     let (with, without) = (search(Reductions::ALL), search(Reductions::NONE));

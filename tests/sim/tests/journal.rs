@@ -1,9 +1,8 @@
 //! The journal in front of the database: after a kill, commits that are only in the journal are still there,
 //! and nothing else is mistaken for a commit (docs: decisions/0055). `disk_faults.rs` tests every power cut
 //! and every failing operation.
-#![allow(clippy::unwrap_used)]
 
-#[path = "../../../sidecar/paxos/tests/protocol/planted.rs"]
+#[path = "../../../sidecar/paxos/tests/common/planted.rs"]
 mod planted;
 
 use bytes::Bytes;

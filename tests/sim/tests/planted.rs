@@ -36,6 +36,7 @@ fn failing_seed(program: &Path, bug: &str) -> Option<String> {
 
 /// The failure of a seed is shrunk to a shorter list of steps with the same violation, which can be repeated.
 #[test]
+#[ignore = "suite: mutants"]
 fn a_failure_is_shrunk_to_steps_that_show_it() {
     const BUG: &str = "inference-with-at-least-for-equal";
     let program = build();

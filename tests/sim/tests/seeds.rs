@@ -1,18 +1,27 @@
-//! The simulator's part of `make test`: a fixed range of seeds, every kind of fault, and replay.
+//! Fixed ranges of seeds, every kind of fault, and replay.
 
 use synod_sim::replay::{read_events, replay, write_events};
 use synod_sim::run::{Effort, Keep, run};
-use synod_sim::sweep::{Seeds, sweep};
+use synod_sim::sweep::{Report, Seeds, sweep};
 
-/// Takes about two minutes on two cores in the test profile.
-const SEEDS: u64 = 4_000;
-
-/// Properties: those of `synod_sim::invariants` and of the oracle, over a fixed range of seeds (docs: reliability.md,
-/// "Layers of testing", 2). Every 64th seed is run twice, with equal hashes.
+/// Properties: those of `synod_sim::invariants` and of the oracle (docs: reliability.md, "Layers of testing", 2).
 #[test]
+fn a_short_fixed_range_of_seeds_breaks_nothing() {
+    sweep_from_first_seed(500);
+}
+
+/// The same over enough seeds to reach every kind of fault.
+#[test]
+#[ignore = "suite: simulation"]
 fn a_fixed_range_of_seeds_breaks_nothing() {
+    let unreached = sweep_from_first_seed(4_000).unreached;
+    assert!(unreached.is_empty(), "never reached: {unreached:?}");
+}
+
+/// Runs `count` seeds on two threads. Every 64th seed is run twice, with equal hashes.
+fn sweep_from_first_seed(count: u64) -> Report {
     let effort = Effort::default();
-    let sums = sweep(Seeds { first: 1, count: SEEDS, step: 1, end: None, threads: 2 }, effort, &|_| {});
+    let sums = sweep(Seeds { first: 1, count, step: 1, end: None, threads: 2 }, effort, &|_| {});
     let report = sums.report();
     println!("{}", serde_json::to_string_pretty(&report).unwrap());
     if let Some((seed, violation)) = sums.failed.first_key_value() {
@@ -21,8 +30,8 @@ fn a_fixed_range_of_seeds_breaks_nothing() {
             violation.property, violation.evidence
         );
     }
-    assert_eq!(report.seeds, SEEDS);
-    assert!(report.unreached.is_empty(), "never reached: {:?}", report.unreached);
+    assert_eq!(report.seeds, count);
+    report
 }
 
 /// Property: a run is a function of its seed (docs: reliability.md, "Layers of testing", 2).

@@ -6,6 +6,7 @@ use synod_sim::topologies::{Topology, measure};
 /// and then keep one leader (docs: protocol.md, "Election under partial connectivity"; reliability.md, faults
 /// 17 to 19 and scorecard 9).
 #[test]
+#[ignore = "suite: simulation"]
 fn partial_connectivity_recovers_within_four_timeouts() {
     for topology in Topology::ALL {
         let found = measure(topology, 1..=1_000).unwrap_or_else(|(seed, violation)| {

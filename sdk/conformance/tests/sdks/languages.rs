@@ -9,21 +9,25 @@ fn conforms(adapter: &Path) {
 }
 
 #[test]
+#[ignore = "suite: sdk"]
 fn go() {
     conforms(&root().join("sdk/go/conformance"));
 }
 
 #[test]
+#[ignore = "suite: sdk"]
 fn python() {
     conforms(&root().join("sdk/python/conformance"));
 }
 
 #[test]
+#[ignore = "suite: sdk"]
 fn rust() {
     conforms(Path::new(env!("CARGO_BIN_EXE_conformance-rust")));
 }
 
 #[test]
+#[ignore = "suite: sdk"]
 fn typescript() {
     conforms(&root().join("sdk/typescript/conformance"));
 }
@@ -34,28 +38,33 @@ fn is_sound(language: &str) {
 }
 
 #[test]
+#[ignore = "suite: sdk"]
 fn go_is_sound() {
     is_sound("go");
 }
 
 /// The Go modules build outside this tree, from a registry, as their users have them.
 #[test]
+#[ignore = "suite: interop"]
 fn go_modules_are_as_published() {
     succeeds(&mut Command::new(root().join("sdk/go/check-published")));
 }
 
 #[test]
+#[ignore = "suite: sdk"]
 fn python_is_sound() {
     is_sound("python");
 }
 
 #[test]
+#[ignore = "suite: sdk"]
 fn typescript_is_sound() {
     is_sound("typescript");
 }
 
 /// The generated code of every language has all fields of the messages.
 #[test]
+#[ignore = "suite: sdk"]
 fn generated_code_is_current() {
     let sdk = root().join("sdk");
     let languages = folders_with(&sdk, "generate");

@@ -8,6 +8,7 @@ use synod_client::testing::Cluster;
 macro_rules! recipes {
     ($($name:ident: $folder:literal,)*) => {
         $(#[test]
+        #[ignore = "suite: interop"]
         fn $name() {
             succeeds(&mut Command::new(root().join("examples").join($folder).join("test")));
         })*
@@ -32,6 +33,7 @@ recipes! {
 }
 
 #[tokio::test]
+#[ignore = "suite: sdk"]
 async fn kv_of_the_crate() {
     let cluster = Cluster::start_with(synod(), 3).await.expect("a cluster");
     let program = synod().with_file_name("examples").join("kv");

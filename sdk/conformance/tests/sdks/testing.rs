@@ -19,6 +19,7 @@ async fn append_within(log: &Client, timeout: Duration) -> Result<u64, AppendErr
 
 /// Each fault has its effect on the member, and none is left afterwards.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: sdk"]
 async fn each_fault_has_its_effect() {
     let cluster = Cluster::start_with(synod(), 3).await.expect("a cluster");
     let leader = cluster.leader().await.expect("a leader");
@@ -58,6 +59,7 @@ async fn each_fault_has_its_effect() {
 }
 
 #[tokio::test]
+#[ignore = "suite: sdk"]
 async fn a_program_that_is_missing_is_named() {
     let error = Cluster::start_with("/nowhere/synod", 3).await.expect_err("it starts");
     assert!(error.to_string().starts_with("/nowhere/synod: "), "{error}");
@@ -66,6 +68,7 @@ async fn a_program_that_is_missing_is_named() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: sdk"]
 async fn the_rates_have_a_table() {
     let cluster = Cluster::start_with(synod(), 3).await.expect("a cluster");
     let table = rates::table(&cluster, Duration::from_millis(100)).await.expect("the rates");

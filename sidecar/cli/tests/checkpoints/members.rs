@@ -1,7 +1,7 @@
 //! Which members have the checkpoints, whatever happens to members and disks.
 
+use super::{MIB, append, call, fetched, files, has_all, listed, state, whole};
 use crate::common::{Cluster, Member, PATIENCE, binary, id, stderr, until};
-use crate::{MIB, append, call, fetched, files, has_all, listed, state, whole};
 use futures::TryStreamExt;
 use std::cell::RefCell;
 use std::fs;
@@ -68,6 +68,7 @@ async fn a_new_member_gets_the_checkpoint() {
 
 /// docs: reliability.md, faults 4 and 5, for checkpoints: a flipped byte is never served, and healed from a peer.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_flipped_byte_is_healed() {
     let mut cluster = Cluster::of(3).await;
     append(&cluster.members[0].client(), 10).await;
@@ -111,6 +112,7 @@ async fn a_flipped_byte_is_healed() {
 /// docs: reliability.md, fault 1, for checkpoints: members that are killed at any point of a Save leave a
 /// part or the complete file, and the Save succeeds once they are back.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn killed_members_leave_no_half() {
     let mut cluster = Cluster::of(3).await;
     append(&cluster.members[0].client(), 10).await;
@@ -160,6 +162,7 @@ async fn killed_members_leave_no_half() {
 /// Here two of three members cannot store any: the Save is not answered, the log does not name the
 /// checkpoint, and nothing more is trimmed.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn the_log_waits_for_a_quorum() {
     let cluster = Cluster::of(3).await;
     let client = cluster.members[0].client();
@@ -207,6 +210,7 @@ async fn the_log_waits_for_a_quorum() {
 
 /// docs: decisions/0010: the quorum is that of the members when the Save is answered, not when it began.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn the_quorum_is_that_of_now() {
     let mut cluster = Cluster::of(3).await;
     let client = cluster.members[0].client();
@@ -236,6 +240,7 @@ async fn the_quorum_is_that_of_now() {
 /// docs: reliability.md, fault 11, for checkpoints: a Save that fills the disk leaves nothing,
 /// and the log continues.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_full_disk_ends_the_save_only() {
     let dir = tempfile::tempdir().unwrap();
     let mut member = Member::new(dir.path(), "small");
@@ -287,6 +292,7 @@ async fn a_full_disk_ends_the_save_only() {
 
 /// The log names the newest eight; every member removes the files of the others.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn what_the_log_names_no_more_is_removed() {
     let mut cluster = Cluster::of(3).await;
     let client = cluster.members[0].client();

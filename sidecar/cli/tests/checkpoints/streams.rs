@@ -1,10 +1,10 @@
 //! Saves and fetches through the socket: complete, interrupted and refused.
 
-use crate::common::{Cluster, binary, stderr, until};
-use crate::{
+use super::{
     MIB, append, begin, call, chunk, digest, fetched, files, finish, has_all, listed, reason, save_parts,
     service, standing, state, whole,
 };
+use crate::common::{Cluster, binary, stderr, until};
 use bytes::Bytes;
 use serde_json::Value;
 use std::fs;
@@ -20,6 +20,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 /// docs: socket.md, "Checkpoints": a state that was saved at one member can be fetched at every other.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_state_goes_in_at_one_member_and_out_at_all() {
     let cluster = Cluster::of(3).await;
     append(&cluster.members[0].client(), 100).await;
@@ -57,6 +58,7 @@ async fn a_state_goes_in_at_one_member_and_out_at_all() {
 
 /// An interrupted Save is resumed, also after the member was killed.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_cut_save_goes_on() {
     let mut cluster = Cluster::of(3).await;
     append(&cluster.members[0].client(), 10).await;
@@ -98,6 +100,7 @@ async fn a_cut_save_goes_on() {
 /// docs: reliability.md, faults 3 and 5, for checkpoints: an incomplete state, or one that was not
 /// announced, is never saved.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn what_is_not_whole_is_not_saved() {
     let mut cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
@@ -137,6 +140,7 @@ async fn what_is_not_whole_is_not_saved() {
 
 /// An interrupted fetch is resumed over another connection and from another source.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_cut_fetch_goes_on() {
     let mut cluster = Cluster::of(3).await;
     append(&cluster.members[0].client(), 10).await;
@@ -167,6 +171,7 @@ async fn a_cut_fetch_goes_on() {
 
 /// Limits and order of a Save; invalid input never reaches the log (docs: docs/socket.md).
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn refusals_have_reasons() {
     let mut cluster = Cluster::of(1).await;
     let client = cluster.members[0].client();
@@ -221,6 +226,7 @@ async fn refusals_have_reasons() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn the_commands_do_the_same() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];

@@ -1,6 +1,7 @@
 //! Real sidecar processes on loopback, for the integration tests.
-#![allow(dead_code, unreachable_pub, clippy::unwrap_used)]
+#![allow(unreachable_pub)]
 
+pub mod authority;
 pub mod mounts;
 pub mod narrow;
 pub mod preload;

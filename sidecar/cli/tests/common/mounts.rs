@@ -69,13 +69,15 @@ impl Mounts {
         self.run("mount", &["-o", &size, at.to_str().unwrap()]);
     }
 
-    /// Whether a file system that can be frozen is possible here: it requires root and loop devices.
-    pub fn can_stand_still(&self) -> bool {
-        self.is_root && Path::new("/dev/loop-control").exists()
+    /// Fails the test unless it can use loop devices: one that could not run must not pass.
+    fn require_loop_devices(&self) {
+        let possible = self.is_root && Path::new("/dev/loop-control").exists();
+        assert!(possible, "this test needs root and loop devices: run it with `sudo -E`");
     }
 
     /// Creates a directory, and mounts a separate ext4 file system there, whose image is a file beside it.
     pub fn disk(&self, at: &Path, mebibytes: u64) -> PathBuf {
+        self.require_loop_devices();
         std::fs::create_dir(at).unwrap();
         let image = at.with_extension("image");
         File::create(&image).unwrap().set_len(mebibytes << 20).unwrap();
@@ -88,6 +90,7 @@ impl Mounts {
 
     /// The same with the image in memory, for [`Mounts::cut`].
     pub fn cuttable(&self, at: &Path, mebibytes: u64) -> PathBuf {
+        self.require_loop_devices();
         let medium = self.memory(&at.with_extension("medium"), mebibytes + 16);
         File::create(medium.join("image")).unwrap().set_len(mebibytes << 20).unwrap();
         std::fs::create_dir(at).unwrap();

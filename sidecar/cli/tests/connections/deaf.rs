@@ -1,8 +1,8 @@
 //! Clients that request a lot, with windows for all of it, and never read from their sockets.
 
-use super::common::{Member, until};
 use super::local::{Raw, beside, framed, prefix};
 use super::{patient, stops_at_once, telling};
+use crate::common::{Member, until};
 use bytes::Bytes;
 use std::path::Path;
 use std::pin::Pin;
@@ -119,6 +119,7 @@ fn number(member: &Member, name: &str) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn answers_to_deaf_clients_stay_bounded() {
     let (mut cluster, said) = telling().await;
     let member = &mut cluster.members[0];
@@ -131,6 +132,7 @@ async fn answers_to_deaf_clients_stay_bounded() {
 /// Few calls, so that there is memory for all of them. Their clients read nothing, or read everything but
 /// open no window, or never finish their requests.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn clients_that_are_waited_for_delay_no_stop() {
     let (mut cluster, said) = telling().await;
     let member = &mut cluster.members[0];

@@ -1,9 +1,9 @@
 //! Hostile and broken processes beside an application: they cost a bounded amount of memory, and do not
 //! affect other clients' calls.
 
-use super::{PREFACE, closed, common, many_descriptors, patient, stops_at_once, telling};
+use super::{PREFACE, closed, many_descriptors, patient, stops_at_once, telling};
+use crate::common::{Cluster, Member, until};
 use bytes::{BufMut, Bytes, BytesMut};
-use common::{Cluster, Member, until};
 use h2::client::{ResponseFuture, SendRequest};
 use h2::{RecvStream, SendStream};
 use prost::Message;
@@ -112,6 +112,7 @@ pub(super) async fn beside<F: Future>(member: &Member, hurt: F) -> F::Output {
 
 /// Calls whose messages begin but do not continue.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn bodies_that_stop() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
@@ -152,6 +153,7 @@ async fn bodies_that_stop() {
 
 /// Unread answers of more calls than one connection may have.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn answers_that_are_not_taken() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
@@ -186,6 +188,7 @@ async fn answers_that_are_not_taken() {
 
 /// Entries that take almost nothing on the wire but much in memory.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn empty_entries_are_counted_before_they_are_decoded() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
@@ -217,6 +220,7 @@ async fn tonic_channel(path: &Path) -> tonic::transport::Channel {
 
 /// A thousand connections without any call, and others that no longer respond, must not delay a stop.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn silent_connections_delay_no_stop() {
     many_descriptors();
     let (mut cluster, said) = telling().await;
@@ -244,6 +248,7 @@ async fn silent_connections_delay_no_stop() {
 
 /// Idle connections make room for others. If none is idle, the next one is refused at once.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn idle_connections_make_room() {
     many_descriptors();
     let cluster = Cluster::of(1).await;
@@ -273,6 +278,7 @@ async fn idle_connections_make_room() {
 
 /// Users that are not allowed are refused, and their connections do not stay open.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn strangers_are_refused() {
     let dir = tempfile::tempdir().unwrap();
     let mut member = Member::new(dir.path(), "n0");

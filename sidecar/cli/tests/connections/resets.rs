@@ -1,6 +1,6 @@
 //! Calls that end early, by their client or by the member: they end no other call of the same connection.
 
-use crate::PREFACE;
+use super::PREFACE;
 use crate::common::Cluster;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
@@ -48,6 +48,7 @@ async fn pinged(stream: &mut UnixStream, ping: u32) {
 /// The library ended the connection of a client that had cancelled 20 calls before they were accepted, and with it
 /// all its other calls.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn cancelled_calls_end_no_others() {
     stays_open(500, |id, bytes| {
         bytes.extend(frame(1, 4, id, &HEADERS));
@@ -60,6 +61,7 @@ async fn cancelled_calls_end_no_others() {
 /// been open. The member resets a call if the client still sends after the answer, or requests more than a
 /// window can hold.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn calls_that_the_member_resets_end_no_others() {
     stays_open(3_000, |id, bytes| {
         bytes.extend(frame(1, 4, id, &HEADERS));

@@ -135,6 +135,7 @@ fn file(dir: &Path, name: &str, content: &[u8]) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn each_has_its_reason_and_changes_nothing() {
     let cluster = Cluster::of(1).await;
     let (socket, dir) = (&cluster.members[0].socket, cluster.dir.path());
@@ -183,20 +184,8 @@ async fn each_has_its_reason_and_changes_nothing() {
     assert_eq!(done(socket, "/v1/entries", &taken).await["last_index"], 1);
 }
 
-/// Everything that the member sends on one connection until it closes it.
-async fn raw(socket: &Path, request: &[u8], closes: bool) -> String {
-    let mut stream = UnixStream::connect(socket).await.unwrap();
-    stream.write_all(request).await.unwrap();
-    if closes {
-        stream.shutdown().await.unwrap();
-    }
-    let mut told = Vec::new();
-    // A member that closes the connection with unread data resets it.
-    drop(tokio::time::timeout(PATIENCE, stream.read_to_end(&mut told)).await.expect("it is closed"));
-    String::from_utf8(told).unwrap()
-}
-
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn broken_requests_end_their_connection_only() {
     let cluster = Cluster::of(1).await;
     let socket = &cluster.members[0].socket;

@@ -74,6 +74,7 @@ fn operations(document: &Value) -> Vec<(String, String, Value)> {
 }
 
 #[test]
+#[ignore = "suite: process"]
 fn a_difference_is_found() {
     let document =
         json!({"a": {"type": "object", "properties": {"n": {"type": "integer"}}, "required": ["n"]}});
@@ -86,6 +87,7 @@ fn a_difference_is_found() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn every_request_is_described_and_answers_as_described() {
     let cluster = Cluster::of(1).await;
     let socket = &cluster.members[0].socket;
@@ -166,6 +168,7 @@ async fn head(socket: &Path, request: &str) -> String {
 
 /// The block of commands in docs/socket.md, "With curl": each one does what it is for.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn the_documented_commands_work() {
     let cluster = Cluster::of(1).await;
     let (socket, dir) = (&cluster.members[0].socket, cluster.dir.path());

@@ -1,9 +1,10 @@
 //! Consumers, trimming, inactive members, and answers that are not read.
 
 use super::*;
-use common::{Member, stderr};
+use crate::common::{Member, stderr};
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn consumers_hold_the_log_back_and_what_is_trimmed_is_told() {
     let cluster = Cluster::of(1).await;
     let socket = &cluster.members[0].socket;
@@ -91,6 +92,7 @@ async fn consumers_hold_the_log_back_and_what_is_trimmed_is_told() {
 
 /// docs: socket.md, "With curl": a stream has the same beginnings and ends as over gRPC, and says that it ended.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_stream_goes_from_a_position_to_an_end() {
     let cluster = Cluster::of(1).await;
     let socket = &cluster.members[0].socket;
@@ -123,6 +125,7 @@ async fn a_stream_goes_from_a_position_to_an_end() {
 
 /// Everything that `Cluster.ServerInfo` and `Cluster.History` tell over gRPC.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_member_tells_its_features_limits_and_history() {
     use synod_proto::v1::ServerInfoRequest;
     use synod_proto::v1::cluster_client::ClusterClient;
@@ -142,6 +145,7 @@ async fn a_member_tells_its_features_limits_and_history() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_member_of_no_cluster_says_so() {
     let cluster = Cluster::empty(1).await;
     let socket = &cluster.members[0].socket;
@@ -156,6 +160,7 @@ async fn a_member_of_no_cluster_says_so() {
 
 /// Only allowed users may use the socket: others get the same error as over gRPC.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn other_users_are_refused() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("peers"), "").unwrap();
@@ -175,6 +180,7 @@ fn descriptors(member: &Member) -> usize {
 
 /// Followers that disconnect leave nothing behind, over either protocol.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_stream_ends_when_its_client_goes() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
@@ -197,6 +203,7 @@ async fn a_stream_ends_when_its_client_goes() {
 
 /// Unread answers over HTTP/1.1 make room for those of others: the call ends, and so does its connection.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn untaken_answers_make_room() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];

@@ -30,6 +30,7 @@ async fn led_to(socket: &Path) -> std::net::SocketAddr {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: interop"]
 async fn nothing_is_answered_outside_of_the_document() {
     let here = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/http");
     let installed = Command::new(here.join("schemathesis")).stderr(Stdio::inherit()).output().await.unwrap();

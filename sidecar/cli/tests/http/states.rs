@@ -30,6 +30,7 @@ async fn with_entries() -> Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_state_goes_in_and_comes_out() {
     let cluster = with_entries().await;
     let (member, dir) = (&cluster.members[0], cluster.dir.path());
@@ -82,6 +83,7 @@ async fn a_state_goes_in_and_comes_out() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_cut_upload_goes_on() {
     let cluster = with_entries().await;
     let (member, dir) = (&cluster.members[0], cluster.dir.path());
@@ -124,6 +126,7 @@ async fn a_cut_upload_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn what_is_no_state_is_refused() {
     let cluster = with_entries().await;
     let socket = &cluster.members[0].socket;

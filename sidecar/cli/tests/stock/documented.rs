@@ -30,6 +30,7 @@ async fn appends_once(mut command: impl FnMut() -> Command, cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: interop"]
 async fn python() {
     let cluster = Cluster::of(1).await;
     let generated = cluster.dir.path().join("generated");
@@ -45,6 +46,7 @@ async fn python() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: interop"]
 async fn node() {
     let cluster = Cluster::of(1).await;
     let packages = installed("node", &[]).await;
@@ -60,6 +62,7 @@ async fn node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: interop"]
 async fn go() {
     let cluster = Cluster::of(1).await;
     let source = cluster.dir.path().join("first.go");
@@ -77,6 +80,7 @@ const JAVA: [&str; 2] = [
 ];
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: interop"]
 async fn java() {
     let cluster = Cluster::of(1).await;
     let source = cluster.dir.path().join("Client.java");
@@ -90,8 +94,9 @@ async fn java() {
     appends_once(command, &cluster).await;
 }
 
-/// The documented program is this crate's example, which `make programs` builds.
+/// The documented program is this crate's example, which `cargo test` builds.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: interop"]
 async fn rust() {
     let example = Path::new(env!("CARGO_MANIFEST_DIR")).join("../client/examples/first_minute.rs");
     let source = fs::read_to_string(example).unwrap();

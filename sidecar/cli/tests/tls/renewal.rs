@@ -1,7 +1,7 @@
 //! Certificates and authorities that are renewed, expire and are replaced while members run.
 
 use super::admin_status;
-use crate::authority::{Authority, LONG};
+use crate::common::authority::{Authority, LONG};
 use crate::common::{Cluster, Member, free_address, until};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -189,6 +189,7 @@ async fn pairs_are_renewed_while_members_run() {
 
 /// If the files are unusable, the old ones stay in use, and the failure is reported.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_failed_reload_keeps_the_old_pair() {
     let (authority, other) = (Authority::new("aaaa"), Authority::new("bbbb"));
     let secured = Secured::form(&authority).await;
@@ -231,6 +232,7 @@ async fn a_failed_reload_keeps_the_old_pair() {
 
 /// docs: reliability.md, fault 56: an authority is replaced under load, with bundles that overlap.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn authorities_roll_without_a_failed_call() {
     let (old, new) = (Authority::new("aaaa"), Authority::new("aaaa"));
     let secured = Secured::form(&old).await;

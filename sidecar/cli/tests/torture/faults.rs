@@ -1,10 +1,10 @@
 //! The faults that are injected into the processes and their disks.
 
+use super::load::{Load, Report};
+use super::syncs::Syncs;
 use crate::common::mounts::{Filler, Mounts, free, stand_still};
 use crate::common::narrow::Narrow;
 use crate::common::{Cluster, Member, free_address, is_ready, until};
-use crate::load::{Load, Report};
-use crate::syncs::Syncs;
 use rustix::process::{Pid, Signal, kill_process};
 use std::any::Any;
 use std::io::Write;
@@ -32,7 +32,7 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 pub(crate) struct Torture {
     /// Before the mounts, so that the processes end first.
     pub(crate) cluster: Cluster,
-    mounts: Mounts,
+    _mounts: Mounts,
     /// The link to each member from its peers.
     links: Vec<Narrow>,
     /// Controls the syncs of the last member.
@@ -87,7 +87,7 @@ impl Torture {
             member.extra = vec!["--disk-reserve".to_owned(), RESERVE.to_string()];
             if number == 0 {
                 member.data_dir = mounts.memory(&at, MEMORY);
-            } else if mounts.can_stand_still() {
+            } else {
                 member.data_dir = mounts.disk(&at, DISK);
             }
             number += 1;
@@ -95,12 +95,7 @@ impl Torture {
         .await;
         cluster.form().await;
         let report = Report::default();
-        Torture { cluster, mounts, links, syncs, _dir: dir, seed, leases_since: None, report }
-    }
-
-    /// Whether disks can be frozen here, and filled other than in memory.
-    pub(crate) fn has_disks(&self) -> bool {
-        self.mounts.can_stand_still()
+        Torture { cluster, _mounts: mounts, links, syncs, _dir: dir, seed, leases_since: None, report }
     }
 
     fn pick(&mut self, below: u64) -> u64 {
@@ -118,12 +113,12 @@ impl Torture {
         match self.pick(40) {
             0..=2 => self.power_loss(),
             3..=6 => self.freeze(victim).await,
-            7..=8 if self.has_disks() => self.stall(1 + victim % 2).await,
-            9 => self.fill_one(if self.has_disks() { victim } else { 0 }, load).await,
+            7..=8 => self.stall(1 + victim % 2).await,
+            9 => self.fill_one(victim, load).await,
             15..=16 => self.strangers(victim, load).await,
             17..=18 => self.slow_link(victim, load).await,
             19..=20 => self.slow_disk(load).await,
-            10 if self.has_disks() => self.fill_all(load).await,
+            10 => self.fill_all(load).await,
             // Killed again while it recovers (docs: reliability.md, fault 13).
             11..=14 => {
                 self.kill(victim);

@@ -1,7 +1,7 @@
 //! Writers that put load on the cluster, and the check of every member's log against their answers.
 
+use super::readers::{Known, Seen};
 use crate::common::{Member, until};
-use crate::readers::{Known, Seen};
 use bytes::Bytes;
 use futures::TryStreamExt;
 use serde::Serialize;

@@ -1,10 +1,10 @@
 //! Power cuts: all members and the page caches of their disks end at once, and only synced data is left
 //! (docs: reliability.md, faults 10 and 13).
 
+use super::faults::set_leases;
+use super::load::{Ended, Load, Report};
 use crate::common::mounts::Mounts;
 use crate::common::{Cluster, Member};
-use crate::faults::set_leases;
-use crate::load::{Ended, Load, Report};
 use serde::Serialize;
 use std::fs;
 use std::path::PathBuf;
@@ -41,13 +41,9 @@ pub(crate) struct PowerCut {
 }
 
 impl PowerCut {
-    /// Starts the members; `None` if the power of disks cannot be cut here.
-    pub(crate) async fn start(wrapper: &[String]) -> Option<PowerCut> {
+    /// Starts the members.
+    pub(crate) async fn start(wrapper: &[String]) -> PowerCut {
         let (mounts, mut disks) = (Mounts::new(), Vec::new());
-        if !mounts.can_stand_still() {
-            println!("no power can be cut here: that takes root and loop devices");
-            return None;
-        }
         let cluster = Cluster::prepared(3, |member| {
             let at = member.data_dir.clone();
             member.said = Some(at.with_extension("said"));
@@ -57,7 +53,7 @@ impl PowerCut {
         })
         .await;
         cluster.form().await;
-        Some(PowerCut { cluster, mounts, disks, rounds: 0, report: Cuts::default() })
+        PowerCut { cluster, mounts, disks, rounds: 0, report: Cuts::default() }
     }
 
     /// Ends all members and their page caches, then starts the members with the synced data.

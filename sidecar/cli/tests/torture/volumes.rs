@@ -3,8 +3,8 @@
 //!
 //! The test also plays the operator: it removes a member whose volume is lost, and lets the empty one join.
 
+use super::load::{Load, Report};
 use crate::common::{Cluster, Member, binary, id, stderr, until};
-use crate::load::{Load, Report};
 use serde::Serialize;
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,7 +1,7 @@
 //! T. Chandra, R. Griesemer, J. Redstone: *Paxos Made Live, An Engineering Perspective*, PODC 2007.
 
 use super::{append, elect, lead, rest, settle_among, texts};
-use crate::lab::{CLUSTER, Lab, accepted, ballot, m};
+use crate::common::lab::{CLUSTER, Lab, accepted, ballot, m};
 use std::time::Duration;
 use synod_paxos::status::{MemberState, Role};
 use synod_paxos::{AdminCommand, DurableState, Input, Message, RequestId, Slot};

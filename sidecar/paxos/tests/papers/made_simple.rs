@@ -1,7 +1,7 @@
 //! L. Lamport: *Paxos Made Simple*, 2001.
 
 use super::{accept, answer, append, batch, elect, held, prepare, proposals, settle_among, tell, texts};
-use crate::lab::{CLUSTER, Lab, accepted, ballot, m};
+use crate::common::lab::{CLUSTER, Lab, accepted, ballot, m};
 use synod_paxos::messages::Promise;
 use synod_paxos::status::Role;
 use synod_paxos::system::SystemState;

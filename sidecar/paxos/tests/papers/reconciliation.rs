@@ -3,7 +3,7 @@
 //! from 0, so slot n + 1 here is its slot n.
 
 use super::{batch, lead, proposals, rest, texts};
-use crate::lab::{Lab, accepted, ballot};
+use crate::common::lab::{Lab, accepted, ballot};
 use synod_paxos::value::Value;
 use synod_paxos::{DurableState, Message, Slot};
 

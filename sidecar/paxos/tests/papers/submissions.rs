@@ -3,7 +3,7 @@
 //! of a leader is its LeaderStart, so instance n is slot n + 1.
 
 use super::{answer, append, elect, prepare, settle_among, tell, texts};
-use crate::lab::{Lab, ballot, m};
+use crate::common::lab::{Lab, ballot, m};
 use std::time::Duration;
 use synod_paxos::status::Role;
 use synod_paxos::{Ballot, Message, Slot};

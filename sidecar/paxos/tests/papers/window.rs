@@ -1,7 +1,7 @@
 //! The window of α commands: *Paxos Made Simple*, section 3, on getting ahead and on changing the servers.
 
 use super::{answer, append, elect, proposals, rest, settle_among, texts};
-use crate::lab::{CLUSTER, Lab, m};
+use crate::common::lab::{CLUSTER, Lab, m};
 use synod_paxos::configuration::Change;
 use synod_paxos::messages::Accept;
 use synod_paxos::status::Role;

@@ -1,7 +1,7 @@
 //! docs: protocol.md, "Snapshots, checkpoints, trim": "Transfer: chunked, resumable, verified, rate-limited, off the
 //! leader where possible ... each retry is faster."
 
-use crate::lab::{CLUSTER, Lab, m};
+use crate::common::lab::{CLUSTER, Lab, m};
 use bytes::Bytes;
 use std::time::Duration;
 use synod_paxos::messages::{Counters, HeartbeatReply, LearnRequest};

@@ -1,8 +1,8 @@
 //! docs: protocol.md, "Integrity": chains are compared, and a member is fenced only when it differs from an
 //! agreeing quorum; reliability.md, fault 57.
 
-use crate::append;
-use crate::lab::Lab;
+use super::append;
+use crate::common::lab::Lab;
 use std::time::Duration;
 
 use synod_paxos::status::{MemberState, Role};

@@ -1,7 +1,7 @@
 //! Snapshots that are damaged on the disk (docs: storage.md, "The scrubber").
 
-use crate::lab::{Lab, m, tell};
-use crate::snapshots::{beat, fill, trimming};
+use super::snapshots::{beat, fill, trimming};
+use crate::common::lab::{Lab, m, tell};
 use bytes::Bytes;
 use synod_paxos::messages::{SnapshotChunk, SnapshotRequest};
 use synod_paxos::value::Operation;

@@ -1,6 +1,6 @@
 //! docs: protocol.md, "Evidence of a dead leader".
 
-use crate::lab::{Lab, ballot, m, tell};
+use crate::common::lab::{Lab, ballot, m, tell};
 use std::time::Duration;
 use synod_paxos::messages::{Canvass, CanvassReply};
 use synod_paxos::status::Role;

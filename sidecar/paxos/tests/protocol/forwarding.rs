@@ -1,7 +1,7 @@
 //! Calls that members forward to the leader.
 
-use crate::lab::Lab;
-use crate::{append, texts};
+use super::{append, texts};
+use crate::common::lab::Lab;
 use std::time::Duration;
 use synod_paxos::messages::Forward;
 use synod_paxos::{Incoming, Input, Message, Output, RequestId};

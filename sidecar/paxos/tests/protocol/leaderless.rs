@@ -1,7 +1,7 @@
 //! Behaviour without a leader: announced stops, and calls that wait.
 
-use crate::append;
-use crate::lab::{Lab, m};
+use super::append;
+use crate::common::lab::{Lab, m};
 use std::time::Duration;
 use synod_paxos::status::Role;
 use synod_paxos::{AdminCommand, Message, Output, Refusal, Reply, RequestId};

@@ -1,7 +1,7 @@
 //! docs: protocol.md, "Leases and reads".
 
-use crate::append;
-use crate::lab::{Lab, ballot, m};
+use super::append;
+use crate::common::lab::{Lab, ballot, m};
 use std::time::Duration;
 use synod_paxos::messages::{Counters, HeartbeatReply, Prepare};
 use synod_paxos::status::Role;
@@ -39,7 +39,7 @@ fn prepare(lab: &mut Lab, from: u64, round: u64) {
     let counters = Counters { incarnation: Incarnation(1), ..Counters::default() };
     let next = lab.status(2).chosen_through.next();
     let message = Message::Prepare(Prepare { ballot: ballot(round, from), from: next, hand_over: None });
-    let cluster = crate::lab::CLUSTER;
+    let cluster = crate::common::lab::CLUSTER;
     lab.input(2, Input::Message(Incoming { cluster, from: m(from), counters, to: m(2), message }));
 }
 
@@ -195,7 +195,10 @@ fn a_member_whose_disk_hangs_grants_nothing() {
 #[test]
 fn a_hand_over_ends_the_lease_before_the_successor_is_asked() {
     let mut lab = leased();
-    lab.admin(1, synod_paxos::AdminCommand::TransferLeader { cluster: crate::lab::CLUSTER, to: Some(m(2)) });
+    lab.admin(
+        1,
+        synod_paxos::AdminCommand::TransferLeader { cluster: crate::common::lab::CLUSTER, to: Some(m(2)) },
+    );
     assert!(!lab.status(1).lease);
     assert_eq!(lab.status(1).role, Role::Leader);
     lab.settle();

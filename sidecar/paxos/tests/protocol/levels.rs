@@ -1,7 +1,7 @@
 //! No leader proposes what a member of an older version cannot read (docs: decisions/0013).
 
-use crate::lab::{CLUSTER, Lab, m};
-use crate::{append, texts};
+use super::{append, texts};
+use crate::common::lab::{CLUSTER, Lab, m};
 use std::time::Duration;
 use synod_paxos::configuration::Change;
 use synod_paxos::settings::SettingsError;

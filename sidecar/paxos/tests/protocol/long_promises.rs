@@ -1,8 +1,8 @@
 //! docs: protocol.md, "Acceptor": promises in "flow-controlled chunks" that take longer than an election
 //! timeout.
 
-use crate::batch;
-use crate::lab::{Lab, accepted, ballot, m};
+use super::batch;
+use crate::common::lab::{Lab, accepted, ballot, m};
 use std::time::Duration;
 use synod_paxos::messages::CanvassReply;
 use synod_paxos::status::Role;

@@ -1,7 +1,7 @@
 //! Rows that one disk has lost and others still have (docs: protocol.md, "Integrity").
 
-use crate::lab::{CLUSTER, Lab, accepted, ballot, m};
-use crate::{batch, texts};
+use super::{batch, texts};
+use crate::common::lab::{CLUSTER, Lab, accepted, ballot, m};
 use std::time::Duration;
 use synod_paxos::messages::{LearnRequest, Learned, Prepare, Promise};
 use synod_paxos::status::Role;
@@ -184,7 +184,7 @@ fn a_promise_that_lacks_a_chosen_row_does_not_count() {
         chosen_through: Slot(1),
         rows: Vec::new(),
     };
-    crate::lab::tell(&mut lab, 1, 3, promise);
+    crate::common::lab::tell(&mut lab, 1, 3, promise);
     assert_eq!(lab.mail_of(|m| matches!(m, synod_paxos::Message::Accept(_))), 0);
     assert_ne!(lab.status(3).role, Role::Leader);
 }
@@ -197,7 +197,7 @@ fn many_lost_rows_heal_without_waiting_for_heartbeats() {
     lab.campaign(2);
     lab.settle();
     for n in 0..LOST {
-        lab.input(2, crate::append(n + 1, None, "x"));
+        lab.input(2, super::append(n + 1, None, "x"));
         lab.settle();
     }
     lab.pass(Duration::from_millis(100));
@@ -224,7 +224,7 @@ fn an_older_row_in_an_applied_slot_is_not_told() {
     let mut lab = Lab::new(3, |_, _| {});
     lab.campaign(1);
     lab.settle();
-    lab.input(1, crate::append(1, None, "V"));
+    lab.input(1, super::append(1, None, "V"));
     lab.settle();
     let slot = lab.status(1).applied;
     for _ in 0..3 {
@@ -235,7 +235,7 @@ fn an_older_row_in_an_applied_slot_is_not_told() {
     let older = accepted(slot.0, ballot(1, 3), &batch("old", 1, 3));
     lab.seat(1).disk.rows.insert(slot, older);
     let asks = LearnRequest { from: slot, through: slot, retries: 0 };
-    crate::lab::tell(&mut lab, 3, 1, asks);
+    crate::common::lab::tell(&mut lab, 3, 1, asks);
     for incoming in &lab.mail {
         if let synod_paxos::Message::Learned(Learned { rows, .. }) = &incoming.message {
             assert!(rows.is_empty(), "{rows:?}");

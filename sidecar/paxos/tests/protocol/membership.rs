@@ -1,6 +1,6 @@
 //! Changes of the membership: docs: protocol.md, "Configurations".
 
-use crate::lab::{CLUSTER, Lab, accepted, ballot, m, tell};
+use crate::common::lab::{CLUSTER, Lab, accepted, ballot, m, tell};
 use std::time::Duration;
 use synod_paxos::configuration::{Change, ConfigurationEntry};
 use synod_paxos::messages::Retire;

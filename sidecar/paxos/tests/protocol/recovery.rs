@@ -1,7 +1,7 @@
 //! docs: protocol.md, "Quorum lost for good".
 
-use crate::lab::{Lab, accepted, ballot, m};
-use crate::{append, batch, texts};
+use super::{append, batch, texts};
+use crate::common::lab::{Lab, accepted, ballot, m};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_paxos::configuration::Change;
@@ -173,7 +173,7 @@ fn an_entry_that_nobody_reads_is_left_out_where_it_is_named() {
     let value = bytes::Bytes::from_static(&[1, 99]);
     let by = ballot(3, 1);
     for disk in &mut disks {
-        let checksum = synod_paxos::row::checksum(crate::lab::CLUSTER, slot, by, &value);
+        let checksum = synod_paxos::row::checksum(crate::common::lab::CLUSTER, slot, by, &value);
         let row = synod_paxos::Row { slot, ballot: by, chosen: true, value: value.clone(), checksum };
         disk.rows.insert(slot, row);
         disk.rows.insert(slot.next(), accepted(slot.next().0, by, &batch("behind", 3, 1)));

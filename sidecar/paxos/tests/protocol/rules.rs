@@ -1,7 +1,7 @@
 //! Rules of docs: protocol.md that no longer scenario covers on its own.
 
-use crate::lab::{CLUSTER, Lab, accepted, ballot, m, tell};
-use crate::{append, batch, texts};
+use super::{append, batch, texts};
+use crate::common::lab::{CLUSTER, Lab, accepted, ballot, m, tell};
 use bytes::Bytes;
 use std::time::Duration;
 use synod_paxos::messages::{

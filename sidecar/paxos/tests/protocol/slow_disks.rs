@@ -1,7 +1,7 @@
 //! A follower with a disk slower than the log keeps a bounded part of it in memory (docs: reliability.md,
 //! "Bounds"). A leader with such a disk hands over (docs: protocol.md, "Hand-over").
 
-use crate::lab::{CLUSTER, Lab, ballot, m, tell};
+use crate::common::lab::{CLUSTER, Lab, ballot, m, tell};
 use bytes::Bytes;
 use std::time::Duration;
 use synod_paxos::messages::{Accept, Incoming, Message};
@@ -84,7 +84,7 @@ fn accepts_that_nobody_bounds_are_dropped() {
     };
     accept(1, &Value::LeaderStart { ballot: leader });
     let large = {
-        let Value::Batch { ballot, advance, fields, mut calls } = crate::batch("x", 1, 1) else {
+        let Value::Batch { ballot, advance, fields, mut calls } = super::batch("x", 1, 1) else {
             unreachable!("it is one")
         };
         calls[0].operation = Operation::Append(Append::plain(vec![Bytes::from(vec![7; LARGE])]));
@@ -112,7 +112,7 @@ fn append_without(lab: &mut Lab, leader: u64, span: Duration, slow: &[u64], deaf
         if lab.now >= end {
             break;
         }
-        lab.input(leader, crate::append(turn, None, "x"));
+        lab.input(leader, super::append(turn, None, "x"));
         if turn % 4 == 0 {
             slow.iter().for_each(|n| lab.sync(*n));
         }
@@ -173,7 +173,7 @@ fn a_leader_stays_where_its_disk_holds_up_nothing() {
     }
     let mut lab = led_by_the_first(3);
     for request in 1..=60 {
-        lab.input(1, crate::append(request, None, "x"));
+        lab.input(1, super::append(request, None, "x"));
         [2, 3, 1].into_iter().for_each(|n| {
             while lab.deliver(|_| true) {}
             lab.sync(n);

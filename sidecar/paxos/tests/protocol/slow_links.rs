@@ -1,8 +1,8 @@
 //! Links with a rate of 1 MB/s: everything is delivered at that rate, and nothing is sent twice (docs:
 //! reliability.md, "Slow links").
 
-use crate::batch;
-use crate::lab::{Lab, accepted, ballot, m};
+use super::batch;
+use crate::common::lab::{Lab, accepted, ballot, m};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! docs: protocol.md, "Snapshots, checkpoints, trim".
 
-use crate::append;
-use crate::lab::{CLUSTER, Lab, accepted, ballot, m, tell};
+use super::append;
+use crate::common::lab::{CLUSTER, Lab, accepted, ballot, m, tell};
 use std::time::Duration;
 use synod_paxos::configuration::{Change, ConfigurationEntry};
 use synod_paxos::messages::{Accept, SnapshotChunk, SnapshotRequest};

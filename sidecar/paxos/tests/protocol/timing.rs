@@ -1,7 +1,7 @@
 //! Election timing with which a log can make progress (docs: settings.md), and log time in an idle log.
 
-use crate::append;
-use crate::lab::{CLUSTER, Lab, m};
+use super::append;
+use crate::common::lab::{CLUSTER, Lab, m};
 use std::time::Duration;
 use synod_paxos::genesis::GenesisError;
 use synod_paxos::settings::SettingsError;
@@ -23,7 +23,7 @@ fn change(expected_version: u64, settings: Settings) -> Operation {
 }
 
 fn genesis(format_level: u32, election: ElectionSettings) -> Genesis {
-    let base = crate::lab::genesis(3);
+    let base = crate::common::lab::genesis(3);
     Genesis { settings: Settings { format_level, election, ..base.settings }, ..base }
 }
 

@@ -1,7 +1,7 @@
 //! Every proposed value can be read back and applied by every member (docs: decisions/0012).
 
-use crate::lab::{CLUSTER, Lab, ballot, m, tell};
-use crate::{append, texts};
+use super::{append, texts};
+use crate::common::lab::{CLUSTER, Lab, ballot, m, tell};
 use bytes::Bytes;
 use std::time::Duration;
 use synod_paxos::configuration::{Change, ChangeRefused};

@@ -23,8 +23,8 @@
 //!
 //! `quiet` in front of a command hides what it prints.
 
-use super::lab::{CLUSTER, Lab, accepted, ballot, m};
-use super::show;
+use crate::common::lab::{CLUSTER, Lab, accepted, ballot, m};
+use crate::common::show;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_paxos::configuration::Change;

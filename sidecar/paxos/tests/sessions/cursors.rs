@@ -1,6 +1,6 @@
 //! Cursors, which hold back a trim.
 
-use crate::{append, apply, call, state};
+use super::{append, apply, call, state};
 use std::time::Duration;
 use synod_paxos::settings::Limits;
 use synod_paxos::system::{CallRefused, Reply};

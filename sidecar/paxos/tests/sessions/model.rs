@@ -1,6 +1,6 @@
 //! Random lives of clients, compared with what they may be answered.
 
-use crate::{append, apply, state};
+use super::{append, apply, state};
 use bytes::Bytes;
 use proptest::prelude::*;
 use std::collections::BTreeMap;

@@ -1,5 +1,4 @@
 //! Certificate authorities for tests, and the certificates that they sign.
-#![allow(dead_code, unreachable_pub)]
 
 use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, SanType};
 use std::path::Path;

@@ -1,15 +1,10 @@
 //! Interactions as readable scripts: a scenario and its trace in one file.
 //!
 //! Every `scripts/*.txt` is a sequence of blocks: commands, a line `----`, and their output. The whole trace
-//! is compared. `UPDATE=1 cargo test -p synod-paxos --test scripts` rewrites it, and a person reviews the
+//! is compared. `UPDATE=1 cargo test -p synod-paxos --test paxos scripts::` rewrites it, and a person reviews the
 //! diff. `engine.rs` explains the commands. The idea is that of etcd-io/raft's testdata.
 
 mod engine;
-#[allow(dead_code, reason = "shared with the tests of single rules; each uses a part")]
-#[path = "../protocol/lab.rs"]
-mod lab;
-#[path = "../protocol/show.rs"]
-mod show;
 
 use std::path::{Path, PathBuf};
 
@@ -29,7 +24,7 @@ fn check(name: &str) {
     if let Some(difference) = difference(&expected, &actual) {
         panic!(
             "{name}.txt does not tell what happens any more.\n{difference}\n\
-             If the new trace is right: UPDATE=1 cargo test -p synod-paxos --test scripts"
+             If the new trace is right: UPDATE=1 cargo test -p synod-paxos --test paxos scripts::"
         );
     }
 }

@@ -1,9 +1,8 @@
 //! The number of instructions that an append takes, by step. Unlike its duration, it is the same on a busy machine.
 //!
 //! Callgrind runs the tests `alone` and `together` of this program and counts. `expected.txt` has the expected numbers
-//! for each entry. `UPDATE=1 cargo test -p synod-member --test instructions` writes them; review the diff. They are
+//! for each entry. `UPDATE=1 cargo test -p synod-member --test member -- --ignored instructions::` writes them; review the diff. They are
 //! those of the profile that tests use: the core and the storage are optimised, the encoding of messages is not.
-#![allow(clippy::unwrap_used)]
 
 mod callgrind;
 mod members;
@@ -78,7 +77,7 @@ fn compare(name: &str, before: f64, now: f64) -> (String, bool) {
 }
 
 #[test]
-#[cfg_attr(not(debug_assertions), ignore = "expected.txt has the counts of the profile that tests use")]
+#[ignore = "suite: process"]
 fn an_append_takes_as_many_instructions_as_expected() {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/instructions/expected.txt");
     let now = count();
@@ -102,6 +101,6 @@ fn an_append_takes_as_many_instructions_as_expected() {
         !differ.contains(&true),
         "the instructions for each entry are not as expected, by more than {TOLERANCE}%:\n\n{table}\nIf the change is worth \
          it, or if they are fewer now, accept them and commit expected.txt:\n\
-         UPDATE=1 cargo test -p synod-member --test instructions"
+         UPDATE=1 cargo test -p synod-member --test member -- --ignored instructions::"
     );
 }

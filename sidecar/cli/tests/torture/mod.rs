@@ -2,21 +2,18 @@
 //! over slow links and beside hostile connections (docs: reliability.md, layers of testing, 5; faults 1,
 //! 10 to 13, 22, 39).
 //!
-//! `make test` runs a few faults of each kind. `make torture` sets `SYNOD_TORTURE` to the duration,
+//! `make test-torture` runs a few faults of each kind. `make torture` sets `SYNOD_TORTURE` to the duration,
 //! and the report is written to `target/torture/report.json`. `make powercut` sets `SYNOD_POWERCUT` to
 //! a number of cuts.
-#![allow(clippy::unwrap_used)]
 
-#[path = "../common/mod.rs"]
-mod common;
 mod faults;
-mod load;
+pub(crate) mod load;
 mod powercut;
-mod readers;
+pub(crate) mod readers;
 mod syncs;
 mod volumes;
 
-use common::until;
+use crate::common::until;
 use faults::Torture;
 use load::Load;
 use powercut::PowerCut;
@@ -55,14 +52,12 @@ fn save(name: &str, report: &impl Serialize) {
 /// and a certainly refused one is in none, whatever happened to processes and disks (docs: protocol.md, first
 /// paragraph). No reader sees less than it was promised, and no member exceeds its memory limit.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "suite: torture"]
 async fn nothing_acknowledged_is_lost_when_processes_die() {
     let wanted = std::env::var("SYNOD_TORTURE").ok().map(|span| parse_time(&span).unwrap().as_secs());
     let seed = std::env::var("SYNOD_TORTURE_SEED").map_or(1, |seed| seed.parse().expect("a number"));
     let (began, mut told) = (Instant::now(), Instant::now());
     let mut torture = Torture::start(seed).await;
-    if !torture.has_disks() {
-        println!("no disk stands still here: that takes root and loop devices");
-    }
     let load = Load::start(&torture.cluster.members, WRITERS);
     let readers = Readers::start(&torture.cluster.members, &load.known);
     if wanted.is_none() {
@@ -74,10 +69,8 @@ async fn nothing_acknowledged_is_lost_when_processes_die() {
         torture.strangers(0, &load).await;
         torture.slow_link(1, &load).await;
         torture.slow_disk(&load).await;
-        if torture.has_disks() {
-            torture.stall(2).await;
-            torture.fill_all(&load).await;
-        }
+        torture.stall(2).await;
+        torture.fill_all(&load).await;
         torture.fill_one(0, &load).await;
     }
     let mut rounds = 0;
@@ -147,6 +140,7 @@ struct VolumesReport {
 /// speaks for anything that it may have forgotten, and afterwards there are three working voters again (docs:
 /// protocol.md, "Identity and amnesia").
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "suite: torture"]
 async fn volumes_that_change_under_their_members() {
     let wanted = std::env::var("SYNOD_VOLUMES").ok().map(|runs| runs.parse().expect("a number"));
     let (runs, began) = (wanted.unwrap_or(VOLUMES), Instant::now());
@@ -170,10 +164,11 @@ async fn volumes_that_change_under_their_members() {
 /// Property: a simultaneous power cut of all members loses no acknowledged append, whatever part of the
 /// unsynced data survives (docs: reliability.md, faults 10 and 13).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "suite: torture"]
 async fn power_cuts_take_nothing_acknowledged() {
     let wanted = std::env::var("SYNOD_POWERCUT").ok().map(|runs| runs.parse().expect("a number"));
     let (runs, began) = (wanted.unwrap_or(CUTS), Instant::now());
-    let Some(mut power) = PowerCut::start(&[]).await else { return };
+    let mut power = PowerCut::start(&[]).await;
     let load = Load::start(&power.cluster.members, WRITERS);
     let readers = Readers::start(&power.cluster.members, &load.known);
     let mut told = Instant::now();
@@ -207,10 +202,11 @@ async fn power_cuts_take_nothing_acknowledged() {
 /// Property: the test above detects a storage whose sync does nothing, both in the logs
 /// and through its readers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "suite: torture"]
 async fn a_power_cut_finds_a_sync_that_does_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let syncs = Syncs::new(dir.path());
-    let Some(mut power) = PowerCut::start(&syncs.wrapper).await else { return };
+    let mut power = PowerCut::start(&syncs.wrapper).await;
     let load = Load::start(&power.cluster.members, WRITERS);
     let known = load.known.clone();
     let _readers = Readers::start(&power.cluster.members, &known);

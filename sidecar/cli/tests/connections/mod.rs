@@ -1,16 +1,11 @@
 //! Hostile and idle connections, and a shortage of descriptors.
-#![allow(clippy::unwrap_used)]
 
-#[path = "../tls/authority.rs"]
-mod authority;
-#[path = "../common/mod.rs"]
-mod common;
 mod deaf;
 mod local;
 mod resets;
 
-use authority::Authority;
-use common::{Cluster, Member, free_address, until};
+use crate::common::authority::Authority;
+use crate::common::{Cluster, Member, free_address, until};
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit, setrlimit};
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -36,7 +31,7 @@ const HELD: usize = 1_500;
 const MOST: usize = 4_000;
 
 fn patient() -> AppendOptions {
-    AppendOptions { timeout: common::PATIENCE, ..AppendOptions::default() }
+    AppendOptions { timeout: crate::common::PATIENCE, ..AppendOptions::default() }
 }
 
 /// Raises this process's limit of open files to the hard limit.
@@ -117,12 +112,14 @@ async fn a_restarted_member_gets_in(cluster: &mut Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn silent_connections_keep_no_member_out() {
     let mut cluster = Cluster::of(3).await;
     a_restarted_member_gets_in(&mut cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn silent_connections_keep_no_member_out_with_tls() {
     let authority = Authority::new("aaaa");
     let dir = tempfile::tempdir().unwrap();
@@ -149,6 +146,7 @@ async fn closed(mut stream: impl AsyncReadExt + Unpin) {
 
 /// Silent connections are closed on every port and socket, while other clients are served.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn silent_connections_are_closed() {
     many_descriptors();
     let admin = free_address();
@@ -176,7 +174,7 @@ async fn silent_connections_are_closed() {
         .await
         .unwrap();
     assert_eq!(member.metric("synod_is_leader"), 1);
-    tokio::time::timeout(common::PATIENCE, held.join_all()).await.unwrap();
+    tokio::time::timeout(crate::common::PATIENCE, held.join_all()).await.unwrap();
 }
 
 /// A member, and the file with its output.
@@ -200,6 +198,7 @@ fn limited(limit: &str) -> Vec<String> {
 
 /// With 256 descriptors and 300 idle connections to the health port, the log can still open its next segment.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn idle_connections_leave_the_disk_its_descriptors() {
     let said = NamedTempFile::new().unwrap();
     let prepare = |member: &mut Member| {
@@ -228,6 +227,7 @@ async fn idle_connections_leave_the_disk_its_descriptors() {
 
 /// The soft limit of open files is raised to the hard limit.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn the_limit_of_open_files_is_raised() {
     let said = NamedTempFile::new().unwrap();
     let prepare = |member: &mut Member| {
@@ -242,6 +242,7 @@ async fn the_limit_of_open_files_is_raised() {
 
 /// There is no descriptor for the next segment: the member waits for one, logs this, and continues.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_segment_waits_for_a_descriptor() {
     let (mut cluster, said) = telling().await;
     let member = &mut cluster.members[0];
@@ -270,6 +271,7 @@ async fn a_segment_waits_for_a_descriptor() {
 /// The number of reads that wait for a read point is limited, and further ones are refused. When the waiting
 /// ones end, reads work again.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn reads_that_wait() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];

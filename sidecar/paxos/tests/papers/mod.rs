@@ -3,18 +3,13 @@
 //!
 //! Slots count from 1 here; slot n of a text that counts from 0 is our slot n + 1.
 
-#[allow(dead_code, reason = "shared with the tests of single rules; each uses a part")]
-#[path = "../protocol/lab.rs"]
-mod lab;
 mod made_live;
 mod made_simple;
 mod reconciliation;
-#[path = "../protocol/show.rs"]
-mod show;
 mod submissions;
 mod window;
 
-use lab::{CLUSTER, Lab, ballot, m};
+use crate::common::lab::{CLUSTER, Lab, ballot, m};
 use synod_paxos::messages::{Accept, Counters, Prepare};
 use synod_paxos::value::{Append, Call, Fields, Operation, Origin, Value};
 use synod_paxos::{Ballot, Incarnation, Incoming, Input, Message, RequestId, Slot, row};
@@ -58,8 +53,12 @@ fn append(lab: &mut Lab, at: u64, request: u64, text: &str) {
 /// Returns the kind of a member's last undelivered message, and removes its messages from the mail.
 fn answer(lab: &mut Lab, from: u64) -> String {
     lab.sync(from);
-    let kinds: Vec<String> =
-        lab.mail.iter().filter(|i| i.from == m(from)).map(|i| show::kind(&i.message)).collect();
+    let kinds: Vec<String> = lab
+        .mail
+        .iter()
+        .filter(|i| i.from == m(from))
+        .map(|i| crate::common::show::kind(&i.message))
+        .collect();
     lab.mail.retain(|i| i.from != m(from));
     kinds.join(" ")
 }
@@ -123,7 +122,7 @@ fn proposals(lab: &mut Lab, to: u64, members: &[u64]) -> Vec<(u64, Value)> {
 
 fn texts(lab: &mut Lab, n: u64) -> Vec<String> {
     let entries = lab.seat(n).applied.iter().flat_map(|a| a.entries.clone());
-    entries.map(|e| show::text(&e.payload)).collect()
+    entries.map(|e| crate::common::show::text(&e.payload)).collect()
 }
 
 /// Returns the ballot and value that a member's disk has in a slot.

@@ -1,5 +1,4 @@
 //! Runs the commands, programs and outputs of README.md and docs/guides as they are written: see `page`.
-#![allow(clippy::unwrap_used)]
 
 mod page;
 
@@ -39,56 +38,67 @@ fn works(name: &str) -> TempDir {
 }
 
 #[test]
+#[ignore = "suite: interop"]
 fn readme() {
     works("README.md");
 }
 
 #[test]
+#[ignore = "suite: interop"]
 fn start() {
     works("docs/guides/start.md");
 }
 
 #[test]
+#[ignore = "suite: interop"]
 fn typescript() {
     works("docs/guides/typescript.md");
 }
 
 #[test]
+#[ignore = "suite: interop"]
 fn deploy() {
     works("docs/guides/deploy.md");
 }
 
 #[test]
+#[ignore = "suite: interop"]
 fn go() {
     works("docs/guides/go.md");
 }
 
 #[test]
+#[ignore = "suite: interop"]
 fn rust() {
     works("docs/guides/rust.md");
 }
 
 #[test]
+#[ignore = "suite: interop"]
 fn upgrade() {
     works("docs/guides/upgrade.md");
 }
 
 #[test]
+#[ignore = "suite: interop"]
 fn recover() {
     works("docs/guides/recover.md");
 }
 
 #[test]
+#[ignore = "suite: interop"]
 fn troubleshooting() {
     works("docs/guides/troubleshooting.md");
 }
 
 #[test]
+#[ignore = "suite: interop"]
 fn limits() {
     works("docs/guides/limits.md");
 }
 
 #[test]
+#[ignore = "suite: interop"]
 fn python() {
     works("docs/guides/python.md");
 }
@@ -102,7 +112,7 @@ fn every_guide_is_followed() {
     let all: BTreeSet<String> = pages.chain(["README.md".to_owned()]).collect();
     assert_eq!(all, PAGES.iter().map(ToString::to_string).collect());
     for page in PAGES {
-        assert!(include_str!("main.rs").contains(&format!("works(\"{page}\")")), "no test follows {page}");
+        assert!(include_str!("mod.rs").contains(&format!("works(\"{page}\")")), "no test follows {page}");
     }
 }
 
@@ -196,6 +206,7 @@ fn limits_are_those_of_the_code() {
 
 /// Every metric on the page exists: docs/metrics.md is compared with what members and operator export.
 #[test]
+#[ignore = "suite: interop"]
 fn monitor() {
     works("docs/guides/monitor.md");
     let read = |name: &str| fs::read_to_string(root().join(name)).unwrap();
@@ -208,8 +219,9 @@ fn monitor() {
     assert!(count > 20, "only {count} metrics were found");
 }
 
-/// The pages of the alerts: their commands need a Kubernetes, and `make e2e` runs them.
+/// The pages of the alerts: their commands need a Kubernetes, and `make test-e2e` runs them.
 #[test]
+#[ignore = "suite: interop"]
 fn runbooks() {
     let pages = runbooks_of(&root());
     assert!(!pages.is_empty());

@@ -2,20 +2,11 @@
 //! raise the format level (docs/guides/upgrade.md).
 //!
 //! The previous version is the commit in `PREVIOUS`; `previous` builds its programs once, in the user's cache
-//! directory. `make test` runs that first, so that its progress is visible.
-#![allow(clippy::unwrap_used)]
+//! directory. `make test-upgrade` runs that first, so that its progress is visible.
 
-#[path = "../common/mod.rs"]
-mod common;
-#[allow(dead_code, reason = "shared with the torture tests, which use more of it")]
-#[path = "../torture/load.rs"]
-mod load;
-#[path = "../torture/readers.rs"]
-mod readers;
-
-use common::{Cluster, stderr, until};
-use load::{Load, Report};
-use readers::Readers;
+use crate::common::{Cluster, stderr, until};
+use crate::torture::load::{Load, Report};
+use crate::torture::readers::Readers;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use synod_client::{AppendError, AppendOptions, NewEntry, Reason, Repeats};
@@ -71,9 +62,12 @@ async fn level(cluster: &Cluster, n: usize) -> Option<u32> {
 /// Tries an append with a header through a follower; an error contains the reason of the refusal.
 async fn append_with_header(cluster: &Cluster) -> Result<(), Option<Reason>> {
     let member = &cluster.members[(cluster.leader().await + 1) % 3];
-    let entry = NewEntry::new(load::BESIDE).header("traceparent", "00-1-2-01");
-    let how =
-        AppendOptions { timeout: common::PATIENCE, repeats: Repeats::Untold, ..AppendOptions::default() };
+    let entry = NewEntry::new(crate::torture::load::BESIDE).header("traceparent", "00-1-2-01");
+    let how = AppendOptions {
+        timeout: crate::common::PATIENCE,
+        repeats: Repeats::Untold,
+        ..AppendOptions::default()
+    };
     let appended = member.client().append_entries(vec![entry], how).await;
     appended.map(|_| ()).map_err(|error| match error {
         AppendError::Refused(why) => Some(why.reason),
@@ -82,6 +76,7 @@ async fn append_with_header(cluster: &Cluster) -> Result<(), Option<Reason>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "suite: upgrade"]
 async fn a_rolling_upgrade_goes_up_and_back_down_under_load() {
     let previous = previous();
     let mut cluster = Cluster::prepared(3, |member| {
@@ -112,12 +107,12 @@ async fn a_rolling_upgrade_goes_up_and_back_down_under_load() {
         cluster.members[n].ready().await;
         load.advance().await;
     }
-    let old = common::id(cluster.members[stays].answers().await.member);
+    let old = crate::common::id(cluster.members[stays].answers().await.member);
     let new = cluster.members[leader].answers().await.member;
     until("a member of this version leads", || async {
         let at = cluster.leader().await;
         if at == stays {
-            cluster.members[at].admin(&["transfer-leader", "--to", &common::id(new)]);
+            cluster.members[at].admin(&["transfer-leader", "--to", &crate::common::id(new)]);
             return Err(at);
         }
         Ok(())

@@ -1,13 +1,9 @@
 //! Mutual TLS between members and on the admin port (docs: operator-rules.md, "TLS").
-#![allow(clippy::unwrap_used)]
 
-mod authority;
-#[path = "../common/mod.rs"]
-mod common;
 mod renewal;
 
-use authority::Authority;
-use common::{Cluster, free_address, id, stderr, until};
+use crate::common::authority::Authority;
+use crate::common::{Cluster, free_address, id, stderr, until};
 use synod_proto::admin::v1::RenewRequest;
 use synod_proto::admin::v1::admin_client::AdminClient;
 use synod_proto::peer::v1::peer_checkpoints_client::PeerCheckpointsClient;
@@ -102,6 +98,7 @@ async fn an_address_of_another_cluster() {
 
 /// Checkpoints are transferred between members over the same mutual TLS, and only between members.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn checkpoints_are_for_members() {
     let mut cluster = Cluster::empty(2).await;
     let authority = Authority::new("1");

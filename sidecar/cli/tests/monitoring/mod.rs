@@ -1,19 +1,14 @@
 //! The alerts, the dashboard and the list of metrics that users get, against a live member and a real
 //! Prometheus. operator/tests/monitoring.rs does the same for the operator's metrics.
-#![allow(clippy::unwrap_used)]
 
-#[path = "../tls/authority.rs"]
-mod authority;
-#[path = "../common/mod.rs"]
-mod common;
 mod live;
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::process::Command;
 
-use authority::Authority;
-use common::{Cluster, free_address};
+use crate::common::authority::Authority;
+use crate::common::{Cluster, free_address};
 use live::{Prometheus, dashboard, document, get, metrics_in, programs, root};
 use synod_client::AppendOptions;
 
@@ -22,6 +17,7 @@ const MOST_ALERTS: usize = 12;
 
 /// Each alert is quiet and fires as alerts.yaml says.
 #[test]
+#[ignore = "suite: process"]
 fn alerts_fire_when_they_should() {
     let rules = root().join("sidecar/cli/tests/monitoring/alerts.yaml");
     let tested =
@@ -72,6 +68,7 @@ fn the_dashboard_shows_what_the_guide_names() {
 
 /// A member with everything that has metrics: certificates, calls that end well and badly, and a consumer.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_member_exports_what_the_page_the_alerts_and_the_dashboard_name() {
     let (authority, dir) = (Authority::new("aaaa"), tempfile::tempdir().unwrap());
     let cluster = Cluster::prepared(1, |member| {

@@ -1,14 +1,11 @@
 //! Checkpoints: the application's state is saved and fetched, and a quorum has it before the log names it
 //! (docs: protocol.md, "Snapshots, checkpoints, trim"; decisions/0010).
-#![allow(clippy::unwrap_used)]
 
-#[path = "../common/mod.rs"]
-mod common;
 mod members;
 mod streams;
 
+use crate::common::{Member, until};
 use bytes::Bytes;
-use common::{Member, until};
 use sha2::{Digest, Sha256};
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,11 +1,7 @@
 //! Spans of calls at a real OpenTelemetry Collector: a caller that traces a call finds the member's part
 //! in its own trace.
-#![allow(clippy::unwrap_used)]
 
-#[path = "../common/mod.rs"]
-mod common;
-
-use common::{Cluster, Member, free_address, until};
+use crate::common::{Cluster, Member, free_address, until};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -116,6 +112,7 @@ async fn curl(member: &Member, path: &str, arguments: &[&str]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: interop"]
 async fn calls_are_in_their_callers_traces() {
     let dir = tempfile::tempdir().unwrap();
     let collector = Collector::start(dir.path()).await;
@@ -155,6 +152,7 @@ async fn calls_are_in_their_callers_traces() {
 /// A trace goes from the appender into the entry, and from there to the subscribers, whether they have
 /// a trace or not.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: interop"]
 async fn a_trace_goes_through_the_log_to_subscribers() {
     const OTHER: &str = "0af7651916cd43dd8448eb211c80319c";
     let dir = tempfile::tempdir().unwrap();
@@ -204,6 +202,7 @@ async fn a_trace_goes_through_the_log_to_subscribers() {
 
 /// A missing collector fails no call, and does not noticeably delay the end.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: interop"]
 async fn a_missing_collector_costs_no_call() {
     let mut cluster = sending_to(free_address()).await;
     for _ in 0..10 {

@@ -1,10 +1,6 @@
 //! HTTP and JSON on the socket, tested with real curl over HTTP/1.1 and HTTP/2.
-#![allow(clippy::unwrap_used)]
 
-#[path = "../common/mod.rs"]
-mod common;
-
-use common::{Cluster, PATIENCE, until};
+use crate::common::{Cluster, PATIENCE, until};
 use serde_json::{Value, json};
 use std::path::Path;
 use std::process::Stdio;
@@ -67,6 +63,19 @@ async fn done(socket: &Path, path: &str, arguments: &[&str]) -> Value {
     told.body
 }
 
+/// Everything that the member sends on one connection until it closes it.
+async fn raw(socket: &Path, request: &[u8], closes: bool) -> String {
+    let mut stream = UnixStream::connect(socket).await.unwrap();
+    stream.write_all(request).await.unwrap();
+    if closes {
+        stream.shutdown().await.unwrap();
+    }
+    let mut told = Vec::new();
+    // A member that closes the connection with unread data resets it.
+    drop(tokio::time::timeout(PATIENCE, stream.read_to_end(&mut told)).await.expect("it is closed"));
+    String::from_utf8(told).unwrap()
+}
+
 /// Removes the times from entries, and checks that each is valid and none precedes the one before it.
 fn timeless(entries: &mut Value) {
     let mut last = String::new();
@@ -82,6 +91,7 @@ fn timeless(entries: &mut Value) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn entries_go_in_and_come_out() {
     let cluster = Cluster::of(1).await;
     let socket = &cluster.members[0].socket;
@@ -122,6 +132,7 @@ async fn entries_go_in_and_come_out() {
 
 /// docs: socket.md, "An entry": the headers of an entry are stored and returned with it.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn headers_go_in_and_come_out() {
     let cluster = Cluster::of(1).await;
     let socket = &cluster.members[0].socket;
@@ -152,6 +163,7 @@ async fn headers_go_in_and_come_out() {
 /// docs: socket.md, "Which log": every answer names it, also a refusal, and a call that demands
 /// another log is refused.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn another_log_is_refused() {
     let cluster = Cluster::of(1).await;
     let socket = &cluster.members[0].socket;
@@ -176,6 +188,7 @@ async fn another_log_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_key_makes_many_tries_one_append() {
     let cluster = Cluster::of(1).await;
     let socket = &cluster.members[0].socket;
@@ -199,6 +212,7 @@ async fn a_key_makes_many_tries_one_append() {
 
 /// Without a quorum, only known facts are returned, and calls end at the requested deadline.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn a_deadline_is_told() {
     let mut cluster = Cluster::of(3).await;
     cluster.members[1].kill();
@@ -251,6 +265,7 @@ impl Events {
 /// docs: socket.md, "Leading": an application learns over HTTP when its member leads, with an
 /// epoch that only grows.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn roles_come_as_events() {
     let mut cluster = Cluster::of(3).await;
     let leader = cluster.leader().await;
@@ -285,6 +300,7 @@ async fn roles_come_as_events() {
 /// A stream continues while a leader is killed, without gaps or repeats; after a disconnect it is resumed
 /// with the last id.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
 async fn events_go_on_across_a_killed_leader() {
     let mut cluster = Cluster::of(3).await;
     let leader = cluster.leader().await;
@@ -319,4 +335,21 @@ async fn events_go_on_across_a_killed_leader() {
         assert_eq!((name.as_str(), &problem["reason"]), ("failure", &json!("STOPPING")));
         assert_eq!(events.next().await, None);
     }
+}
+
+/// An entry appended over HTTP/1.1 at one member is read at another. This test needs no curl.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_append_is_read_at_another_member() {
+    let cluster = Cluster::of(3).await;
+    let request = async |member: usize, line: &str, body: &str| -> Value {
+        let headers = format!("host: a\r\nconnection: close\r\ncontent-length: {}", body.len());
+        let request = format!("{line} HTTP/1.1\r\n{headers}\r\n\r\n{body}");
+        let response = raw(&cluster.members[member].socket, request.as_bytes(), false).await;
+        assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+        serde_json::from_str(response.split_once("\r\n\r\n").unwrap().1).unwrap()
+    };
+    assert_eq!(request(0, "POST /v1/entries", "hello").await["first_index"], 1);
+    let mut page = request(1, "GET /v1/entries?from=1", "").await;
+    timeless(&mut page["entries"]);
+    assert_eq!(page["entries"], json!([{"index": 1, "text": "hello"}]));
 }

@@ -5,8 +5,6 @@ mod chains;
 mod damaged_snapshots;
 mod evidence;
 mod forwarding;
-#[allow(dead_code, reason = "shared with the scripts; each uses a part")]
-mod lab;
 mod leaderless;
 mod leases;
 mod levels;
@@ -15,15 +13,14 @@ mod lost_rows;
 mod membership;
 mod recovery;
 mod rules;
-mod show;
 mod slow_disks;
 mod slow_links;
 mod snapshots;
 mod timing;
 mod unreadable;
 
+use crate::common::lab::{Lab, accepted, ballot, m};
 use bytes::Bytes;
-use lab::{Lab, accepted, ballot, m};
 use std::time::Duration;
 use synod_paxos::messages::{Accept, Nack};
 use synod_paxos::status::{MemberState, Role};
@@ -214,7 +211,13 @@ fn a_nack_ends_leadership() {
     lab.settle();
     let counters = synod_paxos::messages::Counters { incarnation: Incarnation(1), ..Default::default() };
     let message = Message::Nack(Nack { ballot: ballot(1, 1), promised: ballot(7, 2) });
-    let incoming = synod_paxos::Incoming { cluster: lab::CLUSTER, from: m(2), counters, to: m(1), message };
+    let incoming = synod_paxos::Incoming {
+        cluster: crate::common::lab::CLUSTER,
+        from: m(2),
+        counters,
+        to: m(1),
+        message,
+    };
     lab.input(1, Input::Message(incoming));
     assert_ne!(lab.status(1).role, Role::Leader);
     lab.campaign(1);
@@ -259,7 +262,7 @@ fn nobody_leads_before_every_founder_holds_the_genesis() {
     lab.campaign(1);
     lab.settle();
     assert_eq!(lab.status(1).role, Role::None);
-    lab.admin(3, synod_paxos::AdminCommand::Initialize(lab::genesis(3)));
+    lab.admin(3, synod_paxos::AdminCommand::Initialize(crate::common::lab::genesis(3)));
     lab.settle();
     lab.pass(Duration::from_millis(200));
     lab.settle();
@@ -276,7 +279,7 @@ fn a_founder_that_is_gone_for_good_keeps_no_other_from_joining() {
     let mut lab = Lab::empty();
     for n in [1, 3] {
         let mut disk = synod_paxos::DurableState::empty(m(n));
-        disk.genesis = Some(lab::genesis(3));
+        disk.genesis = Some(crate::common::lab::genesis(3));
         disk.genesis_confirmed = n == 1;
         lab.place(disk);
     }
@@ -293,7 +296,7 @@ fn a_founder_that_is_gone_for_good_keeps_no_other_from_joining() {
     assert!(roles.contains(&Role::Leader), "{roles:?}");
     assert!(lab.seat(3).disk.genesis_confirmed, "it is on disk");
     // Its disk may be an old copy, of which only a slow peer knows (docs: decisions/0008).
-    assert!(waited >= lab::genesis(3).settings.election.timeout, "it waited for {waited:?}");
+    assert!(waited >= crate::common::lab::genesis(3).settings.election.timeout, "it waited for {waited:?}");
 }
 
 /// "Configurations": the vote of a founder tells others that every founder holds this genesis. So a founder that was
@@ -306,7 +309,7 @@ fn a_founder_that_is_told_to_join_waits_for_every_other_one() {
         }
         disk.genesis_confirmed = false;
     });
-    let genesis = lab::genesis(3);
+    let genesis = crate::common::lab::genesis(3);
     let join = synod_paxos::AdminCommand::Join { cluster: genesis.cluster, digest: genesis.digest() };
     lab.admin(2, join);
     for _ in 0..100 {

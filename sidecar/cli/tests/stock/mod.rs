@@ -1,12 +1,9 @@
 //! Stock gRPC clients, used as in their documentation and with default options, against real members: each
 //! one appends, reads a refusal, and follows the log across a killed leader.
-#![allow(clippy::unwrap_used)]
 
-#[path = "../common/mod.rs"]
-mod common;
 mod documented;
 
-use common::{Cluster, PATIENCE, until};
+use crate::common::{Cluster, PATIENCE, until};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
@@ -109,16 +106,19 @@ async fn python(script: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: interop"]
 async fn python_grpcio() {
     python("client.py").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: interop"]
 async fn python_grpc_aio() {
     python("client_aio.py").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: interop"]
 async fn node_grpc_js() {
     let (cluster, leader, follower) = cluster().await;
     let packages = installed("node", &[]).await;
@@ -144,11 +144,13 @@ async fn built(script: &str, command: impl Fn(&Path) -> Command) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: interop"]
 async fn go_grpc_go() {
     built("grpc-go", |program| Command::new(program)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: interop"]
 async fn java_grpc_java() {
     built("grpc-java", |classes| {
         let mut java = Command::new("java");
@@ -176,6 +178,7 @@ fn grpcurl_command(program: &Path, socket: &Path, method: &str, request: &str) -
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: interop"]
 async fn go_grpcurl() {
     let (mut cluster, leader, follower) = cluster().await;
     let program = installed("go", &[]).await;

@@ -1,8 +1,5 @@
 //! A test bench with a few members: every message and every write waits until a test releases it.
 
-#[path = "planted.rs"]
-mod planted;
-
 use super::show;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -84,7 +81,7 @@ impl Lab {
 
     /// Returns a bench without members.
     pub(crate) fn empty() -> Lab {
-        planted::plant();
+        crate::common::planted::plant();
         Lab {
             now: Instant(0),
             seats: BTreeMap::new(),

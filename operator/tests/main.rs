@@ -1,0 +1,5 @@
+//! Tests of the operator that need no Kubernetes.
+#![allow(clippy::unwrap_used)]
+
+mod election;
+mod monitoring;

@@ -1,0 +1,6 @@
+//! Tests of the wire formats: compatibility and documentation.
+#![allow(clippy::unwrap_used)]
+
+mod compatible;
+mod documented;
+mod lint;

@@ -1,0 +1,34 @@
+//! Tests that start the programs `synod` and `synod-sidecar` as real processes.
+#![allow(clippy::unwrap_used)]
+
+mod bad_input;
+mod catch_up;
+mod checkpoints;
+mod client;
+mod cluster;
+mod commands;
+mod common;
+mod connections;
+mod consumers;
+mod exactly_once;
+mod full_disk;
+mod guides;
+mod http;
+mod lost_quorum;
+mod memory;
+mod messages;
+mod metrics;
+mod monitoring;
+mod offline;
+mod random_calls;
+mod read_errors;
+mod recovery;
+mod scrub;
+mod sdk;
+mod slow_links;
+mod socket_api;
+mod stock;
+mod tls;
+mod torture;
+mod tracing;
+mod upgrade;

@@ -1,0 +1,11 @@
+//! The tests of the consensus core. None needs a clock, a file or a thread.
+
+mod bounds;
+mod codec;
+mod common;
+mod configurations;
+mod gate;
+mod papers;
+mod protocol;
+mod scripts;
+mod sessions;

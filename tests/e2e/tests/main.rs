@@ -1,0 +1,23 @@
+//! End-to-end tests on a real Kubernetes. The crate's documentation says how to start it.
+#![allow(clippy::unwrap_used)]
+
+mod another;
+mod cases;
+mod certificates;
+mod chart;
+mod day_two;
+mod edits;
+mod elsewhere;
+mod failure_modes;
+mod guides;
+mod install;
+mod kubernetes;
+mod logs;
+mod losses;
+mod placement;
+mod plugin;
+mod quorum;
+mod recipes;
+mod recovery;
+mod upgrades;
+mod waiting;

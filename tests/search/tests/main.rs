@@ -1,0 +1,4 @@
+//! Tests that run the exhaustive search.
+
+mod planted;
+mod small;

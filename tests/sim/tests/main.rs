@@ -1,0 +1,7 @@
+//! Tests that run the simulator, and tests of the WAL on the simulator's disk.
+#![allow(clippy::unwrap_used)]
+
+mod journal;
+mod planted;
+mod seeds;
+mod topologies;
