@@ -1,0 +1,38 @@
+name: Set up toolchains
+description: Installs the toolchains that the suites need, and restores the cache of pinned tools.
+inputs:
+  cache-name:
+    description: Separates the caches of jobs that install different tools.
+    required: true
+runs:
+  using: composite
+  steps:
+    - name: Free disk space for the builds and the Kubernetes nodes
+      shell: bash
+      run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet /opt/ghc
+    - name: Install the Rust of rust-toolchain.toml
+      shell: bash
+      run: rustup toolchain install
+    - uses: actions/setup-go@v5
+      with:
+        go-version: '1.26'
+        cache: false
+    - uses: actions/setup-python@v5
+      with:
+        python-version: '3.11'
+    - uses: actions/setup-node@v4
+      with:
+        node-version: '20'
+    - uses: actions/setup-java@v4
+      with:
+        distribution: temurin
+        java-version: '17'
+    - uses: mamba-org/setup-micromamba@v2
+      with:
+        init-shell: none
+    # Each tool's folder is named by its version, so an older cache is safe to restore.
+    - uses: actions/cache@v4
+      with:
+        path: ~/.cache/synod
+        key: tools-${{ inputs.cache-name }}-${{ hashFiles('Makefile', 'tests/cluster/programs/**', 'tests/cluster/src/programs/**') }}
+        restore-keys: tools-${{ inputs.cache-name }}-

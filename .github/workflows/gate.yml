@@ -1,0 +1,36 @@
+name: Gate
+
+on:
+  push:
+  pull_request:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: gate-${{ github.ref }}
+  cancel-in-progress: ${{ github.ref != 'refs/heads/main' }}
+
+jobs:
+  gate:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/setup
+        with:
+          cache-name: gate
+      - name: Run the gate
+        run: sudo -E env "PATH=$PATH" "HOME=$HOME" .ci/run
+      - name: Let the runner's user read what root wrote
+        if: always()
+        run: sudo chown -R "$USER" ~/.cache/synod target
+      - uses: actions/upload-artifact@v4
+        if: failure()
+        with:
+          name: logs
+          path: |
+            target/cluster/*/log
+            target/demo/failure.log
