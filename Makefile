@@ -3,11 +3,16 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: help try demo demo-down cluster cluster-down lint quick test programs e2e-programs e2e chaos figures dashboard verify fix tools bench sim sim-explain opsim opsim-explain mutants search fuzz torture volumes cover sbom rust powercut evidence
+SUITES := test-process test-simulation test-torture test-sdk test-kubernetes test-e2e test-mutants test-search test-interop test-upgrade
+.PHONY: help try demo demo-down cluster cluster-down test $(SUITES) test-all suites lint verify advisories fix tools rust
+.PHONY: sdks chaos figures dashboard bench sim sim-explain opsim opsim-explain mutants search fuzz torture volumes powercut
+.PHONY: evidence cover sbom
+# Targets share target/ and the local Kubernetes.
+.NOTPARALLEL:
 
 CACHE := $(if $(XDG_CACHE_HOME),$(XDG_CACHE_HOME),$(HOME)/.cache)/synod
-NEXTEST_VERSION := 0.9.151
-DENY_VERSION := 0.20.2
+NEXTEST_VERSION := 0.9.132
+DENY_VERSION := 0.19.0
 FUZZ_VERSION := 0.13.2
 TARPAULIN_VERSION := 0.37.5
 NEXTEST := $(CACHE)/tools/cargo-nextest-$(NEXTEST_VERSION)/bin/cargo-nextest
@@ -15,22 +20,22 @@ DENY := $(CACHE)/tools/cargo-deny-$(DENY_VERSION)/bin/cargo-deny
 FUZZ := $(CACHE)/tools/cargo-fuzz-$(FUZZ_VERSION)/bin/cargo-fuzz
 TARPAULIN := $(CACHE)/tools/cargo-tarpaulin-$(TARPAULIN_VERSION)/bin/cargo-tarpaulin
 
-export CARGO_TERM_PROGRESS_WHEN ?= auto
 BIN := $(or $(CARGO_TARGET_DIR),target)/debug
 # Builds a program and runs it. The whole workspace chooses the features of libraries, so that each is built once.
-run = cargo build --quiet --locked --workspace --bin $(1); $(BIN)/$(1)
+run = cargo build --locked --workspace --bin $(1); $(BIN)/$(1)
 CLUSTER := $(call run,synod-cluster)
-# Starts a cluster: of the usual Kubernetes, or of another with KUBERNETES=1.33.
-UP := $(CLUSTER) up $(if $(KUBERNETES),--kubernetes '$(KUBERNETES)')
+# Starts a cluster of the default Kubernetes version, or of another: KUBERNETES=1.33, 1.34 or 1.36.
+VERSION = $(if $(KUBERNETES),--kubernetes '$(KUBERNETES)')
+UP = $(CLUSTER) up $(VERSION)
 
 help: ## List the targets
 	@echo 'make TARGET, where TARGET is one of'
 	@sed -nE 's/^([a-z0-9-]+):[^#]*## (.*)/\1\t\2/p' $(MAKEFILE_LIST) \
-	  | while IFS=$$'\t' read -r target text; do printf '  %-14s %s\n' "$$target" "$$text"; done
+	  | while IFS=$$'\t' read -r target text; do printf '  %-16s %s\n' "$$target" "$$text"; done
 
 try: rust ## Try Synod on this machine, without root or Kubernetes: a job, a killed leader, a verdict
-	@cargo build --quiet --locked --package synod-sidecar
-	@tests/try/run target/debug
+	@cargo build --locked --workspace --bin synod
+	@tests/try/run $(BIN)
 
 demo: rust ## Show Synod at work on a real three-node Kubernetes; leaves it running
 	@$(call run,synod-demo)
@@ -45,116 +50,137 @@ cluster: rust ## Bring up a local Kubernetes named dev, with Synod's images on e
 cluster-down: rust ## Remove the cluster that `make cluster` brought up
 	@$(CLUSTER) down --name dev
 
-# What tests build for themselves is built before: they are ended when they take too long, builds are not.
-programs: rust e2e-programs
+test: rust ## The tests for every change; needs Rust and a C compiler, and no root
+	@cargo test --locked --workspace --no-fail-fast
+
+# The named suites: CONTRIBUTING.md says what each needs. ONLY=TEXT runs the tests whose name contains TEXT.
+# Each target first installs what its tests use, because tests have a timeout and downloads must not count towards it.
+SUITE := export SYNOD_NEXTEST='$(NEXTEST)'; $(call run,synod-suites)
+suite = $(SUITE) run $(1) $(if $(ONLY),--only '$(ONLY)')
+
+test-process: rust $(NEXTEST) ## Suite: the other tests of real processes; needs root
+	@tests/dashboard/prometheus > /dev/null
+	@sidecar/tests/instructions/valgrind > /dev/null
+	@$(call suite,process)
+
+test-simulation: rust $(NEXTEST) ## Suite: the full fixed seed ranges of both simulators, and exhaustive storage faults
+	@$(call suite,simulation)
+
+test-torture: rust $(NEXTEST) ## Suite: short torture and power-cut runs; needs root
+	@$(call suite,torture)
+
+test-sdk: sdks $(NEXTEST) ## Suite: conformance of the four SDKs; needs Go, Python and Node
+	@$(call suite,sdk)
+
+# Starts the cluster `test` with Synod's images, built with the flags $(1), until the recipe's line ends.
+test_cluster = trap '$(BIN)/synod-cluster down --quiet --name test; $(BIN)/synod-cluster down --quiet --name another' EXIT; \
+  $(UP) --name test; $(BIN)/synod-cluster images $(1) --load test
+# These tests wait for Kubernetes far more than they compute, so more of them run at once than there are cores.
+WAITING := -- --test-threads 3
+
+test-kubernetes: rust $(NEXTEST) ## Suite: the demo's job and a fixed set of end-to-end tests; needs root and Go
+	@trap '$(BIN)/synod-cluster down --quiet --name test' EXIT; $(call run,synod-demo) --name test
+	@$(call test_cluster); $(call suite,kubernetes) $(WAITING)
+
+test-e2e: KUBERNETES ?= 1.36
+test-e2e: sdks $(NEXTEST) ## Suite: all end-to-end tests, on Kubernetes 1.36 or KUBERNETES=1.33; needs root and Go
+	@$(CLUSTER) programs $(VERSION) > /dev/null
+	@sdk/rust/install > /dev/null
+	@sidecar/cli/tests/upgrade/previous > /dev/null
+	@for program in krew olm; do "tests/e2e/tools/$$program" > /dev/null; done
+	@$(call run,report) --clear
+	@$(call test_cluster,--release); failed=0; \
+	  $(call suite,kubernetes e2e) || failed=1; \
+	  $(BIN)/report; exit "$$failed"
+
+test-mutants: rust $(NEXTEST) ## Suite: every mutant of the core and the operator must be killed
 	@$(call run,synod-mutants) --build
-	@cargo build --quiet --locked --workspace --bin synod-search-planted --features synod-search/planted
-	@cargo build --quiet --locked --workspace --example first_minute --example kv --example stock
-	@for program in tracing/build http/schemathesis stock/go stock/node; do \
+	@cargo build --locked --workspace --bin synod-search-planted --features synod-search/planted
+	@$(call suite,mutants) -- --success-output immediate
+
+test-search: rust $(NEXTEST) ## Suite: exhaustive search of small clusters
+	@$(call suite,search)
+
+test-interop: sdks $(NEXTEST) ## Suite: stock clients, collector, OpenAPI tester, examples, guides; needs Java too
+	@sdk/rust/install > /dev/null
+	@for program in tracing/build http/schemathesis stock/go stock/node stock/python; do \
 	  "sidecar/cli/tests/$$program" > /dev/null; \
 	done
 	@tests/dashboard/prometheus > /dev/null
 	@tests/dashboard/draw --install
-	@sidecar/tests/instructions/valgrind > /dev/null
 	@folder="$$(mktemp -d)"; trap 'rm -rf "$$folder"' EXIT; \
 	  sidecar/cli/tests/stock/grpc-go "$$folder/go" > /dev/null; \
 	  sidecar/cli/tests/stock/grpc-java "$$folder/java" > /dev/null
-	@for install in sdk/*/install; do "$$install" > /dev/null; done
+	@$(call suite,interop)
 
-e2e-programs: rust
-	@$(CLUSTER) programs > /dev/null
+test-upgrade: rust $(NEXTEST) ## Suite: a rolling upgrade from the previous version; needs the Git history
 	@sidecar/cli/tests/upgrade/previous > /dev/null
-	@for program in krew olm; do "tests/e2e/tools/$$program" > /dev/null; done
+	@$(call suite,upgrade)
 
-# Tests that wait for real clusters far more than they compute: more of them run at once than there are cores.
-WAITING := package(synod-e2e) or package(synod-conformance)
-# The operator's failure modes under load, the recipes' pods and the plugin take minutes each: each commit has another sixth
-# of them, `make e2e` has all.
-MODES := package(synod-e2e) and binary(/^(another|cases|certificates|day_two|edits|elsewhere|failure_modes|placement|plugin|quorum|recipes|upgrades|waiting)$$/)
-SIXTH = $(shell echo $$(( 0x$$(git rev-parse --short=7 HEAD 2> /dev/null || echo 0) % 6 + 1 )))
-BEGAN := $(shell date +%s)
-RUN := $(NEXTEST) nextest run --workspace --all-targets --locked --no-fail-fast
+test-all: ## verify, test, every suite, then sim, opsim, fuzz and chaos for FOR each; takes hours
+	@$(MAKE) --no-print-directory --keep-going test verify $(SUITES) sim opsim fuzz chaos
+
+suites: rust $(NEXTEST) ## List every test with its suite
+	@$(SUITE) list
+
+sdks: rust
+	@for language in go python typescript; do "sdk/$$language/install" > /dev/null; done
 
 lint: rust
 	@cargo fmt --all --check
 	@cargo clippy --workspace --all-targets --locked -- --deny warnings
 
-quick: lint $(NEXTEST) ## What a small change needs: format, clippy, unit tests and the core's
-	@$(NEXTEST) nextest run --workspace --locked --lib --test bounds --test configurations --test papers --test protocol \
-	  --test scripts --test sessions -E 'not test(slow)'
-
-test: verify programs ## Everything: verify, unit, protocol, simulation, integration, end to end
-	@$(NEXTEST) nextest run --workspace --all-targets --locked --no-run
-	@failed=0; \
-	  $(RUN) -E 'not ($(WAITING))' || failed=1; \
-	  trap '$(CLUSTER) down --quiet --name test; $(CLUSTER) down --quiet --name another' EXIT; \
-	  $(CLUSTER) up --name test; \
-	  $(CLUSTER) images --load test; \
-	  $(RUN) --test-threads 4 -E '($(WAITING)) and not ($(MODES))' || failed=1; \
-	  if [ "$$(( $$(date +%s) - $(BEGAN) ))" -lt 4200 ]; then \
-	    $(RUN) --test-threads 4 -E '$(MODES)' --partition 'slice:$(SIXTH)/6' || failed=1; \
-	  else echo 'NOT RUN, since 70 minutes are over: the failure modes on Kubernetes. make e2e runs them all.'; fi; \
-	  exit "$$failed"
-
-e2e: rust tools e2e-programs ## All end-to-end tests on a local Kubernetes; the table to target/e2e/report.json; KUBERNETES=1.33: on the oldest
-	@$(NEXTEST) nextest run --workspace --locked -E 'package(synod-e2e)' --no-run
-	@$(call run,report) --clear
-	@trap '$(CLUSTER) down --quiet --name test; $(CLUSTER) down --quiet --name another' EXIT; \
-	  $(UP) --name test; \
-	  $(CLUSTER) images --release --load test; \
-	  failed=0; \
-	  $(NEXTEST) nextest run --workspace --locked -E 'package(synod-e2e)' --no-fail-fast || failed=1; \
-	  $(call run,report); \
-	  exit "$$failed"
-
 chaos: rust ## Faults by chance on a local Kubernetes, under load: make chaos FOR=1h, or SEED=7 again
-	@trap '$(CLUSTER) down --quiet --name test' EXIT; \
-	  $(UP) --name test; \
-	  $(CLUSTER) images --load test; \
-	  $(call run,chaos) $(FOR) $(SEED)
+	@$(call test_cluster); $(call run,chaos) $(FOR) $(SEED)
 
 figures: rust ## How fast the operator is on a local Kubernetes: make figures, or FIGURES_ARGS='--many 500'
-	@trap '$(CLUSTER) down --quiet --name test' EXIT; \
-	  $(UP) --name test; \
-	  $(CLUSTER) images --release --load test; \
-	  $(call run,figures) $(FIGURES_ARGS)
+	@$(call test_cluster,--release); $(call run,figures) $(FIGURES_ARGS)
 
 dashboard: rust ## Record faults on a local Kubernetes for a quarter of an hour, and draw the Grafana dashboard of it
-	@trap '$(CLUSTER) down --quiet --name test' EXIT; \
-	  $(CLUSTER) up --name test; \
-	  $(CLUSTER) images --release --load test; \
-	  $(call run,dashboard)
+	@$(call test_cluster,--release); $(call run,dashboard)
 	@tests/dashboard/draw target/dashboard target/dashboard.png; echo target/dashboard.png
 
-verify: tools lint ## The read-only gate: format, clippy, bans, licences, sources, generated files
+verify: tools lint ## Check without changing: format, clippy, bans, licences, sources, generated files, suites
 	@$(DENY) --log-level warn check bans licenses sources
 	@$(call run,crdgen) --check
+	@$(SUITE) check
+
+advisories: rust $(DENY) ## Check the lock files against the current RustSec database; needs the internet
+	@failed=0; for manifest in Cargo.toml fuzz/Cargo.toml examples/kv-rust/Cargo.toml; do \
+	  $(DENY) --locked --manifest-path "$$manifest" check --config deny.toml advisories || failed=1; \
+	done; exit "$$failed"
 
 fix: rust ## Format the code and write the generated files anew
 	@cargo fmt --all
 	@$(call run,crdgen)
-	@SYNOD_WRITE=1 cargo test --quiet --locked --package synod-proto > /dev/null
-	@SYNOD_WRITE=1 cargo test --quiet --locked --workspace --test monitoring export > /dev/null
+	@SYNOD_WRITE=1 cargo test --locked --workspace --test proto > /dev/null
+	@SYNOD_WRITE=1 cargo test --locked --workspace --test process --test operator -- --include-ignored _exports_what_ > /dev/null
 
 # How long `make sim` and `make torture` run, and `make fuzz` each target: 90s, 10m, 1h.
 FOR ?= 1m
-SIM := cargo run --quiet --locked --profile sim --package synod-sim --bin synod-sim --
+# The simulators start at a random seed, which they print; FIRST=N repeats a run.
+ifndef FIRST
+FIRST := $(shell od -An -N4 -tu4 /dev/urandom | tr -d ' ')
+endif
+SIM := cargo run --locked --profile sim --package synod-sim --bin synod-sim --
 
-sim: rust ## Try to break the core on both cores: make sim FOR=10m
-	@$(SIM) sweep --for $(FOR) --report target/sim/report.json $(SIM_ARGS)
+sim: rust ## Try to break the core with fresh seeds: make sim FOR=10m
+	@echo 'Seeds from FIRST=$(FIRST)'
+	@$(SIM) sweep --first $(FIRST) --for $(FOR) --report target/sim/report.json $(SIM_ARGS)
 
 sim-explain: rust ## Show how a seed breaks a promise: make sim-explain SEED=7
 	@$(SIM) explain $(SEED)
 
-OPSIM := cargo run --quiet --locked --profile sim --package synod-opsim --bin synod-opsim --
+OPSIM := cargo run --locked --profile sim --package synod-opsim --bin synod-opsim --
 
-opsim: rust ## Try to break the operator: make opsim FOR=10m, or SEEDS=10000
-	@$(OPSIM) sweep $(if $(SEEDS),--seeds $(SEEDS),--for $(FOR)) $(OPSIM_ARGS)
+opsim: rust ## Try to break the operator with fresh seeds: make opsim FOR=10m, or SEEDS=10000
+	@echo 'Seeds from FIRST=$(FIRST)'
+	@$(OPSIM) sweep --first $(FIRST) $(if $(SEEDS),--seeds $(SEEDS),--for $(FOR)) $(OPSIM_ARGS)
 
 opsim-explain: rust ## Show how a seed breaks a rule of the operator: make opsim-explain SEED=7
 	@$(OPSIM) explain $(SEED) $(OPSIM_ARGS)
 
-mutants: rust ## Plant each bug of the list in the core, and see which test catches it
+mutants: rust ## Search again for a seed or test that kills each mutant of the core
 	@$(call run,synod-mutants) $(MUTANTS_ARGS)
 
 search: rust ## Visit every state of small clusters: make search SEARCH_ARGS='--help'
@@ -163,18 +189,18 @@ search: rust ## Visit every state of small clusters: make search SEARCH_ARGS='--
 fuzz: rust $(FUZZ) ## Throw bytes at every decoder, FOR each: make fuzz FOR=10m
 	@CARGO_FUZZ='$(FUZZ)' fuzz/run '$(FOR)' $(TARGETS)
 
-TORTURE := cargo test --quiet --release --locked --package synod-sidecar --test torture -- --nocapture
+TORTURE := cargo test --release --locked --package synod-sidecar --test process -- --nocapture --ignored
 # Volumes of each kind that `make volumes` wipes, rolls back and swaps; cuts of `make powercut`.
 RUNS ?= 200
 
 torture: rust ## Kill, pause, stall and fill real members under load: make torture FOR=20m
-	@SYNOD_TORTURE='$(FOR)' $(TORTURE) nothing_acknowledged
+	@SYNOD_TORTURE='$(FOR)' $(TORTURE) torture::nothing_acknowledged
 
 volumes: rust ## Wipe, roll back and swap the volumes of real members: make volumes RUNS=200
-	@SYNOD_VOLUMES='$(RUNS)' $(TORTURE) volumes
+	@SYNOD_VOLUMES='$(RUNS)' $(TORTURE) torture::volumes
 
 powercut: rust ## Cut the power of all real members at once under load: make powercut RUNS=200
-	@SYNOD_POWERCUT='$(RUNS)' $(TORTURE) power_cut
+	@SYNOD_POWERCUT='$(RUNS)' $(TORTURE) torture::power_cut torture::a_power_cut
 
 evidence: rust ## sim, torture, powercut, volumes; the table of it to docs/reliability.md: FOR=30m RUNS=200
 	@$(call run,synod-evidence) --for $(FOR) --runs $(RUNS) $(EVIDENCE_ARGS)
@@ -182,31 +208,23 @@ evidence: rust ## sim, torture, powercut, volumes; the table of it to docs/relia
 cover: rust $(TARPAULIN) ## Which lines of sidecar/paxos the core's tests and some simulated seeds run
 	@'$(TARPAULIN)' tarpaulin --packages synod-paxos synod-sim --tests --engine llvm --skip-clean --locked \
 	  --target-dir target/cover --output-dir target/cover --out Lcov --include-files 'sidecar/paxos/src/*' \
-	  --timeout 1800 -- --skip planted --skip nothing_gated_leaves --skip a_fixed_range --skip partial_connectivity
+	  --timeout 1800
 
 # Beside etcd and NATS; BENCH_ARGS has the other figures.
 BENCH_ARGS ?= beside $(if $(QUICK),closed --rounds 3 --seconds 1 --only ' 1 client;256 clients')
 
 bench: rust ## Compare with etcd and NATS on this machine: make bench, QUICK=1, or BENCH_ARGS='--help' for more
-	@cargo build --quiet --release --locked --package synod-sidecar --package synod-bench
+	@cargo build --release --locked --package synod-sidecar --package synod-bench
 	@SYNOD_BENCH_PEERS="$$(tests/bench/peers/build)" SYNOD_SIDECAR=target/release/synod-sidecar \
 	  target/release/synod-bench $(BENCH_ARGS)
 
 sbom: rust ## Write what the sidecar and the operator are built from (CycloneDX) to target/sbom
 	@$(call run,synod-sbom) $(SBOM_ARGS)
 
-tools: rust $(NEXTEST) $(DENY) ## Build the test runner and the dependency checker, once
+tools: rust $(NEXTEST) $(DENY) ## Install the test runner and the dependency checker, once
 
-# Built in the cache folder, named by version, and moved into place when whole. Without optimisation, which takes a
-# quarter of an hour and saves seconds.
-$(NEXTEST): FLAGS := --no-default-features
 $(NEXTEST) $(DENY) $(FUZZ) $(TARPAULIN): | rust
-	@root='$(patsubst %/bin/,%,$(dir $@))'; name='$(notdir $@)'; \
-	  version="$${root##*-}"; mkdir -p "$${root%/*}"; \
-	  echo "Building $$name $$version (once)"; \
-	  CARGO_PROFILE_DEV_DEBUG=false \
-	    cargo install --quiet --locked --debug $(FLAGS) --root "$$root.partial" --version "$$version" "$$name"; \
-	  rm -rf "$$root"; mv "$$root.partial" "$$root"
+	@tests/tools/install '$(patsubst %/bin/,%,$(dir $@))'
 
 # cargo cannot be built by cargo: what must be there before anything else.
 rust:

@@ -1,0 +1,79 @@
+//! The named suites. A test declares its suite with `#[ignore = "suite: NAME"]` (docs: decisions/0102).
+
+use clap::ValueEnum;
+use serde::Serialize;
+use std::fmt;
+
+/// A named set of tests. `make test-NAME` installs what the suite needs and runs it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Suite {
+    /// Every test that is not ignored: `make test`
+    Default,
+    /// Real processes, beyond those of the default suite
+    Process,
+    /// The full fixed seed ranges of both simulators, and exhaustive storage faults
+    Simulation,
+    /// Short torture and power-cut runs
+    Torture,
+    /// Conformance of the four SDKs
+    Sdk,
+    /// The end-to-end tests that every push runs
+    Kubernetes,
+    /// All other end-to-end tests
+    E2e,
+    /// Every mutant of the core and of the operator
+    Mutants,
+    /// Exhaustive search of small clusters
+    Search,
+    /// Stock clients, the OpenTelemetry Collector, the OpenAPI tester, examples and guides
+    Interop,
+    /// A rolling upgrade from the previous version
+    Upgrade,
+}
+
+impl Suite {
+    /// The suite that the reason of an `#[ignore]` attribute names, if it names one.
+    pub(crate) fn from_reason(reason: &str) -> Option<Suite> {
+        let suite = Suite::from_str(reason.strip_prefix("suite: ")?, false).ok()?;
+        // `make test` runs no ignored test.
+        (suite != Suite::Default).then_some(suite)
+    }
+}
+
+impl fmt::Display for Suite {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(self.to_possible_value().as_ref().map_or("", |value| value.get_name()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_known_suite_is_a_valid_reason() {
+        assert_eq!(Suite::from_reason("suite: e2e"), Some(Suite::E2e));
+        for reason in ["", "flaky", "suite: nightly", "suite: default", "e2e", "suite: e2e, flaky"] {
+            assert_eq!(Suite::from_reason(reason), None, "{reason}");
+        }
+    }
+
+    /// A suite that no command runs would drop its tests silently.
+    #[test]
+    fn every_suite_is_documented_and_runs_in_ci() {
+        let makefile = include_str!("../../../Makefile");
+        let all = makefile.split_once("\nSUITES := ").unwrap().1.lines().next().unwrap();
+        let gate = include_str!("../../../.ci/run");
+        let scheduled = include_str!("../../../.github/workflows/scheduled.yml");
+        for suite in Suite::value_variants().iter().filter(|suite| **suite != Suite::Default) {
+            let target = format!("test-{suite}");
+            assert!(makefile.contains(&format!("\n{target}:")), "the Makefile lacks {target}");
+            assert!(all.split(' ').any(|word| word == target), "make test-all lacks {target}");
+            let runs = |script: &str| script.lines().any(|line| line.ends_with(&format!(" {target}")));
+            assert!(runs(gate) || runs(scheduled), "neither the gate nor the schedule runs {target}");
+            let documented = include_str!("../../../CONTRIBUTING.md").contains(&format!("`make {target}`"));
+            assert!(documented, "CONTRIBUTING.md lacks {target}");
+        }
+    }
+}
