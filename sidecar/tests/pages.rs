@@ -292,12 +292,14 @@ fn every_page_is_flipped(end: End) {
 }
 
 #[test]
+#[ignore = "suite: simulation"]
 fn every_page_flipped_is_detected_or_harmless() {
     every_page_is_flipped(End::Closed);
 }
 
 /// The checksums of what a killed process wrote are there as well.
 #[test]
+#[ignore = "suite: simulation"]
 fn every_page_flipped_after_a_kill_is_detected_or_harmless() {
     every_page_is_flipped(End::Killed);
 }
