@@ -100,6 +100,7 @@ bugs! {
     MovedOutOfOrder = "journal-records-moved-behind-later-writes",
     OldRecordsTaken = "journal-records-of-an-earlier-life-taken",
     HeadAloneChecked = "journal-checksum-covers-the-head-only",
+    HigherLeaderStartIgnored = "proposer-ignores-a-higher-leader-start",
 }
 
 static PLANTED: AtomicUsize = AtomicUsize::new(usize::MAX);

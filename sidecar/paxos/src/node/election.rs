@@ -217,7 +217,9 @@ impl Node {
     /// Returns a ballot above this member's durable promise and all rounds seen.
     fn next_ballot(&self) -> Ballot {
         let promised = if planted!(BallotReused) { 0 } else { self.promised.round };
-        Ballot { round: self.election.round.max(promised) + 1, member: self.shared.me }
+        // A member can learn a LeaderStart without ever promising its ballot.
+        let started = self.shared.state().newest_leader().map_or(0, |(_, ballot)| ballot.round);
+        Ballot { round: self.election.round.max(promised).max(started) + 1, member: self.shared.me }
     }
 
     /// All other members whose promise may be needed: the voters of every configuration in force or pending.

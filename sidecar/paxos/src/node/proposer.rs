@@ -168,11 +168,26 @@ impl Node {
     /// Does everything that a proposer can do now. It is called before every flush, so that inputs that
     /// arrive together share slots and writes.
     pub(super) fn drive(&mut self, now: Instant) {
+        self.step_down_if_superseded(now);
         self.become_leader(now);
         self.dispatch_queued(now);
         self.drive_hand_over(now);
-        while self.drive_next_slot(now) {}
+        while self.drive_next_slot(now) {
+            // Recovery learns and applies slots within this loop.
+            self.step_down_if_superseded(now);
+        }
         self.drive_reads(now);
+    }
+
+    /// Steps down if the applied log has the LeaderStart of a higher ballot, as after a Nack. That entry made this
+    /// ballot's calls void and their clients may know it, so a LeaderStart of this ballot must never follow it.
+    fn step_down_if_superseded(&mut self, now: Instant) {
+        let (Some(proposer), Some(system)) = (&self.proposer, &self.shared.system) else { return };
+        let superseded = system.newest_leader().is_some_and(|(_, ballot)| ballot > proposer.ballot);
+        if superseded && !planted!(HigherLeaderStartIgnored) {
+            self.step_down("a leader with a higher ballot has started");
+            self.reset_election_timer(now);
+        }
     }
 
     fn become_leader(&mut self, now: Instant) {

@@ -365,3 +365,41 @@ fn a_read_point_for_an_earlier_life_is_no_answer() {
     tell(&mut lab, 1, 2, late);
     assert!(!ready(&mut lab), "the point lies before an acknowledged append");
 }
+
+fn chosen_leader_start(slot: u64, by: synod_paxos::Ballot) -> Row {
+    Row { chosen: true, ..accepted(slot, by, &Value::LeaderStart { ballot: by }) }
+}
+
+/// "Leader", rule 7: a LeaderStart of a higher ballot ends a leadership, whether a promise or catch-up brings it.
+#[test]
+fn a_recovering_leader_that_learns_a_higher_leader_start_steps_down() {
+    for in_promise in [true, false] {
+        let mut lab = candidate();
+        let rows = vec![chosen_leader_start(1, ballot(2, 3))];
+        if in_promise {
+            tell(&mut lab, 2, 1, promise(ballot(1, 1), 0, 1, rows));
+        } else {
+            // Slot 1 is at member 2's trim point, so the promise counts only once the candidate has learnt it.
+            tell(&mut lab, 2, 1, promise(ballot(1, 1), 1, 1, Vec::new()));
+            let learned = Learned { from: Slot(1), trim_through: Slot(0), chosen_through: Slot(1), rows };
+            tell(&mut lab, 3, 1, learned);
+        }
+        assert_eq!(lab.status(1).chosen_through, Slot(1));
+        assert_eq!(proposals(&lab), 0, "a LeaderStart of the lower ballot would revive its void batches");
+        assert_eq!(lab.status(1).role, Role::Follower);
+    }
+}
+
+/// "Leader", rule 2: members can learn a LeaderStart without promising its ballot. Their next leader is still higher.
+#[test]
+fn a_new_leader_outranks_every_applied_leader_start() {
+    let learnt = ballot(7, 3);
+    let mut lab = Lab::new(3, |_, disk| {
+        disk.rows.insert(Slot(1), chosen_leader_start(1, learnt));
+        disk.chosen_through = Slot(1);
+    });
+    lab.campaign(1);
+    lab.settle();
+    let (slot, newest) = lab.seat(1).node.system().unwrap().newest_leader().unwrap();
+    assert!(slot > Slot(1) && newest > learnt, "{newest:?} at {slot:?}");
+}
