@@ -155,7 +155,13 @@ fn typical_installations_are_as_written_down() {
             fs::write(&golden, &rendered).unwrap();
         }
         let written = fs::read_to_string(&golden).unwrap_or_default();
-        assert!(written == rendered, "{name}: SYNOD_WRITE=1 writes it, review the difference\n{rendered}");
+        // Patch releases of Helm differ in the empty lines between documents.
+        let documents =
+            |text: &str| text.split("---\n").map(|part| part.trim_end().to_owned()).collect::<Vec<_>>();
+        assert!(
+            documents(&written) == documents(&rendered),
+            "{name}: SYNOD_WRITE=1 writes it, review the difference\n{rendered}"
+        );
         count += 1;
     }
     assert!(count >= 2);
