@@ -12,6 +12,7 @@ use synod_paxos::{
     Ballot, ClusterId, DurableState, Genesis, Incarnation, Index, MemberId, RequestId, Row, Slot,
     SnapshotChunk, Storage, Time, Write, row,
 };
+use synod_sim::panics::SilentPanics;
 
 const CLUSTER: ClusterId = ClusterId([7; 16]);
 const SLOTS: u64 = 400;
@@ -181,7 +182,6 @@ impl Flips {
         assert_eq!(entries.len() as u64, 2 * slots);
         drop(opened);
         assert_eq!(read(image.clone(), &whole, &entries, "nothing"), Found::Same);
-        std::panic::set_hook(Box::new(|_| {}));
         Flips { image, whole, entries, same: 0, detected: 0, failures: Vec::new() }
     }
 
@@ -190,6 +190,7 @@ impl Flips {
         let mut damaged = self.image.clone();
         let Some(byte) = damaged.named(name).get_mut(at) else { return };
         *byte ^= bits;
+        let _silent = SilentPanics::begin();
         let what = format!("{name}, byte {at}, bits {bits:#010b}");
         match catch_unwind(AssertUnwindSafe(|| read(damaged, &self.whole, &self.entries, &what))) {
             Ok(Found::Same) => self.same += 1,
@@ -204,7 +205,6 @@ impl Flips {
     }
 
     fn judge(self, what: &str) {
-        drop(std::panic::take_hook());
         println!("{what}: {} flips detected, {} harmless", self.detected, self.same);
         let failures = self.failures;
         assert!(failures.is_empty(), "{} of them, the first: {}", failures.len(), failures[0]);
@@ -308,7 +308,7 @@ fn every_page_flipped_after_a_kill_is_detected_or_harmless() {
 /// lost before or while it ran.
 #[test]
 fn a_sector_that_cannot_be_read_is_like_a_damaged_one() {
-    std::panic::set_hook(Box::new(|_| {}));
+    let silent = SilentPanics::begin();
     let image = member(SLOTS, End::Closed);
     let starts = |disk: &Disk| catch_unwind(AssertUnwindSafe(|| open(disk).is_ok())).unwrap_or(false);
     let (mut sectors, mut worse) = (0, Vec::new());
@@ -342,6 +342,6 @@ fn a_sector_that_cannot_be_read_is_like_a_damaged_one() {
             }
         }
     }
-    drop(std::panic::take_hook());
+    drop(silent);
     assert!(sectors > 50 && worse.is_empty(), "{} of {sectors}: {worse:?}", worse.len());
 }

@@ -11,7 +11,14 @@ use crate::error::{At, Error, Result};
 /// An exclusive lock on a file, released when dropped. The file stays, because removing it would allow two
 /// processes to hold a lock with the same name.
 pub(crate) struct Lock {
-    _file: File,
+    file: File,
+}
+
+impl Drop for Lock {
+    /// Closing is not enough: a child that another thread is starting shares the descriptor until its exec.
+    fn drop(&mut self) {
+        let _ = flock(&self.file, FlockOperation::Unlock);
+    }
 }
 
 impl Lock {
@@ -22,7 +29,7 @@ impl Lock {
     pub(crate) fn wait(path: &Path) -> Result<Self> {
         let file = open(path)?;
         flock(&file, FlockOperation::LockExclusive).map_err(std::io::Error::from).at("lock", path)?;
-        Ok(Lock { _file: file })
+        Ok(Lock { file })
     }
 
     /// Takes the lock, or reports who holds it. `what` is the name of the locked thing.
@@ -42,7 +49,7 @@ impl Lock {
         file.set_len(0).at("write", path)?;
         file.rewind().at("write", path)?;
         write!(file, "{}", std::process::id()).at("write", path)?;
-        Ok(Lock { _file: file })
+        Ok(Lock { file })
     }
 }
 

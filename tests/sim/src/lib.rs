@@ -28,6 +28,7 @@ pub mod medium;
 pub mod member;
 pub mod oracle;
 mod outputs;
+pub mod panics;
 pub mod progress;
 pub mod random;
 pub mod real;

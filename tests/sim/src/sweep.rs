@@ -2,6 +2,7 @@
 
 use crate::coverage::Coverage;
 use crate::oracle::Violation;
+use crate::panics::SilentPanics;
 use crate::run::{Effort, Keep, Outcome, run};
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -102,10 +103,10 @@ impl Sums {
 /// Runs seeds until all are finished or one fails. The result does not depend on which thread ran which seed.
 /// Assertions of the core are caught and reported as violations.
 pub fn sweep(seeds: Seeds, effort: Effort, progress: &(dyn Fn(&Outcome) + Sync)) -> Sums {
-    std::panic::set_hook(Box::new(|_| {}));
     let next = AtomicU64::new(seeds.first);
     let last = seeds.first.saturating_add(seeds.count.saturating_mul(seeds.step));
     let work = || {
+        let _silent = SilentPanics::begin();
         let mut sums = Sums::default();
         while seeds.end.is_none_or(|end| Instant::now() < end) {
             let seed = next.fetch_add(seeds.step, Ordering::Relaxed);
@@ -121,16 +122,14 @@ pub fn sweep(seeds: Seeds, effort: Effort, progress: &(dyn Fn(&Outcome) + Sync))
         }
         sums
     };
-    let sums = std::thread::scope(|scope| {
+    std::thread::scope(|scope| {
         let others: Vec<_> = (1..seeds.threads).map(|_| scope.spawn(work)).collect();
         let mut sums = work();
         for other in others {
             sums.merge(other.join().expect("a run catches its own panics"));
         }
         sums
-    });
-    let _ = std::panic::take_hook();
-    sums
+    })
 }
 
 /// One seed in this many is run twice, to check that a run depends only on its seed.
