@@ -38,7 +38,7 @@ try: rust ## Try Synod on this machine, without root or Kubernetes: a job, a kil
 	@tests/try/run $(BIN)
 
 demo: rust ## Show Synod at work on a real three-node Kubernetes; leaves it running
-	@$(call run,synod-demo)
+	@$(call run,synod-demo) $(VERSION)
 
 demo-down: rust ## Remove the demo's cluster and everything that belongs to it
 	@$(CLUSTER) down --name demo
@@ -79,7 +79,8 @@ test_cluster = trap '$(BIN)/synod-cluster down --quiet --name test; $(BIN)/synod
 WAITING := -- --test-threads 3
 
 test-kubernetes: rust $(NEXTEST) ## Suite: the demo's job and a fixed set of end-to-end tests; needs root and Go
-	@trap '$(BIN)/synod-cluster down --quiet --name test' EXIT; $(call run,synod-demo) --name test
+	@cargo build --locked --workspace --bin synod-cluster --bin synod-demo
+	@$(if $(ONLY),,trap '$(BIN)/synod-cluster down --quiet --name test' EXIT; $(BIN)/synod-demo --name test $(VERSION))
 	@$(call test_cluster); $(call suite,kubernetes) $(WAITING)
 
 test-e2e: KUBERNETES ?= 1.36
@@ -96,7 +97,7 @@ test-e2e: sdks $(NEXTEST) ## Suite: all end-to-end tests, on Kubernetes 1.36 or 
 test-mutants: rust $(NEXTEST) ## Suite: every mutant of the core and the operator must be killed
 	@$(call run,synod-mutants) --build
 	@cargo build --locked --workspace --bin synod-search-planted --features synod-search/planted
-	@$(call suite,mutants) -- --success-output immediate
+	@$(call suite,mutants) -- --no-capture
 
 test-search: rust $(NEXTEST) ## Suite: exhaustive search of small clusters
 	@$(call suite,search)

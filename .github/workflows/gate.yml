@@ -13,6 +13,8 @@ concurrency:
 
 jobs:
   gate:
+    # A branch of this repository is already tested by its push.
+    if: github.event_name == 'push' || github.event.pull_request.head.repo.fork
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:

@@ -15,7 +15,9 @@ use std::time::Instant;
 use clap::Parser;
 use synod_cluster::image::Image;
 use synod_cluster::images::{self, Profile};
-use synod_cluster::{Cluster, Error, Inside, Link, Options, Progress, Result, find_root, machine};
+use synod_cluster::{
+    Cluster, Error, Inside, Kubernetes, Link, Options, Progress, Result, find_root, machine,
+};
 
 use crate::job::Found;
 use crate::stage::{NAME, NAMESPACE, Stage};
@@ -37,6 +39,9 @@ struct Cli {
     /// the checkout and the name]
     #[arg(long, env = "SYNOD_CLUSTER_LINK", value_name = "A.B.C.D/30")]
     link: Option<String>,
+    /// The version of Kubernetes
+    #[arg(long, value_name = "VERSION", value_enum, default_value_t)]
+    kubernetes: Kubernetes,
     /// Use Synod's images as they were built last
     #[arg(long)]
     no_build: bool,
@@ -64,7 +69,7 @@ fn run(cli: &Cli) -> Result<bool> {
     let folder = root.join("target/demo");
     fs::create_dir_all(&folder).map_err(io("create", &folder))?;
     let link = cli.link.as_deref().map(Link::parse).transpose()?;
-    let (name, inside) = (cli.name.clone(), Inside::default());
+    let (name, inside) = (cli.name.clone(), Inside { kubernetes: cli.kubernetes, ..Inside::default() });
     let cluster = Cluster::new(&Options { name, nodes: 3, root: root.clone(), link, inside })?;
     let progress = Progress::new();
     let stage = Stage { cluster };

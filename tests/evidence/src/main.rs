@@ -151,10 +151,11 @@ fn main() -> anyhow::Result<()> {
         all.into_iter().filter(|name| options.only.is_empty() || options.only.iter().any(|o| o == name))
     {
         let bound = match name {
-            "sim" | "torture" => format!("FOR={}", options.for_time),
+            "sim" => format!("FOR={} FIRST=1", options.for_time),
+            "torture" => format!("FOR={}", options.for_time),
             _ => format!("RUNS={}", options.runs),
         };
-        let arguments = [name.to_owned(), bound];
+        let arguments: Vec<String> = [name].into_iter().chain(bound.split(' ')).map(str::to_owned).collect();
         let said = make(&arguments)?;
         let report = match name {
             "sim" => serde_json::from_str(&std::fs::read_to_string("target/sim/report.json")?)?,

@@ -68,10 +68,15 @@ mod tests {
         let scheduled = include_str!("../../../.github/workflows/scheduled.yml");
         for suite in Suite::value_variants().iter().filter(|suite| **suite != Suite::Default) {
             let target = format!("test-{suite}");
-            assert!(makefile.contains(&format!("\n{target}:")), "the Makefile lacks {target}");
+            let (_, rule) = makefile.split_once(&format!("\n{target}: ")).expect(&target);
+            let recipe = rule.split("\n\n").next().unwrap();
+            let (_, called) = recipe.split_once("$(call suite,").expect(&target);
+            let mut called = called.split(')').next().unwrap().split(' ');
+            assert!(called.any(|name| name == suite.to_string()), "{target} runs another suite");
             assert!(all.split(' ').any(|word| word == target), "make test-all lacks {target}");
-            let runs = |script: &str| script.lines().any(|line| line.ends_with(&format!(" {target}")));
-            assert!(runs(gate) || runs(scheduled), "neither the gate nor the schedule runs {target}");
+            let in_gate = gate.lines().any(|line| line == format!("stage make {target}"));
+            let is_scheduled = scheduled.lines().any(|line| line.trim() == format!("- {target}"));
+            assert!(in_gate || is_scheduled, "neither the gate nor the schedule runs {target}");
             let documented = include_str!("../../../CONTRIBUTING.md").contains(&format!("`make {target}`"));
             assert!(documented, "CONTRIBUTING.md lacks {target}");
         }

@@ -38,7 +38,7 @@ fn works(name: &str) -> TempDir {
 }
 
 #[test]
-#[ignore = "suite: interop"]
+#[ignore = "suite: process"]
 fn readme() {
     works("README.md");
 }
