@@ -23,6 +23,14 @@ pub(crate) struct Refuse {
     pub(crate) words: &'static str,
 }
 
+/// A write by another client that arrives just before the operator's next write to a path.
+pub(crate) struct Race {
+    /// A part of the path.
+    pub(crate) path: &'static str,
+    /// The other client's write.
+    pub(crate) write: Box<dyn FnOnce(&mut Server) + Send>,
+}
+
 /// The objects, and a record of the requests.
 #[derive(Default)]
 pub(crate) struct Server {
@@ -36,6 +44,8 @@ pub(crate) struct Server {
     pub(crate) reads: usize,
     /// Rules for requests that are refused.
     pub(crate) refuse: Vec<Refuse>,
+    /// A race that has not happened yet.
+    pub(crate) race: Option<Race>,
 }
 
 /// A request, as the server sees it.
@@ -59,6 +69,9 @@ impl Server {
         self.reads += usize::from(reads);
         if !reads && !asked.query.contains("dryRun") && !asked.path.contains("/events") {
             self.writes.push(format!("{} {}", asked.method, asked.path));
+        }
+        if let Some(race) = self.race.take_if(|race| !reads && asked.path.contains(race.path)) {
+            (race.write)(self);
         }
         // 422 is about the requested object, and a change of the managed fields requests nothing.
         let asks = |code: u16| code != 422 || !takes_over(&asked.body);

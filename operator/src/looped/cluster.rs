@@ -86,7 +86,7 @@ fn trusted(authorities: &str, certificate: &str) -> bool {
 pub(super) struct Log {
     pub(super) config: Config,
     removed: Vec<Removed>,
-    leader: Option<MemberId>,
+    pub(super) leader: Option<MemberId>,
     pub(super) settings: Option<InForce>,
     founders: usize,
 }

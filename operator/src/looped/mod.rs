@@ -5,6 +5,7 @@ mod api;
 mod budgets;
 mod cluster;
 mod contested;
+mod races;
 mod recoveries;
 mod refusals;
 mod unplaced;
