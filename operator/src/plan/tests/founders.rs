@@ -89,3 +89,15 @@ fn o6_once_anybody_confirmed_a_lost_founder_is_replaced_like_any_member() {
     assert_eq!(world.course(), ["confirm", "remove 2", "join 2", "add 2", "promote 2"]);
     assert_eq!(world.o.status.cluster_id.as_deref(), Some(super::world::LOG.to_string().as_str()));
 }
+
+/// The same during an election: the other two may have chosen entries, so the bootstrap must not start again.
+#[test]
+fn a_confirmed_bootstrap_is_not_restarted_while_there_is_no_leader() {
+    let mut world = World::formed(3);
+    world.o.status.bootstrap.as_mut().unwrap().done = false;
+    world.o.reports.values_mut().for_each(|report| (report.leads, report.leader) = (false, None));
+    world.o.reports.insert(2, super::world::report(MemberId(777), None));
+    let plan = world.next();
+    assert_eq!(plan.step, None);
+    assert_eq!(plan.gate.unwrap().kind, GateKind::PodsStarting);
+}

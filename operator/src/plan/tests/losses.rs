@@ -436,3 +436,29 @@ fn members_out_of_reach_are_counted_by_the_log_that_runs() {
         assert_eq!(available.reason, reason, "{wanted} {serving}: {}", available.message);
     }
 }
+
+/// A new pod's disk is fenced before its member is added. The ordinal needs another disk, or the log never grows.
+#[test]
+fn a_disk_lost_before_its_member_was_added_is_replaced() {
+    let mut world = World::formed(3);
+    world.want(4);
+    world.scale(4);
+    world.o.reports.get_mut(&3).unwrap().state = MemberState::Fenced(String::new());
+    world.settle();
+    assert_eq!(world.course(), ["delete claim 3", "delete pod 3", "join 3", "add 3", "promote 3"]);
+}
+
+/// The PVC names no member and its pod does not answer the operator, so no replacement begins. The leader says that
+/// the voter works; a restart would destroy its disk.
+#[test]
+fn a_roll_does_not_restart_a_voter_whose_pvc_is_being_deleted() {
+    let mut world = World::formed(3);
+    world.o.reports.remove(&2);
+    world.unmark(2);
+    world.new_revision("r2");
+    assert!(matches!(world.next().step, Some(Step::Evict { ordinal: 2, .. })), "{:?}", world.next());
+    world.o.claims.get_mut(&2).unwrap().deleting = true;
+    let plan = world.next();
+    assert_eq!(plan.step, None);
+    assert_eq!(plan.gate.unwrap().kind, GateKind::ClaimTerminating);
+}
