@@ -1,5 +1,6 @@
 //! Whether everything is as the spec says, by the true state.
 
+use serde_json::Value;
 use synod_operator::names::{ANNOTATION_MEMBER, ANNOTATION_VOLUME, LABEL_RETIRED};
 use synod_operator::observed::MemberState;
 
@@ -17,6 +18,12 @@ pub fn is_available(world: &World) -> bool {
 pub(super) fn leader_has_space(world: &World) -> bool {
     let mut leaders = world.members.processes.values().filter(|p| p.leads.is_some());
     leaders.any(|p| world.members.disks.get(&p.volume).is_some_and(|d| !d.full))
+}
+
+/// Whether a pod is terminating on a node that is down, so that no kubelet can end it.
+fn is_held_by_silent_node(world: &World, pod: &Value) -> bool {
+    let node = pod["spec"]["nodeName"].as_str().and_then(|name| world.nodes.get(name));
+    !pod["metadata"]["deletionTimestamp"].is_null() && node.is_some_and(|node| !node.up)
 }
 
 /// Whether everything matches the spec.
@@ -91,7 +98,8 @@ pub fn is_ready(world: &World) -> Result<(), String> {
             continue;
         }
         // A silent node keeps the pod, and that keeps the claim.
-        if world.server.get(&format!("{PODS}/demo-{}", ordinal(&path))).is_some() {
+        let pod = world.server.get(&format!("{PODS}/demo-{}", ordinal(&path)));
+        if pod.is_some_and(|pod| is_held_by_silent_node(world, pod)) {
             continue;
         }
         if !goes && disk.is_some_and(|d| d.confirmed) && claim["metadata"]["labels"][LABEL_RETIRED].is_null()
