@@ -21,6 +21,7 @@ fn table() -> Vec<(String, u64)> {
 /// Property: the simulator detects each of these bugs. Without them, the first seeds
 /// pass in `tests/seeds.rs`.
 #[test]
+#[ignore = "suite: mutants"]
 fn planted_bugs_are_caught() {
     let table = table();
     assert!(table.len() >= 25, "{} bugs", table.len());
