@@ -8,6 +8,7 @@ use synod_operator::names::{ANNOTATION_MEMBER, MemberId};
 use synod_operator::served::merge_patch;
 
 use crate::api::{CLUSTER, PODS, SET};
+use crate::faults::Fault;
 use crate::rules::Rules;
 use crate::world::World;
 
@@ -30,6 +31,8 @@ pub struct Refusal {
     pub code: u16,
     /// End of the refusals, in milliseconds.
     pub until: i64,
+    /// The fault that is counted when a request meets it.
+    pub fault: Fault,
 }
 
 /// The current faults and user actions.
@@ -53,7 +56,13 @@ impl Director {
         Director {
             profile,
             refusals: match profile.stubborn {
-                true => vec![Refusal { method: "PATCH", path: "/services/demo", code: 422, until: i64::MAX }],
+                true => vec![Refusal {
+                    method: "PATCH",
+                    path: "/services/demo",
+                    code: 422,
+                    until: i64::MAX,
+                    fault: Fault::ServiceDenied,
+                }],
                 false => Vec::new(),
             },
             back: Vec::new(),
@@ -143,13 +152,16 @@ impl Director {
         let pod = Self::any_process(world)?;
         let process = world.members.processes.get(&pod)?.clone();
         let until = Self::for_a_while(world, 120);
+        let serves = world.members.serves(process.member);
         let what = match world.random.below(7) {
             0 | 1 => {
                 world.members.stop(&pod);
+                world.faults.count(Fault::MemberCrashed);
                 "crashes"
             }
             2 => {
-                world.members.cut.insert(pod.clone());
+                let is_new = world.members.cut.insert(pod.clone());
+                world.faults.count_if(serves && is_new, Fault::MemberPartitioned);
                 "is cut off from its peers"
             }
             3 => {
@@ -157,15 +169,19 @@ impl Director {
                 "does not hear the operator"
             }
             4 if process.leads.is_none() => {
-                world.members.hung.insert(pod.clone());
+                let is_new = world.members.hung.insert(pod.clone());
+                world.faults.count_if(serves && is_new, Fault::DiskHung);
                 "has a disk that hangs"
             }
             5 => {
-                world.members.disks.get_mut(&process.volume)?.full = true;
+                let was_full =
+                    std::mem::replace(&mut world.members.disks.get_mut(&process.volume)?.full, true);
+                world.faults.count_if(serves && !was_full, Fault::DiskFull);
                 "has a full disk"
             }
             _ => {
-                let _ = world.server.delete(&format!("{PODS}/{}", process.pod), &Value::Null);
+                let path = format!("{PODS}/{}", process.pod);
+                world.inject(Fault::PodDeleted, |server| drop(server.delete(&path, &Value::Null)));
                 "is deleted"
             }
         };
@@ -178,16 +194,19 @@ impl Director {
             world.nodes.iter().filter(|(_, n)| n.up && n.listed).map(|(n, _)| n.clone()).collect();
         let name = world.random.pick(&up)?.clone();
         let until = Self::for_a_while(world, 150);
+        let in_use = world.runs_a_member(&name);
         match world.random.below(4) {
             0 | 1 => {
                 world.stop_node(&name, false);
                 self.back.push((until, name.clone()));
+                world.faults.count_if(in_use, Fault::NodeStopped);
                 Some(format!("node {name} stops for a while"))
             }
             2 => {
                 world.unlist_node(&name);
                 world.stop_node(&name, false);
                 self.back.push((until, name.clone()));
+                world.faults.count_if(in_use, Fault::NodeObjectDeleted);
                 Some(format!("the Node object of {name} goes for a while"))
             }
             _ => {
@@ -201,6 +220,7 @@ impl Director {
                 world.stop_node(&name, true);
                 world.unlist_node(&name);
                 world.add_node();
+                world.faults.count_if(in_use, Fault::NodeDestroyed);
                 Some(format!("node {name} is gone for good"))
             }
         }
@@ -212,47 +232,53 @@ impl Director {
             return None;
         }
         self.edited = world.now;
-        let patch = match world.random.below(16) {
+        let (fault, patch) = match world.random.below(16) {
             0..=4 => {
                 let replicas =
                     [0, 1, 2, 3, 3, 4, 5, 5, 6, 7][usize::try_from(world.random.below(10)).unwrap_or(0)];
-                json!({ "replicas": replicas })
+                (
+                    if replicas == 0 { Fault::Hibernated } else { Fault::Scaled },
+                    json!({ "replicas": replicas }),
+                )
             }
             5 => {
                 self.images += 1;
-                let image = if world.random.chance(300) {
-                    "sidecar:bad".into()
-                } else {
-                    format!("sidecar:{}", self.images)
-                };
-                json!({ "image": image })
+                match world.random.chance(300) {
+                    true => (Fault::ImageMissing, json!({ "image": "sidecar:bad" })),
+                    false => (Fault::ImageChanged, json!({ "image": format!("sidecar:{}", self.images) })),
+                }
             }
             6 => match world.random.below(4) {
-                0 => json!({ "template": { "spec": { "hostNetwork": true } } }),
-                1 => json!({ "template": template("app:crash") }),
+                0 => (Fault::TemplateInvalid, json!({ "template": { "spec": { "hostNetwork": true } } })),
+                1 => (Fault::TemplateCrashing, json!({ "template": template("app:crash") })),
                 _ => {
                     self.images += 1;
-                    json!({ "template": template(&format!("app:{}", self.images)) })
+                    (Fault::TemplateChanged, json!({ "template": template(&format!("app:{}", self.images)) }))
                 }
             },
             7 => {
-                json!({ "storage": { "whenScaled": if spec["storage"]["whenScaled"] == "Retain" { "Delete" } else { "Retain" } } })
+                let policy = if spec["storage"]["whenScaled"] == "Retain" { "Delete" } else { "Retain" };
+                (Fault::WhenScaledChanged, json!({ "storage": { "whenScaled": policy } }))
             }
             8 => {
-                json!({ "storage": { "whenDeleted": if spec["storage"]["whenDeleted"] == "Delete" { "Retain" } else { "Delete" } } })
+                let policy = if spec["storage"]["whenDeleted"] == "Delete" { "Retain" } else { "Delete" };
+                (Fault::WhenDeletedChanged, json!({ "storage": { "whenDeleted": policy } }))
             }
             9 => {
                 let size = if spec["storage"]["size"] == "1Gi" { "2Gi" } else { "3Gi" };
-                json!({ "storage": { "size": size } })
+                (Fault::VolumesResized, json!({ "storage": { "size": size } }))
             }
-            10 => json!({ "paused": spec["paused"] != true }),
-            11 => json!({ "reads": { "leases": spec["reads"]["leases"] != true } }),
-            12 => json!({ "maxVoters": spec["maxVoters"].as_u64().unwrap_or(3).max(5) }),
+            10 => (Fault::PauseToggled, json!({ "paused": spec["paused"] != true })),
+            11 => (Fault::LeasesToggled, json!({ "reads": { "leases": spec["reads"]["leases"] != true } })),
+            12 => (
+                Fault::MaxVotersRaised,
+                json!({ "maxVoters": spec["maxVoters"].as_u64().unwrap_or(3).max(5) }),
+            ),
             13 => return self.delete_cluster(world, rules),
-            14 => json!({ "service": { "ports": [{ "port": 81 }] } }),
-            _ => json!({ "replicas": 3 }),
+            14 => (Fault::ServiceChanged, json!({ "service": { "ports": [{ "port": 81 }] } })),
+            _ => (Fault::Scaled, json!({ "replicas": 3 })),
         };
-        world.server.edit(CLUSTER, &json!({ "spec": patch }));
+        world.inject(fault, |server| server.edit(CLUSTER, &json!({ "spec": patch })));
         Some(format!("a person edits: {patch}"))
     }
 
@@ -262,7 +288,7 @@ impl Director {
         }
         rules.deletes_cluster(world);
         let spec = world.spec().clone();
-        let _ = world.server.delete(CLUSTER, &Value::Null);
+        world.inject(Fault::ClusterDeleted, |server| drop(server.delete(CLUSTER, &Value::Null)));
         rules.declared.clear();
         let span = i64::try_from(world.random.below(60_000)).unwrap_or(0);
         world.reborn = Some((world.now + span, spec));
@@ -274,34 +300,41 @@ impl Director {
         Some(match world.random.below(7) {
             0 => {
                 let n = world.random.below(7);
-                world.server.edit(SET, &json!({ "spec": { "replicas": n } }));
+                let patch = json!({ "spec": { "replicas": n } });
+                world.inject(Fault::StatefulSetScaled, |server| server.edit(SET, &patch));
                 format!("a person scales the set to {n}")
             }
             1 => {
                 let spec = json!({ "terminationGracePeriodSeconds": 100 + world.random.below(9) });
-                world.server.edit(SET, &json!({ "spec": { "template": { "spec": spec } } }));
+                let patch = json!({ "spec": { "template": { "spec": spec } } });
+                world.inject(Fault::StatefulSetEdited, |server| server.edit(SET, &patch));
                 "a person edits the set's template".into()
             }
             2 => {
                 let at = json!({ "kubectl.kubernetes.io/restartedAt": world.now.to_string() });
                 let metadata = json!({ "annotations": at });
-                world.server.edit(SET, &json!({ "spec": { "template": { "metadata": metadata } } }));
+                let patch = json!({ "spec": { "template": { "metadata": metadata } } });
+                world.inject(Fault::RolloutRestarted, |server| server.edit(SET, &patch));
                 "kubectl rollout restart".into()
             }
             3 if world.random.chance(300) => {
-                world.server.remove(SET);
+                world.inject(Fault::StatefulSetDeleted, |server| server.remove(SET));
                 "a person deletes the set".into()
             }
             3 | 4 => {
-                world.server.remove(crate::api::BUDGET);
+                world.inject(Fault::BudgetDeleted, |server| server.remove(crate::api::BUDGET));
                 "a person deletes the budget".into()
             }
             5 => {
-                world.server.remove(&format!("{api}/configmaps/demo-config"));
+                world.inject(Fault::ConfigMapDeleted, |server| {
+                    server.remove(&format!("{api}/configmaps/demo-config"))
+                });
                 "a person deletes the ConfigMap".into()
             }
             _ => {
-                world.server.remove(&format!("{api}/services/demo-peers"));
+                world.inject(Fault::ServiceDeleted, |server| {
+                    server.remove(&format!("{api}/services/demo-peers"))
+                });
                 "a person deletes the Service".into()
             }
         })
@@ -325,7 +358,7 @@ impl Director {
         let (method, path) = *world.random.pick(&paths)?;
         let code = *world.random.pick(&[403, 422, 500, 409, 429, 503])?;
         let until = Self::for_a_while(world, 90);
-        self.refusals.push(Refusal { method, path, code, until });
+        self.refusals.push(Refusal { method, path, code, until, fault: Fault::RequestRejected });
         Some(format!("{method} {path} is refused with {code}"))
     }
 
@@ -355,7 +388,10 @@ impl Director {
                     continue;
                 }
                 let before = rules.before(world);
-                if world.server.evict(&path, &Value::Null).is_ok() {
+                let eviction = world.server.evict(&path, &Value::Null);
+                world.faults.count_if(matches!(eviction, Err((429, _))), Fault::DrainBlocked);
+                if eviction.is_ok() {
+                    world.faults.count(Fault::DrainEvicted);
                     rules.note(world);
                     rules.drained(world, &before, &path);
                     said.push(format!("{path} is evicted by a drain"));

@@ -13,6 +13,7 @@
 //! | `members.rs` | members, their disks and logs, by the protocol's rules |
 //! | `operator.rs` | one operator, stopped at every call, and its watches |
 //! | `director.rs` | what goes wrong, what people do, and peace |
+//! | `faults.rs` | the kinds of faults, and how often each took effect |
 //! | `rules.rs` | what must hold |
 //! | `run.rs` | one seed |
 //!
@@ -21,6 +22,7 @@
 
 pub mod api;
 pub mod director;
+pub mod faults;
 pub mod members;
 pub mod operator;
 pub mod rules;

@@ -125,6 +125,10 @@ fn sweep_seeds(arguments: &Sweep, bug: Option<Bug>) -> anyhow::Result<()> {
         sums.destroyed,
         sums.failed.len()
     );
+    let unreached = sums.faults.unreached();
+    if !unreached.is_empty() {
+        println!("never reached: {}", unreached.join(", "));
+    }
     match sums.failed.keys().next() {
         Some(seed) => bail!("see it with: make opsim-explain SEED={seed}"),
         None => Ok(()),

@@ -26,6 +26,7 @@ use tokio::sync::oneshot;
 use uuid::Uuid;
 
 use crate::api::{Change, Object, Objects, Request, Server};
+use crate::faults::{Fault, FaultCounts};
 
 /// Largest number of polls between two calls of a reconcile; more mean that it makes no progress.
 const TURNS: usize = 1_000;
@@ -255,10 +256,13 @@ impl Operator {
     }
 
     /// Delivers due events of the watches.
-    pub fn listen(&mut self, server: &Server, now: i64) {
+    pub fn listen(&mut self, server: &Server, now: i64, faults: &mut FaultCounts) {
         match self.deaf_until {
             Some(until) if now < until => return,
             Some(_) => {
+                let missed =
+                    server.changes.iter().skip(self.told).any(|change| kind_of(&change.path).is_some());
+                faults.count_if(missed, Fault::WatchBroken);
                 self.list(server);
                 self.due = Some(now);
                 return;
@@ -267,6 +271,7 @@ impl Operator {
         }
         while let Some(change) = server.changes.get(self.told) {
             if now / 1000 - change.at < self.lag {
+                faults.count(Fault::WatchDelayed);
                 return;
             }
             self.told += 1;
@@ -282,12 +287,13 @@ impl Operator {
     }
 
     /// Delivers an old event again.
-    pub fn replay(&mut self, server: &Server, back: usize) {
+    pub fn replay(&mut self, server: &Server, back: usize, faults: &mut FaultCounts) {
         let Some(change) = self.told.checked_sub(back + 1).and_then(|at| server.changes.get(at)) else {
             return;
         };
         if let Some(kind) = kind_of(&change.path).filter(|_| !change.gone) {
             self.hear(kind, &Event::Apply(metadata(&change.object)));
+            faults.count(Fault::WatchEventRepeated);
         }
     }
 

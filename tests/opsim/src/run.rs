@@ -13,6 +13,7 @@ use synod_sim::random::Random;
 
 use crate::api::{CLUSTER, Objects, Request, Server};
 use crate::director::{self, Director, Profile};
+use crate::faults::{Fault, FaultCounts};
 use crate::members::Process;
 use crate::operator::{Call, Clock, Operator, Seen, Turn};
 use crate::rules::{Rules, Violation};
@@ -39,6 +40,8 @@ pub struct Outcome {
     pub seconds: i64,
     /// Whether the faults destroyed a quorum of disks.
     pub destroyed: bool,
+    /// How often each kind of fault took effect.
+    pub faults: FaultCounts,
     /// The kinds of steps, faults and refusals that occurred.
     pub lines: Vec<String>,
 }
@@ -100,6 +103,7 @@ async fn live(seed: u64, keep: bool) -> Outcome {
     let mut destroyed = false;
     if run.rules.broken.is_none() {
         destroyed = run.peace().await;
+        run.world.faults.count_if(destroyed, Fault::QuorumDestroyed);
     }
     if run.rules.broken.is_none() && !destroyed {
         run.under_a_policy().await;
@@ -115,6 +119,7 @@ async fn live(seed: u64, keep: bool) -> Outcome {
         looks: run.looks,
         seconds: (run.world.now - start) / 1_000,
         destroyed,
+        faults: run.world.faults,
         lines: run.trace.into_lines(),
     }
 }
@@ -172,7 +177,7 @@ impl Run {
                 self.caches.pop_front();
             }
             for operator in &mut self.operators {
-                operator.listen(&self.world.server, now);
+                operator.listen(&self.world.server, now, &mut self.world.faults);
                 if operator.deaf_until.is_some() || operator.lag > 0 {
                     self.rules.obstruct(now);
                 }
@@ -214,7 +219,10 @@ impl Run {
                         Some(now + 1_000 * i64::try_from(self.world.random.below(60)).unwrap_or(0))
                 }
                 1 => operator.lag = i64::try_from(self.world.random.below(6)).unwrap_or(0),
-                2 | 3 => operator.replay(server, usize::try_from(self.world.random.below(20)).unwrap_or(0)),
+                2 | 3 => {
+                    let back = usize::try_from(self.world.random.below(20)).unwrap_or(0);
+                    operator.replay(server, back, &mut self.world.faults);
+                }
                 _ => {}
             }
         }
@@ -233,6 +241,9 @@ impl Run {
                 }
             }
             self.looks += 1;
+            self.world
+                .faults
+                .count_if(self.operators.iter().any(Operator::is_busy), Fault::ConcurrentReconciles);
             self.operators[i].begin(seen);
         }
         match self.operators[i].go_on().await {
@@ -268,6 +279,9 @@ impl Run {
             // In half of the cases the call had already been sent.
             if self.world.random.chance(500) {
                 self.perform(i, call, true);
+                self.world.faults.count(Fault::OperatorKilledAfterRequest);
+            } else {
+                self.world.faults.count(Fault::OperatorKilled);
             }
             return self.kill(i);
         }
@@ -278,10 +292,12 @@ impl Run {
             let until = self.world.now + asleep;
             self.operators[i].still_until = until;
             self.operators[i].give_back(call);
+            self.world.faults.count(Fault::OperatorPaused);
             return;
         }
         let lost = odds(&mut self.world.random, p.losses);
         self.perform(i, call, lost);
+        self.world.faults.count_if(lost, Fault::ResponseLost);
         let took = 1 + i64::try_from(self.world.random.below(8)).unwrap_or(0);
         self.at(self.world.now + took);
     }
@@ -319,8 +335,16 @@ impl Run {
             .iter()
             .find(|r| r.method == request.method && request.path.contains(r.path) && r.until > now);
         let answer = match refused {
-            Some(r) => Err((r.code, "refused by the simulation".to_owned())),
-            None if reads => self.world.server.serve(request, seen.stale.as_ref()),
+            Some(r) => {
+                self.world.faults.count(r.fault);
+                Err((r.code, "refused by the simulation".to_owned()))
+            }
+            None if reads => {
+                let answer = self.world.server.serve(request, seen.stale.as_ref());
+                let is_stale = seen.stale.is_some() && answer != self.world.server.serve(request, None);
+                self.world.faults.count_if(is_stale, Fault::StaleRead);
+                answer
+            }
             None => {
                 let before = self.rules.before(&self.world);
                 let cluster = self.world.server.object(CLUSTER);
@@ -361,6 +385,10 @@ impl Run {
         ask: &Ask,
     ) -> Result<synod_operator::members::Answer, MemberError> {
         let now = self.world.now;
+        let members = &self.world.members;
+        let is_dropped =
+            members.unheard.iter().filter_map(|uid| members.processes.get(uid)).any(|p| p.ip == ip);
+        self.world.faults.count_if(is_dropped, Fault::MemberUnreachable);
         if *ask == Ask::Status {
             return self.world.members.ask(now, pod, ip, ask);
         }

@@ -6,6 +6,7 @@ use std::sync::PoisonError;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
+use crate::faults::FaultCounts;
 use crate::rules::Violation;
 use crate::run::{Outcome, run};
 
@@ -40,6 +41,8 @@ pub struct Sums {
     pub seconds: i64,
     /// Number of runs whose faults destroyed a quorum of disks.
     pub destroyed: u64,
+    /// How often each kind of fault took effect.
+    pub faults: FaultCounts,
     /// Seeds that broke a rule.
     pub failed: BTreeMap<u64, Violation>,
 }
@@ -64,6 +67,7 @@ pub fn sweep(seeds: Seeds, plant: &(dyn Fn() + Sync), tell: &(dyn Fn(&Outcome) +
             sums.looks += outcome.looks;
             sums.seconds += outcome.seconds;
             sums.destroyed += u64::from(outcome.destroyed);
+            sums.faults.add(&outcome.faults);
             if let Some(violation) = outcome.violation {
                 sums.failed.insert(seed, violation);
                 if seeds.stop {
@@ -108,6 +112,7 @@ pub fn guarded(seed: u64) -> Outcome {
             looks: 0,
             seconds: 0,
             destroyed: false,
+            faults: FaultCounts::default(),
             lines: Vec::new(),
         }
     })

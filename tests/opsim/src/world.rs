@@ -11,6 +11,7 @@ use synod_operator::names::{ANNOTATION_REPLACE, ClusterId, MemberId};
 use synod_sim::random::Random;
 
 use crate::api::{BUDGET, CLUSTER, NODES, PODS, SET, Server, VOLUMES, is_ready, selects, stamp};
+use crate::faults::{Fault, FaultCounts};
 use crate::members::Members;
 use crate::rules::LAG;
 
@@ -72,6 +73,8 @@ pub struct World {
     pub random: Random,
     /// Nodes that are being drained.
     pub drains: BTreeSet<String>,
+    /// How often each kind of fault took effect.
+    pub faults: FaultCounts,
     /// Pods whose processes were killed and start again in the next second.
     started: BTreeMap<String, i64>,
     ended: BTreeMap<String, i64>,
@@ -94,6 +97,7 @@ impl World {
             manners,
             random,
             drains: BTreeSet::new(),
+            faults: FaultCounts::default(),
             started: BTreeMap::new(),
             ended: BTreeMap::new(),
             set_changed: None,
@@ -124,6 +128,13 @@ impl World {
             "metadata": { "name": "demo", "namespace": "ns" }, "spec": spec,
         });
         self.server.make(CLUSTER, object);
+    }
+
+    /// Acts on the API server as a user, and counts the fault if an object changed.
+    pub fn inject(&mut self, fault: Fault, action: impl FnOnce(&mut Server)) {
+        let before = self.server.changes.len();
+        action(&mut self.server);
+        self.faults.count_if(self.server.changes.len() > before, fault);
     }
 
     /// Adds a machine.
@@ -187,6 +198,11 @@ impl World {
         let volumes = self.server.under(VOLUMES);
         let on = volumes.iter().filter(|(_, v)| v["metadata"]["annotations"]["node"] == name);
         on.filter_map(|(p, _)| p.rsplit('/').next().map(str::to_owned)).collect()
+    }
+
+    /// Whether the process of a member runs on a machine.
+    pub fn runs_a_member(&self, name: &str) -> bool {
+        self.pods_on(name).iter().any(|(uid, _)| self.members.processes.contains_key(uid))
     }
 
     fn pods_on(&self, name: &str) -> Vec<(String, Arc<str>)> {

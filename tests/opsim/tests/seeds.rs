@@ -23,11 +23,15 @@ fn a_small_fixed_range_of_seeds_breaks_no_rule() {
     run_range(12);
 }
 
-/// The same properties over more seeds.
+/// The same properties over enough seeds that every kind of fault takes effect.
 #[test]
 #[ignore = "suite: simulation"]
-fn a_fixed_range_of_seeds_breaks_no_rule() {
-    run_range(100);
+fn a_fixed_range_of_seeds_reaches_every_fault_and_breaks_no_rule() {
+    let faults = run_range(100).faults;
+    for (name, count) in faults.named() {
+        println!("{name:<30} {count:>7}");
+    }
+    assert_eq!(faults.unreached(), [""; 0], "faults that never took effect");
 }
 
 /// Property: a run is a function of its seed.

@@ -7,6 +7,7 @@ use synod_operator::names::{ANNOTATION_MEMBER, ANNOTATION_REPLACE, LABEL_RETIRED
 
 use super::Director;
 use crate::api::{CLAIMS, CLUSTER, PODS};
+use crate::faults::Fault;
 use crate::members::majority;
 use crate::rules::Rules;
 use crate::world::World;
@@ -34,11 +35,12 @@ impl Director {
             0 if self.may_lose(world, &[process.member]) => {
                 world.members.stop(&pod);
                 world.members.empty(&process.volume);
+                world.faults.count(Fault::DiskEmptied);
                 Some(format!("the disk of {} is emptied", process.pod))
             }
             1 if self.may_lose(world, &[process.member]) => {
                 let claim = format!("{CLAIMS}/data-{}", process.pod);
-                let _ = world.server.delete(&claim, &Value::Null);
+                world.inject(Fault::PvcDeleted, |server| drop(server.delete(&claim, &Value::Null)));
                 Some(format!("the claim of {} is deleted", process.pod))
             }
             2 if self.may_lose(world, &[process.member]) => {
@@ -46,6 +48,7 @@ impl Director {
                 if disk.genesis.is_none() || !disk.confirmed {
                     return None;
                 }
+                world.faults.count_if(!disk.fenced, Fault::DiskRolledBack);
                 disk.fenced = true;
                 world.members.stop(&pod);
                 Some(format!("the disk of {} is rolled back", process.pod))
@@ -56,13 +59,17 @@ impl Director {
                 swap_volumes(world, &process.pod, &second)?;
                 world.members.stop(&pod);
                 world.members.stop(&other);
+                world.faults.count(Fault::DisksSwapped);
                 Some(format!("the disks of {} and {second} are swapped", process.pod))
             }
             4 if self.may_lose(world, &[process.member]) => {
                 let log = world.log().and_then(|id| world.members.logs.get(&id))?;
                 log.config().get(process.member)?;
                 rules.declared.insert(process.member);
+                let was_declared = world.declared().contains(&process.member);
                 declare(world, process.member);
+                let is_declared = world.declared().contains(&process.member);
+                world.faults.count_if(is_declared && !was_declared, Fault::MemberDeclaredLost);
                 Some(format!("a person declares {} at {} lost", process.member, process.pod))
             }
             _ => None,

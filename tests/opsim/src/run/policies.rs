@@ -7,17 +7,18 @@ use super::Run;
 use super::peace::{HELP_AFTER, PEACE};
 use crate::api::{CLUSTER, PODS};
 use crate::director::Refusal;
+use crate::faults::Fault;
 
-/// The requests that a policy refuses: the method, and a part of the path.
-const POLICIES: [(&str, &str); 5] = [
+/// The requests that a policy refuses: the method, a part of the path, and the fault that is counted.
+const POLICIES: [(&str, &str, Fault); 5] = [
     LABELS,
-    ("PATCH", "/pods/demo-2"),
-    ("PATCH", "/pods/demo-3"),
-    ("POST", "/eviction"),
-    ("DELETE", "/persistentvolumeclaims/"),
+    ("PATCH", "/pods/demo-2", Fault::LabelDenied),
+    ("PATCH", "/pods/demo-3", Fault::LabelDenied),
+    ("POST", "/eviction", Fault::EvictionDenied),
+    ("DELETE", "/persistentvolumeclaims/", Fault::PvcDeletionDenied),
 ];
 /// The policy that refuses all labels.
-const LABELS: (&str, &str) = ("PATCH", "/pods/");
+const LABELS: (&str, &str, Fault) = ("PATCH", "/pods/", Fault::LabelDenied);
 /// Permille of the runs that end with a policy.
 const ODDS: u64 = 150;
 
@@ -28,10 +29,10 @@ impl Run {
         if replicas < 3 || !self.world.random.chance(ODDS) {
             return;
         }
-        let Some((method, path)) = self.world.random.pick(&POLICIES).copied() else { return };
+        let Some((method, path, fault)) = self.world.random.pick(&POLICIES).copied() else { return };
         self.say(vec![format!("a policy refuses {method} {path}")]);
-        self.director.refusals.push(Refusal { method, path, code: 422, until: i64::MAX });
-        if (method, path) == LABELS {
+        self.director.refusals.push(Refusal { method, path, code: 422, until: i64::MAX, fault });
+        if (method, path, fault) == LABELS {
             self.drain_beside_a_cut_voter().await;
         }
         let wanted = if replicas < 5 { 5 } else { 3 };
