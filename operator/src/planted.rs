@@ -1,5 +1,6 @@
-//! Bugs that the operator's simulator activates, one at a time, to show that its checks find them. Compiled
-//! only with the feature `planted`, which no released program has. docs: decisions/0044.
+//! Mutants: bugs that are activated one at a time, to show that the simulator or a unit test finds each.
+//! `tests/opsim/planted.txt` says which. Compiled only with the feature `planted`, which no released program has.
+//! docs: decisions/0044.
 
 use std::cell::Cell;
 
@@ -17,6 +18,11 @@ macro_rules! bugs {
             /// Its name on the command line and in reports.
             pub fn name(self) -> &'static str {
                 match self { $(Bug::$name => $text,)* }
+            }
+
+            /// The bug with this name.
+            pub fn named(name: &str) -> Option<Bug> {
+                Bug::ALL.iter().copied().find(|bug| bug.name() == name)
             }
         }
     };
@@ -91,7 +97,18 @@ bugs! {
 }
 
 thread_local! {
-    static PLANTED: Cell<Option<Bug>> = const { Cell::new(None) };
+    static PLANTED: Cell<Option<Bug>> = Cell::new(initial());
+}
+
+/// The mutant with which each thread starts: none, except in this crate's unit tests, where `SYNOD_PLANTED` may name one.
+fn initial() -> Option<Bug> {
+    if !cfg!(test) {
+        return None;
+    }
+    let name = std::env::var("SYNOD_PLANTED").ok()?;
+    let bug = Bug::named(&name);
+    assert!(bug.is_some(), "SYNOD_PLANTED: no mutant is named {name}");
+    bug
 }
 
 /// Activates `bug` for this thread; `None` activates no bug.

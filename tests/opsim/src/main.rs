@@ -73,8 +73,7 @@ fn main() -> anyhow::Result<()> {
 }
 
 fn bug_named(name: &str) -> anyhow::Result<Bug> {
-    let found = Bug::ALL.iter().copied().find(|bug| bug.name() == name);
-    found.with_context(|| format!("no planted bug is named {name}"))
+    Bug::named(name).with_context(|| format!("no planted bug is named {name}"))
 }
 
 /// Prints one line for each bug: how many seeds were tried until one revealed it, which one, and the
