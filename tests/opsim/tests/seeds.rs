@@ -37,7 +37,7 @@ fn a_fixed_range_of_seeds_reaches_every_fault_and_breaks_no_rule() {
 /// Property: a run is a function of its seed.
 #[test]
 fn a_seed_replays_to_the_same_trace() {
-    let hashes = [1, 2].map(|seed| {
+    let hashes = [1, 2, 3, 4, 5, 6].map(|seed| {
         let (first, second) = (run(seed, false), run(seed, true));
         assert_eq!(first.hash, second.hash, "seed {seed}");
         assert_eq!((first.calls, first.seconds), (second.calls, second.seconds), "seed {seed}");
