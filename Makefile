@@ -69,8 +69,9 @@ test-simulation: rust $(NEXTEST) ## Suite: the full fixed seed ranges of both si
 test-torture: rust $(NEXTEST) ## Suite: short torture and power-cut runs; needs root
 	@$(call suite,torture)
 
+# These tests mostly wait for faults to pass, so more of them run at once than there are cores.
 test-sdk: sdks $(NEXTEST) ## Suite: conformance of the four SDKs; needs Go, Python and Node
-	@$(call suite,sdk)
+	@$(call suite,sdk) -- --test-threads 4
 
 # Starts the cluster `test` with Synod's images, built with the flags $(1), until the recipe's line ends.
 test_cluster = trap '$(BIN)/synod-cluster down --quiet --name test; $(BIN)/synod-cluster down --quiet --name another' EXIT; \
