@@ -105,12 +105,13 @@ test-search: rust $(NEXTEST) ## Suite: exhaustive search of small clusters
 
 test-interop: sdks $(NEXTEST) ## Suite: stock clients, collector, OpenAPI tester, examples, guides; needs Java too
 	@sdk/rust/install > /dev/null
-	@for program in tracing/build http/schemathesis stock/go stock/node stock/python; do \
+	@for program in tracing/build http/schemathesis stock/go stock/node; do \
 	  "sidecar/cli/tests/$$program" > /dev/null; \
 	done
 	@tests/dashboard/prometheus > /dev/null
 	@tests/dashboard/draw --install
 	@folder="$$(mktemp -d)"; trap 'rm -rf "$$folder"' EXIT; \
+	  sidecar/cli/tests/stock/python "$$folder/python" > /dev/null; \
 	  sidecar/cli/tests/stock/grpc-go "$$folder/go" > /dev/null; \
 	  sidecar/cli/tests/stock/grpc-java "$$folder/java" > /dev/null
 	@$(call suite,interop)
