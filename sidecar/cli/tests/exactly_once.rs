@@ -257,7 +257,8 @@ async fn sequential_never_goes_back() {
     let sequential = v1::consistency::Kind::Sequential(v1::Sequential { at_least: 2 });
     let behind = TailRequest { consistency: Some(v1::Consistency { kind: Some(sequential) }) };
     let mut short = Request::new(behind);
-    short.set_timeout(Duration::from_millis(200));
+    // The member responds a tenth of the timeout early, at most 100 ms. A shorter timeout leaves a busy machine too little.
+    short.set_timeout(Duration::from_secs(1));
     let error = synod_client::wire::error(&log(&cluster.members[one]).tail(short).await.unwrap_err());
     assert_eq!((error.reason, error.tail), (Reason::Behind, Some(0)));
     // A reader waits for what it has already seen at another member.
