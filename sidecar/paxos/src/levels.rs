@@ -11,6 +11,7 @@
 //! | 3 | fenced appends |
 //! | 4 | headers beside entries, and the time at which entries were proposed; cursors that go back, and that expire |
 //! | 5 | no new kind: members have a journal in front of their database, which older versions would not read |
+//! | 6 | no new kind: stricter rules for applying entries (docs: protocol.md, "Format level 6") |
 //!
 //! No function here has a catch-all arm: a new kind does not compile until it has a level.
 

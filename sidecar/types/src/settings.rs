@@ -169,7 +169,7 @@ pub enum SettingsError {
 
 impl Settings {
     /// The newest format level that this program can read.
-    pub const FORMAT_LEVEL: u32 = 5;
+    pub const FORMAT_LEVEL: u32 = 6;
     /// The first format level at which entries have times.
     pub const TIMES: u32 = 4;
 
