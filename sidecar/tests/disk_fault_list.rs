@@ -8,8 +8,9 @@ use crate::medium::{Disk, Image, Operation, Power};
 use bytes::Bytes;
 use std::time::Duration;
 use synod_member::storage::{Opened, Options, StorageError, open_on};
-use synod_paxos::{Ballot, ClusterId, DurableState, MemberId, Row, Slot, Storage, Write, row};
+use synod_paxos::{Ballot, ClusterId, DurableState, MemberId, Row, Settings, Slot, Storage, Write, row};
 use synod_sim::disk_faults::DiskFault;
+use synod_sim::wal::WalDamage;
 
 const CLUSTER: ClusterId = ClusterId([7; 16]);
 const BALLOT: Ballot = Ballot { round: 3, member: MemberId(1) };
@@ -262,6 +263,23 @@ fn inflict(fault: DiskFault) {
             let (older, copy) = (life.acknowledged.clone(), life.disk.medium().image.clone());
             (1..4).for_each(|more| life.append(ROWS + more).unwrap());
             shows_less(copy, &older, &life.acknowledged);
+        }
+        DiskFault::DamagedWal => {
+            let mut life = Life::start();
+            // A log of the newest format has a WAL from its next segment on.
+            life.opened.storage.note_level(Settings::FORMAT_LEVEL);
+            for more in 1..6 {
+                life.opened.storage.keep_house();
+                life.append(ROWS + more).unwrap();
+            }
+            for damage in WalDamage::LOSSES {
+                let mut image = life.disk.medium().image.clone();
+                assert!(damage.apply(&mut image, 800));
+                match found(image) {
+                    Ok(state) => assert!(state.undecided, "{damage:?}"),
+                    Err(error) => assert!(matches!(error, StorageError::File { .. }), "{error}"),
+                }
+            }
         }
         DiskFault::Wiped => {
             let life = Life::start();

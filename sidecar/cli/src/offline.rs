@@ -31,6 +31,15 @@ pub(super) struct Directory {
 
 impl Directory {
     fn open(&self) -> anyhow::Result<Offline> {
+        let offline = self.open_or_copy()?;
+        // Other damage is for the command itself to report.
+        if let Ok(Some(gap)) = offline.wal_gap() {
+            eprintln!("warning: {gap}");
+        }
+        Ok(offline)
+    }
+
+    fn open_or_copy(&self) -> anyhow::Result<Offline> {
         let Some(to) = &self.copy_to else { return Ok(Offline::open(&self.dir, None)?) };
         // What forbids the copy is said before it has taken minutes.
         if let Err(error @ (StorageError::InUse { .. } | StorageError::Missing { .. })) =

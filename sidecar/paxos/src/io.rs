@@ -404,6 +404,13 @@ pub enum Notice {
     Removed,
     /// This member's disk is behind the counters that its peers remember.
     Fenced(String),
+    /// The end of this member's WAL is unreadable, so it waits for every other voter.
+    Undecided,
+    /// Whatever the unreadable end of the WAL held is settled.
+    Decided {
+        /// Whether there was no other voter to ask, so that the records were dropped unverified.
+        alone: bool,
+    },
     /// A row or a message has a wrong checksum.
     Damaged {
         /// The slot of the damaged value.

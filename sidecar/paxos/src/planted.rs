@@ -101,6 +101,11 @@ bugs! {
     OldRecordsTaken = "journal-records-of-an-earlier-life-taken",
     HeadAloneChecked = "journal-checksum-covers-the-head-only",
     HigherLeaderStartIgnored = "proposer-ignores-a-higher-leader-start",
+    WalDamageIgnored = "damaged-wal-taken-for-a-torn-write",
+    UndecidedIgnored = "undecided-member-starts-as-usual",
+    UndecidedPromiseCounts = "promise-of-an-undecided-member-counts-in-full",
+    UnconfirmedPeerRemembered = "counters-of-an-unconfirmed-peer-remembered",
+    HeartbeatCountersIgnored = "counters-in-heartbeats-ignored",
 }
 
 static PLANTED: AtomicUsize = AtomicUsize::new(usize::MAX);

@@ -37,7 +37,7 @@ pub enum RecoveryError {
     },
     /// A disk is fenced: it is behind what it once had, or differs from the others.
     #[error(
-        "the disk of {0} is fenced, for it was restored from an older copy, or differs from the others: leave it out; \
+        "the disk of {0} is fenced, for it was restored from an older copy, has a corrupt WAL, or differs from the others: leave it out; \
          only where nothing better is left, take it with --fenced"
     )]
     Fenced(MemberId),

@@ -93,6 +93,9 @@ pub enum Write {
     /// This disk is behind the counters that its peers remember, so the member no longer takes part. The text
     /// is the reason.
     Fenced(String),
+    /// Whether the disk may have forgotten its last promises and votes. The storage sets this when the end of its
+    /// WAL is unreadable, and the core clears it (docs: protocol.md, "An undecided WAL record").
+    Undecided(bool),
 }
 
 /// The contents of a disk, as the core sees them. Storage engines are tested against it: it is the reference
@@ -137,6 +140,8 @@ pub struct DurableState {
     pub tombstone: Option<(u64, Slot)>,
     /// See [`Write::Fenced`].
     pub fenced: Option<String>,
+    /// See [`Write::Undecided`].
+    pub undecided: bool,
 }
 
 impl DurableState {
@@ -161,6 +166,7 @@ impl DurableState {
             peers: BTreeMap::new(),
             tombstone: None,
             fenced: None,
+            undecided: false,
         }
     }
 
@@ -212,6 +218,7 @@ impl DurableState {
             }
             Write::Tombstone { version, slot } => self.tombstone = Some((*version, *slot)),
             Write::Fenced(why) => self.fenced = Some(why.clone()),
+            Write::Undecided(undecided) => self.undecided = *undecided,
         }
     }
 }
@@ -241,6 +248,8 @@ pub(crate) enum Gated {
     Snapshot(Slot),
     /// Grant leases up to this length.
     Lease(Duration),
+    /// Count this member's promises in full again.
+    Decided,
     /// Answer an administrator's call.
     Admin(RequestId, AdminOutcome),
 }

@@ -25,6 +25,19 @@ pub(super) fn tell(notice: Notice) -> Result<(), Fatal> {
             tracing::warn!("this member was removed from its cluster; its vote is not needed any more")
         }
         Notice::Fenced(why) => tracing::error!(why, "this disk shows less than its peers remember: fenced"),
+        Notice::Undecided => tracing::warn!(
+            "the last WAL record is unreadable and may have been acknowledged: this member counts towards no \
+             quorum until every other voter has answered"
+        ),
+        Notice::Decided { alone: false } => {
+            tracing::info!(
+                "the unreadable WAL record is settled: whatever the other voters held of it is restored"
+            );
+        }
+        Notice::Decided { alone: true } => tracing::warn!(
+            "the unreadable WAL record is dropped, since there is no other voter: if it was acknowledged, its \
+             entries are lost"
+        ),
         Notice::Damaged { slot, from } => {
             let from = from.map(|member| member.to_string());
             tracing::error!(slot = slot.0, from, "a row is damaged or missing");

@@ -48,6 +48,7 @@ pub(super) fn readiness(status: &Status) -> Result<(), String> {
             Err("this member is in no configuration that it knows".to_owned())
         }
         MemberState::Active if status.caught_up_once => Ok(()),
+        MemberState::Active | MemberState::Recovering if status.undecided.is_some() => Err(undecided(status)),
         MemberState::Active => Err("has not caught up with a leader since it started".to_owned()),
         MemberState::Uninitialized => Err("belongs to no cluster yet".to_owned()),
         MemberState::Joining => Err("waits for its peers, or for the log".to_owned()),
@@ -55,6 +56,20 @@ pub(super) fn readiness(status: &Status) -> Result<(), String> {
         MemberState::Fenced(why) => Err(format!("fenced: {why}")),
         MemberState::Halted(why) => Err(format!("halted: {why}")),
         MemberState::Removed => Err("was removed from its cluster".to_owned()),
+    }
+}
+
+/// Says which voters a member with an unreadable last WAL record waits for.
+fn undecided(status: &Status) -> String {
+    let awaited: Vec<String> =
+        status.undecided.iter().flatten().map(|(id, name)| format!("{name} ({id})")).collect();
+    match awaited.is_empty() {
+        true => format!("{}; it is learning what the other voters hold", MemberState::UNDECIDED),
+        false => format!(
+            "{}; waits for {}: start every voter, or recover the log if one is lost and there is no quorum",
+            MemberState::UNDECIDED,
+            awaited.join(", ")
+        ),
     }
 }
 

@@ -4,7 +4,7 @@ use crate::contents::{left_of, lists, trimmed_files};
 use crate::draft::{Draft, carry_member, put};
 use crate::encoding::{self, Format, META, OLD_PEERS, PEERS, SNAPSHOTS, Summary, name, peer_checksum, seal};
 use crate::files::{Directory, Files, LEGACY, explain_io};
-use crate::journal::{self, LogStorage, Recent};
+use crate::journal::{self, LogStorage, OnCorruption, Position, Recent};
 use crate::keeper::{Job, Keeper};
 use crate::layout::Layout;
 use crate::load::{Loaded, Rows, load};
@@ -95,7 +95,9 @@ pub(crate) fn open_store(
     rows: Rows,
 ) -> Result<(DurableState, RedbStorage), StorageError> {
     let segment = match find(&files, wanted)? {
-        Some(segment) => bring_in(&files, segment).map_err(|error| explain(&*files, error))?,
+        Some(segment) => {
+            bring_in(&files, segment, OnCorruption::Fail).map_err(|error| explain(&*files, error))?
+        }
         None => prepare(&files, 1)?,
     };
     boot(&segment).map_err(|error| explain(&*files, error))?;
@@ -103,14 +105,21 @@ pub(crate) fn open_store(
 }
 
 /// Moves records that a killed process had made durable only in its journal into the database.
-pub(crate) fn bring_in(files: &Arc<dyn Files>, segment: Segment) -> Result<Segment, StorageError> {
-    let has_journal = segment.database.begin_read()?.open_table(META)?.get(name::JOURNAL)?.is_some();
+pub(crate) fn bring_in(
+    files: &Arc<dyn Files>,
+    segment: Segment,
+    on_corruption: OnCorruption,
+) -> Result<Segment, StorageError> {
+    let has_journal = {
+        let meta = segment.database.begin_read()?.open_table(META)?;
+        meta.get(name::JOURNAL)?.is_some() || meta.get(name::WAL)?.is_some()
+    };
     if !has_journal {
         return Ok(segment);
     }
     let options = Options { background: false, ..Options::default() };
     let (_, mut store) = assemble(files.clone(), segment, options, Rows::None)?;
-    journal::replay(&mut store)?;
+    journal::replay(&mut store, on_corruption)?;
     Ok(store.current.clone())
 }
 
@@ -349,7 +358,10 @@ fn assemble(
     let layout = Arc::new(RwLock::new(Arc::new(layout)));
     let draft = Draft { summary, format, snapshots, older, trim_through: state.trim_through };
     let level = state.genesis.as_ref().map_or(1, |genesis| genesis.settings.format_level);
-    let journal = meta.get(name::JOURNAL).map(|bytes| encoding::read_pair(name::JOURNAL, bytes));
+    let journal = [journal::Layout::Plain, journal::Layout::Sectors].into_iter().find_map(|layout| {
+        let name = name::of_journal(layout);
+        Some(encoding::read_pair(name, meta.get(name)?).map(|(key, moved)| Position { key, moved, layout }))
+    });
     let store = RedbStorage {
         keeper,
         current: segment,

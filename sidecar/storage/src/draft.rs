@@ -107,6 +107,8 @@ impl Draft {
                 Write::Tombstone { version, slot } => {
                     put(&mut meta, name::TOMBSTONE, &encoding::pair(*version, slot.0))?;
                 }
+                Write::Undecided(true) => put(&mut meta, name::UNDECIDED, &[])?,
+                Write::Undecided(false) => drop(meta.remove(name::UNDECIDED)?),
                 Write::Fenced(why) => put(&mut meta, name::FENCED, why.as_bytes())?,
             }
         }

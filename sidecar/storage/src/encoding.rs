@@ -39,11 +39,13 @@ pub(crate) enum Format {
     Third,
     /// There may be a journal next to the segments, with records that they do not have yet.
     Fourth,
+    /// The journal has a header and a checksum in every sector.
+    Fifth,
 }
 
 impl Format {
     /// The newest format.
-    pub(crate) const NEWEST: Format = Format::Fourth;
+    pub(crate) const NEWEST: Format = Format::Fifth;
 
     /// Returns the format of segments that begin while the log is at this format level. A member that cannot
     /// read a format must not meet it as long as the log lets the member take part (docs: decisions/0016).
@@ -51,7 +53,8 @@ impl Format {
         match level {
             ..2 => Format::Second,
             2..5 => Format::Third,
-            5.. => Format::Fourth,
+            5 => Format::Fourth,
+            6.. => Format::Fifth,
         }
     }
 
@@ -60,11 +63,14 @@ impl Format {
             Format::Second => 2,
             Format::Third => 3,
             Format::Fourth => 4,
+            Format::Fifth => 5,
         }
     }
 
     pub(crate) fn from_number(number: u64) -> Option<Format> {
-        [Format::Second, Format::Third, Format::Fourth].into_iter().find(|format| format.number() == number)
+        [Format::Second, Format::Third, Format::Fourth, Format::Fifth]
+            .into_iter()
+            .find(|format| format.number() == number)
     }
 }
 
@@ -95,6 +101,18 @@ pub(crate) mod name {
     pub(crate) const SNAPSHOTS: &str = "snapshots";
     /// The key of the journal's records, and the last one that is in the database. Absent after a clean stop.
     pub(crate) const JOURNAL: &str = "journal";
+    /// As [`JOURNAL`], for a journal with a checksum in every sector.
+    pub(crate) const WAL: &str = "wal";
+    /// Present from the replay of a journal with an unreadable end until the member's peers have settled it.
+    pub(crate) const UNDECIDED: &str = "undecided";
+
+    /// The name of the position in a journal with this layout.
+    pub(crate) fn of_journal(layout: crate::journal::Layout) -> &'static str {
+        match layout {
+            crate::journal::Layout::Plain => JOURNAL,
+            crate::journal::Layout::Sectors => WAL,
+        }
+    }
 
     /// Names that every written segment has; if one is missing, the segment is damaged.
     pub(crate) const ALWAYS: [&str; 10] = [
@@ -119,13 +137,14 @@ pub(crate) mod name {
             | SEGMENTS | SNAPSHOTS => Some(1),
             LAYOUT => Some(2),
             JOURNAL => Some(5),
+            WAL | UNDECIDED => Some(6),
             _ => None,
         }
     }
 
     /// Names that a segment may have. A name in neither list is damage.
-    pub(crate) const SOMETIMES: [&str; 9] =
-        [FORMAT, LAYOUT, SYSTEM, GENESIS, JOINED, CONFIRMED, TOMBSTONE, FENCED, JOURNAL];
+    pub(crate) const SOMETIMES: [&str; 11] =
+        [FORMAT, LAYOUT, SYSTEM, GENESIS, JOINED, CONFIRMED, TOMBSTONE, FENCED, JOURNAL, WAL, UNDECIDED];
 }
 
 /// Returns a meta value, preceded by a checksum of its name and itself: a flipped bit must not change a
@@ -279,7 +298,7 @@ const CHOSEN: usize = 16;
 pub(crate) fn write_row(format: Format, row: &Row, space: &mut [u8]) {
     let checksum = match format {
         Format::Second => row.checksum,
-        Format::Third | Format::Fourth => row::cover(row.checksum, u8::from(row.chosen)),
+        Format::Third | Format::Fourth | Format::Fifth => row::cover(row.checksum, u8::from(row.chosen)),
     };
     space[0..8].copy_from_slice(&row.ballot.round.to_le_bytes());
     space[8..CHOSEN].copy_from_slice(&row.ballot.member.0.to_le_bytes());
@@ -302,7 +321,7 @@ pub(crate) fn read_row(format: Format, slot: u64, stored: &[u8]) -> Row {
         (Format::Second, 0 | 1) => (chosen == 1, stored),
         // No version writes other values in the second format, so they fail the check like those of the
         // third.
-        (Format::Second | Format::Third | Format::Fourth, _) => row::uncover(stored, chosen),
+        (Format::Second | Format::Third | Format::Fourth | Format::Fifth, _) => row::uncover(stored, chosen),
     };
     let ballot = Ballot { round: number(0), member: MemberId(number(8)) };
     Row { slot: Slot(slot), ballot, chosen, checksum, value: Bytes::copy_from_slice(value) }

@@ -163,8 +163,8 @@ pub enum StorageError {
     },
     /// A file of the log cannot be read.
     #[error(
-        "{} cannot be read: {why}; `synod-sidecar verify {}` tells what else is damaged; restore the volume, or remove \
-         this member and give it an empty one", file.display(), dir.display()
+        "{} cannot be read: {why}; `synod-sidecar verify {} --copy-to EMPTY_DIR` tells what else is damaged; remove \
+         this member and give it an empty volume, or restore the volume", file.display(), dir.display()
     )]
     File {
         /// The data directory.

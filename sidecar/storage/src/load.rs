@@ -87,6 +87,7 @@ pub(crate) fn load_newest(layout: &Layout, lists_only: bool) -> Result<Loaded, S
     state.lease = Duration::from_nanos(number(name::LEASE)?);
     state.tombstone = pair(name::TOMBSTONE)?.map(|(version, slot)| (version, Slot(slot)));
     state.fenced = meta.get(name::FENCED).map(|bytes| String::from_utf8_lossy(bytes).into_owned());
+    state.undecided = meta.contains_key(name::UNDECIDED);
     state.fetched = fetched::load(&transaction)?;
     for peer in transaction.open_table(PEERS)?.iter()? {
         let (member, counters) = peer?;

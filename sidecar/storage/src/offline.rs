@@ -79,7 +79,7 @@ impl Offline {
             // The database is intact, but lacks the records that are only in its journal.
             let files: Arc<dyn Files> = Arc::new(Directory::open(&draft)?);
             if let Some(newest) = find(&files, None)? {
-                drop(bring_in(&files, newest)?);
+                drop(bring_in(&files, newest, journal::OnCorruption::Salvage)?);
             }
         }
         settle(to)?;
@@ -93,6 +93,14 @@ impl Offline {
     /// Returns an error if the disk cannot be read.
     pub fn state(&self, rows: Rows) -> Result<DurableState, StorageError> {
         Ok(load(&self.layout, rows)?.state)
+    }
+
+    /// Describes what this disk has lost with its WAL; `None` if nothing is known to be missing.
+    ///
+    /// # Errors
+    /// Returns an error if the disk cannot be read.
+    pub fn wal_gap(&self) -> Result<Option<String>, StorageError> {
+        Ok(wal_gap(&self.state(Rows::None)?))
     }
 
     /// Returns the files of the log, oldest first.
@@ -201,6 +209,7 @@ impl Offline {
             }
             Err(error) => return Err(error),
         };
+        checked.damaged.extend(wal_gap(&state));
         if !state.system.is_empty()
             && let Err(error) = SystemState::decode(state.system.clone())
         {
@@ -288,6 +297,13 @@ impl Offline {
     }
 }
 
+fn wal_gap(state: &DurableState) -> Option<String> {
+    let undecided = "the last WAL record of this volume is unreadable and may have been acknowledged; start the \
+                     member, which settles it with the other voters";
+    let corrupt = state.fenced.clone().filter(|why| why.starts_with(journal::GAP));
+    corrupt.or_else(|| state.undecided.then(|| undecided.to_owned()))
+}
+
 /// Opens all segments of a directory for reading.
 fn look(files: Arc<dyn Files>, names: Vec<String>) -> Result<Offline, StorageError> {
     let place = || files.place().to_owned();
@@ -307,7 +323,7 @@ fn look(files: Arc<dyn Files>, names: Vec<String>) -> Result<Offline, StorageErr
             Standing::Old => return Err(StorageError::OldFormat { dir: place() }),
             Standing::Born(meta) => meta,
         };
-        if meta.contains_key(name::JOURNAL) {
+        if meta.contains_key(name::JOURNAL) || meta.contains_key(name::WAL) {
             return Err(StorageError::Unclean { dir: place() });
         }
         let (_, older, _) = in_file(&*files, number, lists(&meta))?;

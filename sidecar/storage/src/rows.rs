@@ -67,7 +67,11 @@ fn segment_format(format: Option<&[u8]>, layout: Option<&[u8]>) -> Result<Format
     let sealed = layout.map(|sealed| encoding::read_number(what, encoding::unseal(name::LAYOUT, sealed)?));
     match (Format::from_number(format), sealed.transpose()?) {
         (Some(Format::Second), None) => Ok(Format::Second),
-        (Some(found @ (Format::Third | Format::Fourth)), Some(layout)) if layout == format => Ok(found),
+        (Some(found @ (Format::Third | Format::Fourth | Format::Fifth)), Some(layout))
+            if layout == format =>
+        {
+            Ok(found)
+        }
         _ => Err(StorageError::damaged(
             what,
             format!("{format} is not the one that the segment was written with"),

@@ -4,6 +4,7 @@ use crate::contents::{Mark, left_of};
 use crate::draft::{Draft, Meta, carry_member, put};
 use crate::encoding::{self, Format, MARKS, META, ROWS, SKIPPED, SNAPSHOTS, Summary, name};
 use crate::files::explain_io;
+use crate::journal::{self, Position};
 use crate::keeper::{Job, Keeper};
 use crate::layout::{Current, Layout, Older, layout};
 use crate::segment::{Db, Segment, begin};
@@ -42,9 +43,8 @@ pub(crate) struct RedbStorage {
     pub(crate) ask_at: u64,
     /// The log's format level, as far as the storage knows it.
     pub(crate) level: u32,
-    /// The key of the journal in front of the database, and the last of its records that the next commit
-    /// contains.
-    pub(crate) journal: Option<(u64, u64)>,
+    /// The journal in front of the database, as the next commit records it.
+    pub(crate) journal: Option<Position>,
     /// The write counter of the last commit.
     pub(crate) written: WriteCounter,
 }
@@ -71,17 +71,22 @@ impl RedbStorage {
         self.draft.format >= Format::Fourth
     }
 
+    /// The layout of a journal that begins now.
+    pub(crate) fn journal_layout(&self) -> journal::Layout {
+        if self.draft.format >= Format::Fifth { journal::Layout::Sectors } else { journal::Layout::Plain }
+    }
+
     /// Records that the next commit contains the journal's records up to this one.
     pub(crate) fn moved_through(&mut self, sequence: u64) {
-        if let Some((_, moved)) = &mut self.journal {
-            *moved = sequence;
+        if let Some(position) = &mut self.journal {
+            position.moved = sequence;
         }
     }
 
-    /// Records durably that the journal may have records under this key that the database lacks; `None` if it
+    /// Records durably that the journal may have records that the database lacks; `None` if it
     /// has none.
-    pub(crate) fn begin_journal(&mut self, key: Option<u64>) -> Result<(), StorageError> {
-        let before = std::mem::replace(&mut self.journal, key.map(|key| (key, 0)));
+    pub(crate) fn begin_journal(&mut self, position: Option<Position>) -> Result<(), StorageError> {
+        let before = std::mem::replace(&mut self.journal, position);
         if before != self.journal {
             self.commit(self.written, &mut std::iter::empty())?;
         }
@@ -219,10 +224,11 @@ impl RedbStorage {
     }
 
     fn note_journal(&self, meta: &mut Meta<'_>) -> Result<(), StorageError> {
-        if let Some((key, moved)) = self.journal {
-            return put(meta, name::JOURNAL, &encoding::pair(key, moved));
+        if let Some(Position { key, moved, layout }) = self.journal {
+            return put(meta, name::of_journal(layout), &encoding::pair(key, moved));
         }
         meta.remove(name::JOURNAL)?;
+        meta.remove(name::WAL)?;
         Ok(())
     }
 

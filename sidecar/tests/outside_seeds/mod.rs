@@ -213,7 +213,10 @@ fn rare_messages(state: &Bytes) -> Vec<Seed> {
                 ..peer::SnapshotChunk::default()
             }),
         ),
-        ("diverged", Wire::Diverged(peer::Diverged { at: Some(point), agreed: vec![1, 2] })),
+        (
+            "diverged",
+            Wire::Diverged(peer::Diverged { at: Some(point), agreed: vec![1, 2], history: Vec::new() }),
+        ),
         ("handover", Wire::HandOver(peer::HandOver { ballot })),
         ("retire", Wire::Retire(peer::Retire { version: 2, slot: 7 })),
     ]

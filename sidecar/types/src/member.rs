@@ -24,6 +24,14 @@ pub enum MemberState {
 }
 
 impl MemberState {
+    /// Part of the reason of a member that is fenced because its log differs from a quorum's. Its volume may have
+    /// the only copy of acknowledged entries, so it must not be replaced automatically. The text is stored on the
+    /// member's disk and read by the operator: it must not change.
+    pub const DIVERGED: &str = "this member's state differs from a quorum's";
+
+    /// The beginning of the reason of a member that is not ready because the end of its WAL is unreadable.
+    pub const UNDECIDED: &str = "its last WAL record is unreadable and may have been acknowledged";
+
     /// Says why a member in this state serves no calls.
     pub fn explanation(&self) -> &str {
         match self {

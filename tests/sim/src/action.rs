@@ -6,6 +6,7 @@
 
 use crate::coverage::MessageKind;
 use crate::random::nanos;
+use crate::wal::WalDamage;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use synod_paxos::{ElectionSettings, Settings};
@@ -209,6 +210,22 @@ pub enum Action {
     Restore {
         /// The member.
         member: u64,
+    },
+    /// The end of a stopped member's WAL is damaged.
+    DamageWal {
+        /// The member.
+        member: u64,
+        /// The kind of damage.
+        damage: WalDamage,
+        /// Random number that determines its position.
+        chance: u64,
+    },
+    /// A second process starts on a copy of a member's volume, sends its first messages, and ends.
+    StartCopy {
+        /// The member.
+        member: u64,
+        /// Seed of that process's core.
+        seed: u64,
     },
     /// The state of a stopped member changes, and no checksum shows it.
     Diverge {

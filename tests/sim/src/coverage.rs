@@ -140,6 +140,10 @@ kinds! {
         DiskUnusable = "disk_unusable",
         /// Identity: a disk was fenced because it was behind what peers remember.
         Fenced = "fenced",
+        /// A member started with an unreadable last WAL record.
+        Undecided = "wal_undecided",
+        /// The other voters settled such a record.
+        Decided = "wal_decided",
         /// Integrity: a damaged row was read.
         DamageMet = "damaged_row_met",
         /// Integrity: a start found a damaged row above its applied prefix.

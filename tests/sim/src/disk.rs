@@ -9,6 +9,7 @@
 use crate::image::{Image, Rows};
 use crate::oracle::{Violation, violation};
 use crate::real::{RealDisk, Scrubbed, Unusable, settle};
+use crate::wal::{Undo, WalDamage};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 use synod_paxos::messages::ViewId;
@@ -35,6 +36,10 @@ pub struct SimDisk {
     copy: Option<Image>,
     /// The same disk in the real storage engine.
     real: Option<RealDisk>,
+    /// How to take back the last commit of a disk without files.
+    undo: Option<Undo>,
+    /// Whether the WAL was damaged, and no start has read it yet.
+    pub wal_damaged: bool,
 }
 
 impl SimDisk {
@@ -67,6 +72,8 @@ impl SimDisk {
             kept: None,
             copy: None,
             real: None,
+            undo: None,
+            wal_damaged: false,
         }
     }
 
@@ -86,9 +93,16 @@ impl SimDisk {
     /// Returns an error if the storage engine cannot open the files, or returns data that was not written.
     pub fn boot(&mut self, cluster: ClusterId) -> Result<DurableState, Unusable> {
         self.image.state.boot();
+        // A start moves the WAL into the database.
+        self.undo = None;
         if let Some(real) = &mut self.real {
             let shown = real.boot()?;
             self.image.rotten = real.flipped > 0;
+            if std::mem::take(&mut self.wal_damaged) && shown.state.undecided {
+                // The engine may lose its last commits only if it says so.
+                self.image.state = DurableState { rows: BTreeMap::new(), ..shown.state.clone() };
+                self.image.rows = Rc::new(shown.rows.iter().map(|row| (row.slot, row.clone())).collect());
+            }
             settle(&mut self.image, &shown, cluster)?;
             return Ok(shown.state);
         }
@@ -129,7 +143,7 @@ impl SimDisk {
             self.fresh.retain(|row| row.slot != slot);
         }
         if let Some(image) = self.kept.take() {
-            self.image = image;
+            (self.image, self.undo) = (image, None);
         }
         Ok(lost)
     }
@@ -162,6 +176,29 @@ impl SimDisk {
     /// Flips one bit of the files, determined by `chance`. Returns whether there are files.
     pub fn flip_byte(&mut self, chance: u64) -> bool {
         self.real.as_mut().is_some_and(|real| real.flip(chance))
+    }
+
+    /// Damages the end of a stopped member's WAL. Returns whether that was possible.
+    pub fn damage_wal(&mut self, damage: WalDamage, chance: u64) -> bool {
+        if let Some(real) = &mut self.real {
+            self.wal_damaged = self.wal_damaged || real.damage_wal(damage, chance);
+            return self.wal_damaged;
+        }
+        if damage != WalDamage::TornSector {
+            let Some(undo) = self.undo.take() else { return false };
+            undo.apply(&mut self.image);
+        }
+        self.image.state.undecided = true;
+        true
+    }
+
+    /// Returns what a process reads that starts on the kept copy, or else on a copy made now.
+    pub fn boot_copy(&self) -> DurableState {
+        let image = self.copy.as_ref().unwrap_or(&self.image);
+        let rows = image.rows.range(image.state.applied.next()..).map(|(slot, row)| (*slot, row.clone()));
+        let mut state = DurableState { rows: rows.collect(), ..image.state.clone() };
+        state.boot();
+        state
     }
 
     /// Whether bits of its files were flipped, so that any row may be damaged, or none.
@@ -311,7 +348,7 @@ impl SimDisk {
                     real.restore();
                 }
                 self.image = copy.clone();
-                self.kept = None;
+                (self.kept, self.undo) = (None, None);
                 true
             }
             None => false,
@@ -424,6 +461,8 @@ impl Storage for SimDisk {
         let writes: Vec<&Write> = writes.collect();
         if let Some(real) = &mut self.real {
             real.commit(written, &writes)?;
+        } else if !writes.is_empty() {
+            self.undo = Undo::of(&self.image, &writes);
         }
         for write in writes {
             match write {

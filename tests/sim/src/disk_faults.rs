@@ -52,6 +52,9 @@ kinds! {
         LostSync = "lost_sync",
         /// 26: the volume is replaced by an older copy of itself. Bound: as LostSync.
         RestoredCopy = "restored_old_copy",
+        /// 3, 4: the last WAL record is flipped, zeroed or cut off while the member is stopped. Bound: fewer than
+        /// half of the voters. A write that is torn within a sector has no bound.
+        DamagedWal = "damaged_wal",
         /// 25: the volume is lost. Its member never returns; an empty one joins with a new id. Bound: fewer
         /// than half of the voters.
         Wiped = "wiped_volume",

@@ -84,6 +84,9 @@ kinds! {
         /// 57: a member's state differed from the others', and no checksum showed it. Bound: such members
         /// fewer than half of the voters, and no snapshots in the run, since they would spread the state.
         SilentDivergence = "silent_divergence",
+        /// 45: a second process started on a copy of a running member's volume. Responses go to the original,
+        /// whose connections exist.
+        Cloned = "cloned_member",
         /// Leadership was handed over on request.
         TransferLeader = "transfer_leader",
         /// 39: a client gave up waiting.

@@ -40,4 +40,5 @@ pub mod shrink;
 pub mod sweep;
 pub mod topologies;
 pub mod trace;
+pub mod wal;
 pub mod world;

@@ -80,6 +80,9 @@ impl World {
                         self.trims.proposed(id, &self.members, &self.rolled_back, row)?;
                     }
                 }
+                if !batch.writes().is_empty() {
+                    self.counters.writes(id);
+                }
                 if let Some(member) = self.members.get_mut(&id) {
                     for write in batch.writes() {
                         if let Write::Row(row) = write {
@@ -189,6 +192,9 @@ impl World {
         }
         self.whole_promises.check(id, &member.disk, message)?;
         self.proposals.sent(id, message)?;
+        if let Some(node) = &member.node {
+            self.counters.sent(id, node, message);
+        }
         if let Some(system) = member.node.as_ref().and_then(Node::system) {
             let timeout = system.settings.election.timeout;
             self.hearing.sent(id, (member.clock.local(self.now), timeout), message)?;
@@ -283,6 +289,7 @@ impl World {
         match notice {
             Notice::Leading { ballot, .. } => leases::check(&self.members, self.now, *ballot),
             Notice::Removed => self.check_retired(id),
+            Notice::Fenced(why) => self.counters.check_fenced(id, why),
             // All members run the same version here, so each can read what the others propose.
             Notice::Undecodable { .. }
             | Notice::Unreadable { .. }
@@ -338,6 +345,8 @@ impl World {
             }
             Notice::Removed => Rule::Retired,
             Notice::Fenced(_) => Rule::Fenced,
+            Notice::Undecided => Rule::Undecided,
+            Notice::Decided { .. } => Rule::Decided,
             Notice::Damaged { from: None, .. } => {
                 if self.members.get(&id).is_some_and(|m| m.tick_at.is_none()) {
                     self.coverage.rule(Rule::DamageBars);

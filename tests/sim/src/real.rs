@@ -7,6 +7,7 @@
 use crate::image::Image as Model;
 use crate::medium::{Disk, Image, Power};
 use crate::oracle::{Violation, violation};
+use crate::wal::WalDamage;
 use std::collections::BTreeMap;
 use std::fmt::{self, Debug};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -276,10 +277,17 @@ impl RealDisk {
         }
     }
 
+    /// Damages the WAL of a stopped member. Returns whether that was possible.
+    pub fn damage_wal(&mut self, damage: WalDamage, chance: u64) -> bool {
+        let mut image = self.power.synced.clone();
+        let done = damage.apply(&mut image, chance);
+        self.replace(image);
+        done
+    }
+
     /// Flips one bit of the written data. `chance` determines the file and the position.
     pub fn flip(&mut self, chance: u64) -> bool {
-        // Leave the journal out: a flipped bit in its last record looks like a torn write, which was never
-        // acknowledged (docs: decisions/0055). tests/sim/tests/journal.rs tests flips there.
+        // The WAL has faults of its own, which the model must follow: see `damage_wal`.
         let names = self.power.synced.names.iter().filter(|(name, _)| !name.starts_with("journal"));
         let names: Vec<usize> = names.map(|(_, file)| *file).collect();
         let Some(file) = names.get(usize::try_from(chance % names.len().max(1) as u64).unwrap_or(0)) else {

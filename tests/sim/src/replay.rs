@@ -114,6 +114,8 @@ fn perform(world: &mut World, pool: &mut Pool, action: &Action) -> Result<bool, 
         Action::KeepSyncs { member } => Ok(with_disk(world, id(member), |m| m.disk.keep_syncs())),
         Action::Copy { member } => Ok(with_disk(world, id(member), |m| m.disk.put_copy_aside())),
         Action::Restore { member } => Ok(world.restore(id(member))),
+        Action::DamageWal { member, damage, chance } => Ok(world.damage_wal(id(member), *damage, *chance)),
+        Action::StartCopy { member, seed } => Ok(world.start_copy(id(member), *seed)),
         Action::Diverge { member } => Ok(world.diverge(id(member))),
         Action::Jump { member, by } => world.jump(id(member), *by),
         Action::Note { text, .. } => {

@@ -198,6 +198,8 @@ impl Theme {
             Action::LoseSyncs { member } | Action::KeepSyncs { member } => {
                 vec![Theme::Member(*member), Theme::Trouble("lose syncs")]
             }
+            Action::DamageWal { member, .. } => vec![Theme::Member(*member), Theme::Trouble("damage WAL")],
+            Action::StartCopy { member, .. } => vec![Theme::Member(*member), Theme::Trouble("start copy")],
             Action::Copy { member } | Action::Restore { member } => {
                 vec![Theme::Member(*member), Theme::Trouble("old copy")]
             }

@@ -15,6 +15,7 @@ use crate::faults::Fault;
 use crate::history;
 use crate::invariants::agreement::Agreement;
 use crate::invariants::chosen::Chosen;
+use crate::invariants::counters::Counters;
 use crate::invariants::hearing::Hearing;
 use crate::invariants::names::Names;
 use crate::invariants::promises::Promises;
@@ -31,6 +32,7 @@ use crate::trace::Trace;
 use std::collections::{BTreeMap, BTreeSet};
 use synod_paxos::configuration::Change;
 use synod_paxos::limits::Bounds;
+use synod_paxos::status::MemberState;
 use synod_paxos::{
     AdminCommand, AdminOutcome, Genesis, Incarnation, Incoming, Input, MemberId, Node, Refusal, RequestId,
     Slot, SnapshotChunk,
@@ -92,6 +94,7 @@ pub struct World {
     files: bool,
     pub(crate) agreement: Agreement,
     pub(crate) chosen: Chosen,
+    pub(crate) counters: Counters,
     pub(crate) promises: Promises,
     pub(crate) proposals: Proposals,
     pub(crate) whole_promises: WholePromises,
@@ -126,6 +129,7 @@ impl World {
             files: setup.files,
             agreement: Agreement::default(),
             chosen: Chosen::default(),
+            counters: Counters::default(),
             promises: Promises::default(),
             proposals: Proposals::default(),
             whole_promises: WholePromises::default(),
@@ -232,6 +236,7 @@ impl World {
         }
         member.boot += 1;
         self.hearing.died(id);
+        self.counters.died(id);
         member.reads.clear();
         let syncing = member.disk.syncing.len();
         let lied = member.disk.kept().is_some();
@@ -241,6 +246,7 @@ impl World {
         if lied {
             self.coverage.fault(DiskFault::LostSync);
             self.promises.forget(id);
+            self.counters.forgot(id);
             self.rolled_back.insert(id);
         } else {
             for row in &fresh {
@@ -347,6 +353,9 @@ impl World {
         let life = self.members.get(&from).map(|m| m.disk.state().incarnation);
         if life == Some(incoming.counters.incarnation) && !self.rolled_back.contains(&from) {
             self.recovery.delivered(from, message);
+            if self.node(incoming.to).is_some_and(|node| *node.member_state() == MemberState::Active) {
+                self.counters.delivered(incoming);
+            }
         }
     }
 

@@ -11,8 +11,8 @@ use proptest::prelude::*;
 use std::collections::BTreeMap;
 use synod_paxos::messages::Counters;
 use synod_paxos::{
-    Ballot, ClusterId, DurableState, Genesis, Incarnation, MemberId, Row, Slot, Storage, Write, WriteCounter,
-    row,
+    Ballot, ClusterId, DurableState, Genesis, Incarnation, MemberId, Row, Settings, Slot, Storage, Write,
+    WriteCounter, row,
 };
 use synod_sim::medium::{Disk, Image};
 use synod_storage::{Files, Offline, Opened, Options, Rows, StorageError, open_on, open_with};
@@ -21,6 +21,7 @@ const CLUSTER: ClusterId = ClusterId([7; 16]);
 /// Options with files of four blocks, so that a new one begins every few commits.
 const SMALL: Options = Options { most_bytes: 64 << 10, least_bytes: 32 << 10, background: false };
 const BLOCK: usize = 4 << 10;
+const SECTOR: usize = 512;
 
 fn row(slot: u64, round: u64, size: usize) -> Write {
     let (slot, ballot) = (Slot(slot), Ballot { round, member: MemberId(1) });
@@ -29,16 +30,22 @@ fn row(slot: u64, round: u64, size: usize) -> Write {
     Write::Row(Row { slot, ballot, chosen: round.is_multiple_of(2), value, checksum })
 }
 
-fn genesis() -> Write {
-    Write::Genesis(Genesis::new(CLUSTER, BTreeMap::from([(MemberId(1), "log-0".to_owned())])))
+fn genesis(format_level: u32) -> Write {
+    let mut genesis = Genesis::new(CLUSTER, BTreeMap::from([(MemberId(1), "log-0".to_owned())]));
+    genesis.settings.format_level = format_level;
+    Write::Genesis(genesis)
 }
 
 /// A member whose journal is in use, and its state.
 fn member(disk: &Disk) -> (Opened, DurableState) {
+    member_at(disk, Settings::FORMAT_LEVEL)
+}
+
+fn member_at(disk: &Disk, level: u32) -> (Opened, DurableState) {
     planted::plant();
     let mut opened = open_on(disk.files(), None, SMALL).unwrap();
     let mut state = opened.state.clone();
-    commit(&mut opened, &mut state, &[genesis()]);
+    commit(&mut opened, &mut state, &[genesis(level)]);
     opened.storage.keep_house();
     assert!(disk.list().unwrap().iter().any(|name| name == "journal-1"));
     (opened, state)
@@ -86,9 +93,9 @@ proptest! {
     /// order, whether it went through the journal or past it (docs: protocol.md, "Acceptor": "on disk
     /// before the answer leaves").
     #[test]
-    fn whatever_was_committed_is_there_after_a_kill(commits in vec((vec(writes(), 1..5), any::<bool>()), 1..40)) {
+    fn whatever_was_committed_is_there_after_a_kill(commits in vec((vec(writes(), 1..5), any::<bool>()), 1..40), level in 5..7_u32) {
         let disk = Disk::default();
-        let (mut opened, mut state) = member(&disk);
+        let (mut opened, mut state) = member_at(&disk, level);
         for (writes, tidies) in commits {
             commit(&mut opened, &mut state, &writes);
             if tidies {
@@ -101,18 +108,13 @@ proptest! {
     }
 }
 
-/// Position of a record: its file and offset.
-fn find(image: &Image, content: &[u8]) -> (usize, usize) {
-    let found = image.names.iter().filter(|(name, _)| name.starts_with("journal")).find_map(|(_, file)| {
-        let at = image.files[file].windows(content.len()).position(|window| window == content)?;
-        Some((*file, at))
-    });
-    found.expect("the journal has it")
+/// Three commits that are only in the journal, each in one block of `journal-0`.
+fn three_records(disk: &Disk) -> (Opened, Vec<DurableState>) {
+    three_records_at(disk, Settings::FORMAT_LEVEL)
 }
 
-/// Three commits that are only in the journal.
-fn three_records(disk: &Disk) -> (Opened, Vec<DurableState>) {
-    let (mut opened, mut state) = member(disk);
+fn three_records_at(disk: &Disk, level: u32) -> (Opened, Vec<DurableState>) {
+    let (mut opened, mut state) = member_at(disk, level);
     let mut states = vec![state.clone()];
     for slot in 1..=3 {
         commit(&mut opened, &mut state, &[row(slot, 1, 700)]);
@@ -122,29 +124,137 @@ fn three_records(disk: &Disk) -> (Opened, Vec<DurableState>) {
     (opened, states)
 }
 
-/// Whichever byte of the last record is lost, the commits before it are there, and nothing of the record is:
-/// it looks like a torn write, which was never acknowledged. A complete record after a damaged one shows that
-/// it was acknowledged, and the member stops.
+/// The files after a power cut, which loses the unsynced updates of the witness.
+fn without_witness(disk: &Disk) -> Image {
+    let mut image = image(disk);
+    image.names.remove("journal-witness").unwrap();
+    image
+}
+
+fn corruption(image: Image) -> String {
+    let error = after_a_kill(image).unwrap_err();
+    assert!(matches!(error, StorageError::File { .. }), "{error}");
+    error.to_string()
+}
+
+/// Whatever destroys the last record, the commits before it are there and the disk is undecided, also after
+/// another start and without the witness.
 #[test]
-fn a_torn_end_is_left_out_and_damage_before_it_is_told() {
+fn an_unreadable_last_record_is_undecided() {
     let disk = Disk::default();
     let (_opened, states) = three_records(&disk);
-    let Write::Row(last) = row(3, 1, 700) else { unreachable!("it is a row") };
-    let (file, at) = find(&image(&disk), &last.value);
-    for place in [at / BLOCK * BLOCK, at / BLOCK * BLOCK + 30, at, at + 699] {
-        let mut torn = image(&disk);
-        torn.bytes_mut(file)[place] ^= 4;
-        assert_eq!(after_a_kill(torn).unwrap(), states[2], "byte {place}");
+    let flips = [0, 9, 30, 33, 41, 200, 700].map(|at| (at..at + 1, None));
+    for (range, fill) in flips.into_iter().chain([(0..BLOCK, Some(0)), (0..SECTOR, Some(0x55))]) {
+        for (mut damaged, written) in
+            [(image(&disk), states[3].written), (without_witness(&disk), states[2].written)]
+        {
+            for byte in &mut damaged.named("journal-0")[3 * BLOCK..][range.clone()] {
+                *byte = fill.unwrap_or(*byte ^ 4);
+            }
+            let expected = DurableState { undecided: true, written, ..states[2].clone() };
+            assert_eq!(after_a_kill(damaged.clone()).unwrap(), expected, "{range:?}");
+            let damaged = Disk::with(damaged);
+            drop(open_on(damaged.files(), None, SMALL).unwrap());
+            assert!(after_a_kill(image(&damaged)).unwrap().undecided, "{range:?}");
+        }
     }
-    let Write::Row(second) = row(2, 1, 700) else { unreachable!("it is a row") };
-    let (file, at) = find(&image(&disk), &second.value);
+}
+
+/// A write of which only some sectors reached the disk was never acknowledged, and holds up nothing.
+#[test]
+fn a_torn_write_is_dropped() {
+    let disk = Disk::default();
+    let (mut opened, mut state) = member(&disk);
+    let (mut before, mut expected) = (image(&disk), state.clone());
+    expected.boot();
+    commit(&mut opened, &mut state, &[row(1, 1, 1_200)]);
+    let after = image(&disk).named("journal-0").clone();
+    assert_ne!(&after, before.named("journal-0"));
+    // The record takes three sectors.
+    for written in 0..0b111 {
+        let mut torn = before.clone();
+        for at in (0..3).filter(|sector| written >> sector & 1 == 1).map(|sector| BLOCK + sector * SECTOR) {
+            torn.named("journal-0")[at..at + SECTOR].copy_from_slice(&after[at..at + SECTOR]);
+        }
+        assert_eq!(after_a_kill(torn).unwrap(), expected, "sectors {written:03b}");
+    }
+}
+
+/// Damage where no record of this run can be holds up nothing, and is repaired before the files are used again.
+#[test]
+fn damage_to_unused_sectors_is_harmless() {
+    let disk = Disk::default();
+    let (_opened, states) = three_records(&disk);
     let mut damaged = image(&disk);
-    damaged.bytes_mut(file)[at] ^= 4;
-    let error = after_a_kill(damaged).unwrap_err();
-    assert!(
-        matches!(error, StorageError::File { .. }) && error.to_string().contains("record 2 is missing"),
-        "{error}"
-    );
+    damaged.named("journal-1")[2 * BLOCK] ^= 1;
+    assert_eq!(after_a_kill(damaged.clone()).unwrap(), states[3]);
+    let disk = Disk::with(damaged);
+    let mut opened = open_on(disk.files(), None, SMALL).unwrap();
+    opened.storage.keep_house();
+    let mut state = states[3].clone();
+    // The last of these is in front of the block that was damaged.
+    (4..=7).for_each(|slot| commit(&mut opened, &mut state, &[row(slot, 1, 700)]));
+    state.boot();
+    assert_eq!(after_a_kill(image(&disk)).unwrap(), state);
+}
+
+#[test]
+fn a_gap_before_an_intact_record_is_corruption() {
+    let disk = Disk::default();
+    let (_opened, _) = three_records(&disk);
+    let mut damaged = without_witness(&disk);
+    damaged.named("journal-0")[2 * BLOCK + 200] ^= 4;
+    let error = corruption(damaged);
+    assert!(error.contains("record 2 is missing"), "{error}");
+}
+
+#[test]
+fn a_short_empty_or_zeroed_file_is_corruption() {
+    let disk = Disk::default();
+    let (_opened, _) = three_records(&disk);
+    let damages: [fn(&mut Vec<u8>); 4] =
+        [Vec::clear, |file| file.truncate(3 * BLOCK), |file| file.fill(0), |file| file[33] ^= 1];
+    for name in ["journal-0", "journal-1"] {
+        for damage in damages {
+            let mut damaged = without_witness(&disk);
+            damage(damaged.named(name));
+            let error = corruption(damaged);
+            assert!(error.contains(name), "{error}");
+        }
+    }
+}
+
+/// Nothing in an older copy of a file is invalid, so only the witness reveals it.
+#[test]
+fn an_older_copy_of_a_file_is_detected() {
+    let disk = Disk::default();
+    let (mut opened, mut state) = member(&disk);
+    let older = image(&disk).named("journal-0").clone();
+    let replaced = || {
+        let mut image = image(&disk);
+        image.named("journal-0").clone_from(&older);
+        image
+    };
+    commit(&mut opened, &mut state, &[row(1, 1, 700)]);
+    assert!(after_a_kill(replaced()).unwrap().undecided);
+    commit(&mut opened, &mut state, &[row(2, 1, 700)]);
+    let error = corruption(replaced());
+    assert!(error.contains("records 1 to 2 were synced"), "{error}");
+}
+
+/// A log below format level 6 keeps the layout that the previous version reads, so only the witness protects it.
+#[test]
+fn the_previous_format_fails_for_a_lost_record() {
+    let disk = Disk::default();
+    let (_opened, states) = three_records_at(&disk, 5);
+    assert!(image(&disk).named("journal-0").starts_with(b"synodjnl"));
+    assert_eq!(after_a_kill(without_witness(&disk)).unwrap(), states[3]);
+    let damages: [fn(&mut Vec<u8>); 3] = [Vec::clear, |file| file.fill(0), |file| file[2 * BLOCK + 200] ^= 1];
+    for damage in damages {
+        let mut damaged = image(&disk);
+        damage(damaged.named("journal-0"));
+        corruption(damaged);
+    }
 }
 
 /// A missing journal is not taken for an empty one. After a clean stop it is not needed.
@@ -203,25 +313,48 @@ fn records_of_an_earlier_life_are_not_taken_for_this_ones() {
     assert_eq!(after_a_kill(image(&disk)).unwrap(), state);
 }
 
-/// Offline tools report that a killed member's disk lacks entries, and find them in a copy.
-#[test]
-fn a_copy_of_a_killed_members_disk_has_what_its_journal_has() {
-    let (dir, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+/// Returns the directory of a killed member whose last two of 50 rows are only in its journal, and its state.
+fn killed_directory() -> (tempfile::TempDir, DurableState) {
+    let (dir, killed) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let mut opened = open_with(dir.path(), None, SMALL).unwrap();
     let mut state = opened.state.clone();
-    commit(&mut opened, &mut state, &[genesis()]);
-    opened.storage.keep_house();
+    commit(&mut opened, &mut state, &[genesis(Settings::FORMAT_LEVEL)]);
     for slot in 1..=50 {
+        if slot < 50 {
+            opened.storage.keep_house();
+        }
         commit(&mut opened, &mut state, &[row(slot, 1, 100)]);
     }
     // A copy of the current files is what a kill would leave.
-    let killed = copy.path().join("killed");
-    std::fs::create_dir_all(killed.join("log")).unwrap();
+    std::fs::create_dir_all(killed.path().join("log")).unwrap();
     for file in std::fs::read_dir(dir.path().join("log")).unwrap() {
         let file = file.unwrap();
-        std::fs::copy(file.path(), killed.join("log").join(file.file_name())).unwrap();
+        std::fs::copy(file.path(), killed.path().join("log").join(file.file_name())).unwrap();
     }
-    assert!(matches!(Offline::open(&killed, None), Err(StorageError::Unclean { .. })));
-    let offline = Offline::open(&killed, Some(&copy.path().join("copied"))).unwrap();
-    assert_eq!(offline.state(Rows::All).unwrap().rows, state.rows);
+    (killed, state)
+}
+
+/// Offline tools report that a killed member's disk lacks entries, and find them in a copy.
+#[test]
+fn a_copy_of_a_killed_members_disk_has_what_its_journal_has() {
+    let ((killed, state), copy) = (killed_directory(), tempfile::tempdir().unwrap());
+    assert!(matches!(Offline::open(killed.path(), None), Err(StorageError::Unclean { .. })));
+    let offline = Offline::open(killed.path(), Some(copy.path())).unwrap();
+    assert_eq!((offline.state(Rows::All).unwrap().rows, offline.wal_gap().unwrap()), (state.rows, None));
+}
+
+/// A corrupt journal stops the member, but not the offline tools. Their copy can never vote.
+#[test]
+fn a_copy_of_a_corrupt_journal_has_what_is_intact_and_reports_the_gap() {
+    let ((killed, mut state), copy) = (killed_directory(), tempfile::tempdir().unwrap());
+    for name in ["journal-0", "journal-1"] {
+        std::fs::write(killed.path().join("log").join(name), []).unwrap();
+    }
+    let offline = Offline::open(killed.path(), Some(copy.path())).unwrap();
+    let found = offline.state(Rows::All).unwrap();
+    state.rows.split_off(&Slot(49));
+    assert_eq!(found.rows, state.rows);
+    let gap = offline.wal_gap().unwrap().unwrap();
+    assert!(gap.contains("journal-0") && found.fenced.as_ref() == Some(&gap), "{gap}");
+    assert!(offline.check(|| ()).unwrap().damaged.contains(&gap));
 }

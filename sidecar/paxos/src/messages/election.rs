@@ -66,6 +66,8 @@ pub struct Promise {
     pub chosen_through: Slot,
     /// Ascending rows; each says whether its value is known to be chosen.
     pub rows: Vec<Row>,
+    /// Whether the sender may have forgotten votes, because the end of its WAL was unreadable.
+    pub undecided: bool,
 }
 
 /// Asks for the next chunk of a promise.

@@ -1,6 +1,6 @@
 //! The handshake, with which a member finds out whether its disk was restored from an old copy.
 
-use crate::types::{Digest, Incarnation, MemberId, Slot, WriteCounter};
+use crate::types::{Ballot, Digest, Incarnation, MemberId, Slot, WriteCounter};
 use alloc::vec::Vec;
 use bytes::Bytes;
 
@@ -24,7 +24,7 @@ pub struct Hello {
     pub needs_genesis: bool,
 }
 
-/// The answer to [`Hello`].
+/// The answer to [`Hello`]. With nonce 0, it tells a sender whose messages are dropped why that is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Welcome {
     /// The nonce of the [`Hello`].
@@ -39,4 +39,8 @@ pub struct Welcome {
     pub full_genesis: Option<Bytes>,
     /// The end of the sender's chosen prefix.
     pub chosen_through: Slot,
+    /// The highest ballot that the sender has promised.
+    pub promised: Ballot,
+    /// The last slot in which the sender has a value that may be chosen.
+    pub last_slot: Slot,
 }

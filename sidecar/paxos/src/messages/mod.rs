@@ -91,6 +91,23 @@ impl Message {
         }
     }
 
+    /// Whether only a member that has passed its handshake sends such a message.
+    pub fn proves_handshake(&self) -> bool {
+        matches!(
+            self,
+            Message::Canvass(_)
+                | Message::CanvassReply(_)
+                | Message::Prepare(_)
+                | Message::Promise(_)
+                | Message::Nack(_)
+                | Message::Accept(_)
+                | Message::Accepted(_)
+                | Message::Heartbeat(_)
+                | Message::HeartbeatReply(_)
+                | Message::Forward(_)
+        )
+    }
+
     /// Whether the message must wait until a write of its sender is durable: a promise, a vote, or the first
     /// message of a new ballot (docs: protocol.md, "Acceptor" and "Leader", rule 2).
     pub fn is_gated(&self) -> bool {

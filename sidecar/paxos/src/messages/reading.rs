@@ -1,5 +1,6 @@
 //! Read points for followers.
 
+use super::ChainPoint;
 use crate::types::{Ballot, RequestId, Slot};
 
 /// Asks the leader for a linearizable read point.
@@ -18,4 +19,6 @@ pub struct ReadPoint {
     pub request: RequestId,
     /// The slot that must be applied before the read; `None` if the request is refused.
     pub slot: Option<Slot>,
+    /// The leader's chain at that slot; the previous version sends none.
+    pub chain: Option<ChainPoint>,
 }

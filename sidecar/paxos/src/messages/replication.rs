@@ -1,5 +1,6 @@
 //! Phase 2, and the heartbeats of a leader.
 
+use super::Counters;
 use crate::types::{Ballot, Incarnation, MemberId, Slot};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -41,7 +42,7 @@ pub struct AlreadyChosen {
 }
 
 /// Announces a live leader.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Heartbeat {
     /// The leader's ballot.
     pub ballot: Ballot,
@@ -61,6 +62,8 @@ pub struct Heartbeat {
     /// The receiver's incarnation, and the sequence number of its last forwarded call that the leader has
     /// taken under this ballot. The receiver need not send calls up to it again.
     pub taken: Option<(Incarnation, u64)>,
+    /// The highest counters that the leader has seen of each other member of the newest configuration.
+    pub counters: Vec<(MemberId, Counters)>,
 }
 
 /// The answer to [`Heartbeat`]: the sender has promised no ballot above this one.
@@ -103,4 +106,6 @@ pub struct Diverged {
     pub at: ChainPoint,
     /// The members that agree on that chain; empty if no quorum agrees on any.
     pub agreed: Vec<MemberId>,
+    /// The quorum's chain at recent slots, ascending, from which the receiver finds where the logs part.
+    pub history: Vec<ChainPoint>,
 }

@@ -156,9 +156,9 @@ impl Disk {
         self.accepted.push((leader, ballot, slot));
     }
 
-    /// Returns the pending writes, which are now under way. The chosen watermark is added to them. It is written
-    /// alone only after a whole heartbeat interval without a write, so that the disks of an idle cluster also
-    /// record what is chosen, and before a clean stop. `counts` says whether the member takes part.
+    /// Returns the pending writes, which are now under way. The chosen watermark and peers' counters are added to
+    /// them. Those are written alone only after a whole heartbeat interval without a write, so that the disks of
+    /// an idle cluster also record them, and before a clean stop. `counts` says whether the member takes part.
     pub(super) fn flush(
         &mut self,
         now: Instant,
@@ -167,7 +167,8 @@ impl Disk {
         counts: bool,
     ) -> Option<WriteBatch> {
         let lagging = chosen_through > self.chosen_issued || self.system_changed;
-        let idle = lagging && (self.closing || self.idle_beats >= 2 && self.is_idle());
+        let idle = (lagging || !self.dirty_peers.is_empty())
+            && (self.closing || self.idle_beats >= 2 && self.is_idle());
         let waiting = !self.writes.is_empty() || !self.gated.is_empty() || !self.accepted.is_empty();
         if !waiting && !idle {
             return None;
@@ -175,8 +176,10 @@ impl Disk {
         self.gather_accepted();
         let real = !self.writes.is_empty() || idle;
         if real {
+            // Peers' counters alone do not raise this member's, or idle members would keep each other writing.
+            let is_own = lagging || !self.writes.is_empty();
             self.ride_along(chosen_through, system);
-            if counts || planted!(RecoveryCounts) {
+            if is_own && (counts || planted!(RecoveryCounts)) {
                 // A member that does not take part yet must show the counter with which its disk started. Its
                 // writes in the meantime must not hide that the disk was restored from an old copy.
                 self.written = self.written.next();

@@ -2,27 +2,74 @@
 //! "Integrity"; reliability.md, fault 57).
 
 use super::Node;
+use super::proposer::Proposer;
 use crate::io::Notice;
-use crate::messages::{ChainPoint, Diverged};
+use crate::messages::{ChainPoint, Diverged, ReadPoint};
 use crate::status::MemberState;
 use crate::storage::Write;
-use crate::types::{Instant, MemberId};
+use crate::types::{Index, Instant, MemberId, RequestId, Slot};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::vec::Vec;
 
 impl Node {
-    /// The chain point that heartbeats name: the newest one, so that all members answer for the same slot.
-    pub(super) fn newest_chain_point(&self) -> Option<ChainPoint> {
-        let (slot, chain) = self.shared.system.as_ref()?.chain_points.last().copied()?;
-        Some(ChainPoint { slot, chain })
+    /// The chain point that heartbeats name. It stays the same for a while, so that all members answer for one
+    /// slot: the newest of the replicated points, or the chosen prefix as it was when this leader started, a member
+    /// connected, or the last election timeout began.
+    pub(super) fn chain_point_to_compare(&mut self, now: Instant) -> Option<ChainPoint> {
+        let (system, timeout) = (self.shared.system.as_ref()?, self.shared.settings().timeout);
+        let proposer = self.proposer.as_mut()?;
+        if proposer.diverged_since.is_none() {
+            proposer.probe.take_if(|(picked, _)| now.since(*picked) >= timeout);
+        }
+        let (_, probe) =
+            *proposer.probe.get_or_insert((now, ChainPoint { slot: system.applied, chain: system.chain }));
+        let newer = system.chain_points.last().filter(|(slot, _)| *slot > probe.slot);
+        Some(newer.map_or(probe, |&(slot, chain)| ChainPoint { slot, chain }))
+    }
+
+    /// This member's chain at a recent slot or at a replicated chain point.
+    fn chain_at(&self, slot: Slot) -> Option<u128> {
+        let recent = self.shared.chains.at(slot).map(|point| point.chain);
+        recent.or_else(|| self.shared.system.as_ref()?.chain_at(slot))
     }
 
     /// The answer to a heartbeat's chain point: this member's chain there, or at its newest earlier point.
     pub(super) fn chain_point_for(&self, asked: Option<ChainPoint>) -> Option<ChainPoint> {
         let points = &self.shared.system.as_ref()?.chain_points;
         let asked = asked?.slot;
-        points.iter().rev().find(|(slot, _)| *slot <= asked).map(|&(slot, chain)| ChainPoint { slot, chain })
+        let earlier = points.iter().rev().find(|(slot, _)| *slot <= asked);
+        self.shared.chains.at(asked).or(earlier.map(|&(slot, chain)| ChainPoint { slot, chain }))
+    }
+
+    /// Compares the leader's chain with this member's, which answers no read while they differ. Returns false if
+    /// they cannot be compared.
+    pub(super) fn expect_chain(&mut self, leader: ChainPoint) -> bool {
+        let differed = self.shared.chains.differs();
+        let compared = self.shared.chains.expect(leader);
+        if differed {
+            self.reads.answer_ready(&mut self.shared);
+        }
+        compared
+    }
+
+    /// Sends a read point with this leader's chain there.
+    pub(super) fn send_read_point(&mut self, to: MemberId, request: RequestId, slot: Slot) {
+        let chain = self.shared.chains.at(slot);
+        self.shared.send(to, ReadPoint { request, slot: Some(slot), chain });
+    }
+
+    /// Returns the read point, or a rejection if its chain cannot be compared, so that a newer one is requested.
+    pub(super) fn verify_read_point(&mut self, point: ReadPoint) -> ReadPoint {
+        match point.chain.is_none_or(|chain| self.expect_chain(chain)) {
+            true => point,
+            false => ReadPoint { slot: None, chain: None, ..point },
+        }
+    }
+
+    /// Whether this leader has seen a chain that differs from its own, and no quorum has agreed on one since.
+    pub(super) fn is_chain_disputed(&self) -> bool {
+        self.proposer.as_ref().is_some_and(|proposer| proposer.diverged_since.is_some())
     }
 
     /// Compares a member's answer with the others for the same slot. A member that differs from an agreeing
@@ -33,38 +80,43 @@ impl Node {
             return;
         }
         let (me, timeout) = (self.shared.me, self.shared.settings().timeout);
-        let Some(own) = self.shared.system.as_ref().and_then(|s| s.chain_at(point.slot)) else { return };
+        let Some(own) = self.chain_at(point.slot) else { return };
         let Some(proposer) = self.proposer.as_mut() else { return };
+        if point.chain == own && proposer.diverged_since.is_none() && !differs(proposer, point) {
+            return;
+        }
         let mut groups: BTreeMap<u128, BTreeSet<MemberId>> = BTreeMap::from([(own, BTreeSet::from([me]))]);
         for (member, progress) in &proposer.progress {
             if let Some(held) = progress.chain.filter(|held| held.slot == point.slot && *member != me) {
                 groups.entry(held.chain).or_default().insert(*member);
             }
         }
-        if groups.len() < 2 {
-            return;
-        }
-        let since = *proposer.diverged_since.get_or_insert(now);
-        let configuration = self.shared.state().configurations.at(point.slot.next()).clone();
+        let (since, disputed) = *proposer.diverged_since.get_or_insert((now, point.slot));
+        let Some(system) = &self.shared.system else { return };
+        let configuration = system.configurations.at(point.slot.next());
         let agreed = groups.iter().find(|(_, members)| configuration.has_quorum(members));
         match agreed.map(|(chain, members)| (*chain, members.iter().copied().collect::<Vec<_>>())) {
             Some((chain, agreed)) => {
+                if point.slot >= disputed {
+                    proposer.diverged_since = None;
+                }
                 let at = ChainPoint { slot: point.slot, chain };
-                let others = groups.iter().filter(|(other, _)| **other != chain);
-                for member in others.flat_map(|(_, members)| members.iter().copied()).collect::<Vec<_>>() {
+                groups.remove(&chain);
+                let history = if chain == own { self.shared.chains.history(at.slot) } else { Vec::new() };
+                for member in groups.into_values().flatten() {
                     if member == me {
-                        self.fence_as_diverged(at);
+                        self.fence_as_diverged(at, None);
                     } else {
-                        let agreed = agreed.clone();
-                        self.shared.send(member, Diverged { at, agreed });
+                        let (agreed, history) = (agreed.clone(), history.clone());
+                        self.shared.send(member, Diverged { at, agreed, history });
                     }
                 }
             }
             // More answers may arrive.
-            None if now.since(since) < timeout => {}
+            None if groups.len() < 2 || now.since(since) < timeout => {}
             None => {
                 for member in groups.into_values().flatten().filter(|member| *member != me) {
-                    self.shared.send(member, Diverged { at: point, agreed: Vec::new() });
+                    self.shared.send(member, Diverged { at: point, agreed: Vec::new(), history: Vec::new() });
                 }
                 self.halt_as_diverged(point);
             }
@@ -73,21 +125,30 @@ impl Node {
 
     /// Handles the leader's report of a difference. Each member checks its own chain and the quorum that
     /// disagrees with it.
-    pub(super) fn handle_diverged(&mut self, Diverged { at, agreed }: Diverged) {
-        let Some(own) = self.shared.system.as_ref().and_then(|s| s.chain_at(at.slot)) else { return };
+    pub(super) fn handle_diverged(&mut self, Diverged { at, agreed, history }: Diverged) {
+        let Some(own) = self.chain_at(at.slot) else { return };
         let agreed: BTreeSet<MemberId> = agreed.into_iter().collect();
         if agreed.is_empty() {
             return self.halt_as_diverged(at);
         }
         let quorum = self.shared.state().configurations.at(at.slot.next()).has_quorum(&agreed);
         if own != at.chain && quorum && !agreed.contains(&self.shared.me) {
-            self.fence_as_diverged(at);
+            self.fence_as_diverged(at, self.shared.chains.common_index(&history));
         }
     }
 
-    fn fence_as_diverged(&mut self, at: ChainPoint) {
+    /// Fences this member. `common` is the last index at which its log is known to equal the quorum's.
+    fn fence_as_diverged(&mut self, at: ChainPoint, common: Option<Index>) {
+        let last = self.shared.state().last_index;
+        let entries = match common {
+            Some(common) if common >= last => format!("its entries, up to index {last}, are the quorum's"),
+            Some(common) => format!("its entries {} to {last} may exist on no other member", common.next()),
+            None => format!("some of its entries up to index {last} may exist on no other member"),
+        };
         let why = format!(
-            "this member's state differs from a quorum's at slot {}: it is fenced; replace this member",
+            "{} at slot {}: {entries}; its volume is kept until a person decides: save it with `synod-sidecar \
+             export`, then replace this member",
+            MemberState::DIVERGED,
             at.slot
         );
         self.shared.disk.write(Write::Fenced(why.clone()));
@@ -106,4 +167,10 @@ impl Node {
         self.end_part("the members' states differ");
         self.halted = true;
     }
+}
+
+/// Whether a member's last answer has another chain at the slot of `point`.
+fn differs(proposer: &Proposer, point: ChainPoint) -> bool {
+    let mut answers = proposer.progress.values().filter_map(|progress| progress.chain);
+    answers.any(|held| held.slot == point.slot && held.chain != point.chain)
 }

@@ -121,7 +121,8 @@ impl Node {
         let targets = self.heartbeat_targets();
         let chosen_through = self.shared.chosen_through;
         let timeout = self.shared.settings().timeout;
-        let chain = self.newest_chain_point();
+        let chain = self.chain_point_to_compare(now);
+        let counters = self.member_counters();
         let Some(proposer) = self.proposer.as_mut() else { return };
         proposer.sequence += 1;
         let (ballot, sequence) = (proposer.ballot, proposer.sequence);
@@ -131,8 +132,18 @@ impl Node {
         for to in targets {
             let source = self.source_for(now, to);
             let taken = self.forwards_taken(to);
-            let beat =
-                Heartbeat { ballot, sequence, chosen_through, has_quorum, lease, chain, source, taken };
+            let counters = counters.clone();
+            let beat = Heartbeat {
+                ballot,
+                sequence,
+                chosen_through,
+                has_quorum,
+                lease,
+                chain,
+                source,
+                taken,
+                counters,
+            };
             self.shared.send(to, beat);
         }
     }
@@ -141,6 +152,9 @@ impl Node {
         let ballot = beat.ballot;
         if ballot.member != from {
             return;
+        }
+        if !planted!(HeartbeatCountersIgnored) {
+            self.note_gossip(from, &beat.counters);
         }
         if !self.is_active() {
             self.catch_up.note_source(beat.source);
@@ -153,6 +167,9 @@ impl Node {
         self.hear(now, ballot, beat.has_quorum);
         self.appends.note_forwards_taken(&self.shared, ballot, beat.taken);
         self.note_chosen_by_leader(ballot, beat.chosen_through);
+        if let Some(point) = beat.chain {
+            self.expect_chain(point);
+        }
         let granted = self.leases.grant(&mut self.shared, now, ballot, beat.lease);
         let answer = HeartbeatReply {
             ballot,

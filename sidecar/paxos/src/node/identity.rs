@@ -3,6 +3,7 @@
 
 use super::Node;
 use super::shared::Shared;
+use super::successors::Successors;
 use crate::configuration::Configuration;
 use crate::genesis::Genesis;
 use crate::io::{AdminOutcome, Notice, Output, Refusal};
@@ -34,6 +35,9 @@ pub(super) struct Handshake {
     /// Peers that were asked over a connection, including members of configurations that this member does not
     /// know.
     joining_peers: BTreeSet<MemberId>,
+    /// Peers that were told in this heartbeat interval that their messages are dropped.
+    superseded: BTreeSet<MemberId>,
+    successors: Successors,
 }
 
 /// The highest counters that were seen of each peer; durable with the next write.
@@ -180,18 +184,71 @@ impl Node {
     fn adopt_genesis(&mut self, genesis: Genesis) {
         self.shared.cluster = Some(genesis.cluster);
         self.shared.system = Some(SystemState::new(&genesis));
+        self.shared.record_chain();
         self.shared.disk.write(Write::Genesis(genesis.clone()));
         self.genesis = Some(genesis);
     }
 
-    /// Records the sender's counters. Returns false if the message is from an earlier incarnation and must be
-    /// dropped.
-    pub(super) fn note_counters(&mut self, from: MemberId, counters: Counters) -> bool {
-        if counters.incarnation < self.peers.of(from).incarnation && !planted!(IncarnationUnchecked) {
-            return false;
+    /// Records the sender's counters, if it has passed its handshake: until then it may be a copy of a member that
+    /// is still running. Returns false if the message is from an earlier incarnation and must be dropped.
+    pub(super) fn note_counters(&mut self, from: MemberId, counters: Counters, message: &Message) -> bool {
+        let checks = !planted!(IncarnationUnchecked);
+        if counters.incarnation < self.peers.of(from).incarnation && checks {
+            // Answer a Hello whatever its counters are: it may be from a disk that was restored from an old copy.
+            let is_hello = matches!(message, Message::Hello(_));
+            if !is_hello {
+                self.report_dropped(from, None);
+            }
+            return is_hello;
         }
-        self.peers.remember(&mut self.shared, from, counters);
+        let successors = &mut self.handshake.successors;
+        match message {
+            Message::Hello(hello) => successors.note_hello(from, counters.incarnation, hello.nonce),
+            Message::Welcome(welcome) => successors.note_welcome(from, counters.incarnation, welcome.nonce),
+            _ if message.is_gated() && checks => {
+                if let Some(challenge) = successors.challenge(from, counters.incarnation) {
+                    self.report_dropped(from, Some(challenge));
+                    return false;
+                }
+            }
+            _ => {}
+        }
+        if message.proves_handshake() || planted!(UnconfirmedPeerRemembered) {
+            self.peers.remember(&mut self.shared, from, counters);
+        }
         true
+    }
+
+    /// Tells a peer that its message is dropped, at most once per heartbeat interval: with the incarnation that
+    /// has superseded it, or with a challenge to prove that it is running. If the message was only late, the newer
+    /// incarnation gets this, and nothing follows.
+    fn report_dropped(&mut self, to: MemberId, challenge: Option<u64>) {
+        if let Some(genesis) = &self.genesis
+            && self.handshake.superseded.insert(to)
+        {
+            let genesis = genesis.digest();
+            match challenge {
+                Some(nonce) => self.send_held(to, Hello { nonce, genesis, needs_genesis: false }),
+                None => self.send_held(to, self.welcome(to, 0, genesis)),
+            }
+        }
+    }
+
+    /// The counters that heartbeats carry, so that followers can recognize an old copy of each other's disks.
+    pub(super) fn member_counters(&self) -> Vec<(MemberId, Counters)> {
+        let members = self.shared.state().configurations.latest().members.keys();
+        members.filter_map(|member| Some((*member, *self.peers.0.get(member)?))).collect()
+    }
+
+    /// Records the counters that peer `from` has seen.
+    pub(super) fn note_gossip(&mut self, from: MemberId, gossip: &[(MemberId, Counters)]) {
+        for &(member, counters) in gossip {
+            if member == self.shared.me {
+                self.fence_if_less(from, counters);
+            } else {
+                self.peers.remember(&mut self.shared, member, counters);
+            }
+        }
     }
 
     fn wants_handshake(&self) -> bool {
@@ -220,6 +277,7 @@ impl Node {
     }
 
     pub(super) fn resend_hello(&mut self, now: Instant) {
+        self.handshake.superseded.clear();
         let waited = now.since(self.handshake.began);
         self.handshake.has_waited |= waited >= self.shared.settings().timeout * PATIENCE;
         // The members whose answers are needed may have changed: a recovering member learns newer
@@ -231,12 +289,13 @@ impl Node {
         let mut peers = self.handshake.joining_peers.clone();
         if let Some(system) = &self.shared.system {
             peers.extend(system.configurations.latest().members.keys());
+            peers.extend(self.phase_one_voters());
         }
         peers.remove(&self.shared.me);
         for peer in peers {
             let done = match self.life {
                 MemberState::Joining => self.handshake.agreed.contains(&peer),
-                _ => self.handshake.answered.contains(&peer),
+                _ => self.handshake.answered.contains(&peer) && !self.asks_every_voter(),
             };
             if !done {
                 self.send_hello(peer);
@@ -257,21 +316,33 @@ impl Node {
             self.handshake.agreed.insert(from);
             self.try_activate();
         }
-        let remembered = self.peers.of(from);
-        let gossip: Vec<_> = self.peers.0.iter().map(|(&m, &c)| (m, c)).collect();
-        let chosen_through = self.shared.chosen_through;
-        self.send_held(
-            from,
-            Welcome { nonce, remembered, gossip, genesis: digest, full_genesis, chosen_through },
-        );
+        let welcome = Welcome { full_genesis, ..self.welcome(from, nonce, digest) };
+        self.send_held(from, welcome);
     }
 
-    pub(super) fn handle_welcome(&mut self, from: MemberId, welcome: Welcome) {
-        let Welcome { nonce, remembered, gossip, genesis, full_genesis, chosen_through } = welcome;
+    fn welcome(&self, to: MemberId, nonce: u64, genesis: Digest) -> Welcome {
+        Welcome {
+            nonce,
+            remembered: self.peers.of(to),
+            gossip: self.peers.0.iter().map(|(&member, &counters)| (member, counters)).collect(),
+            genesis,
+            full_genesis: None,
+            chosen_through: self.shared.chosen_through,
+            promised: self.promised,
+            last_slot: self.last_slot(),
+        }
+    }
+
+    pub(super) fn handle_welcome(&mut self, from: MemberId, mut welcome: Welcome) {
+        let Welcome { nonce, remembered, genesis, chosen_through, .. } = welcome;
         self.catch_up.note_chosen(from, chosen_through);
         if nonce != self.handshake.nonce {
+            if remembered.incarnation > self.shared.incarnation {
+                self.fence_if_less(from, remembered);
+            }
             return;
         }
+        let full_genesis = welcome.full_genesis.take();
         if let (None, Some((_, digest)), Some(bytes)) = (&self.genesis, self.joined, full_genesis) {
             match Genesis::decode(bytes) {
                 Ok(full) if full.digest() == digest => {
@@ -291,13 +362,8 @@ impl Node {
             return;
         }
         self.fence_if_less(from, remembered);
-        for (member, counters) in gossip {
-            if member == self.shared.me {
-                self.fence_if_less(from, counters);
-            } else {
-                self.peers.remember(&mut self.shared, member, counters);
-            }
-        }
+        self.note_gossip(from, &welcome.gossip);
+        self.note_voter_state(from, &welcome);
         self.handshake.agreed.insert(from);
         self.handshake.answered.insert(from);
         self.try_activate();
@@ -313,9 +379,13 @@ impl Node {
         if !less || out || planted!(IncarnationUnchecked) {
             return;
         }
+        let cause = match self.life == MemberState::Active && remembered.incarnation > shown.incarnation {
+            true => "it has a duplicate identity, was superseded by a running copy of its volume,",
+            false => "it was restored from an older copy",
+        };
         let why = format!(
-            "this disk shows boot {} and write {}, but {by} remembers boot {} and write {}: it was restored from \
-             an older copy and is fenced; replace this member",
+            "this disk shows boot {} and write {}, but {by} remembers boot {} and write {}: {cause} and is \
+             fenced; replace this member",
             shown.incarnation, shown.written, remembered.incarnation, remembered.written
         );
         self.shared.disk.write(Write::Fenced(why.clone()));
@@ -370,7 +440,7 @@ impl Node {
                     true => c.voters().all(|voter| answered.contains(&voter)),
                     false => c.has_quorum(&answered),
                 };
-                if configurations.from(next).all(suffices) {
+                if configurations.from(next).all(suffices) && self.try_adopt_promise() {
                     self.life = MemberState::Active;
                 }
             }

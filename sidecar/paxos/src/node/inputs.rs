@@ -50,7 +50,10 @@ impl Node {
         self.views.close_promises_to(&mut self.shared, member);
         self.pace.forget_served(member);
         self.send_hello(member);
-        if self.proposer.is_some() {
+        if let Some(proposer) = &mut self.proposer {
+            if proposer.diverged_since.is_none() {
+                proposer.probe = None;
+            }
             self.resend_to(now, member);
         }
         if self.election.leader.is_some_and(|b| b.member == member) {
@@ -67,9 +70,7 @@ impl Node {
         if matches!(self.life, MemberState::Fenced(_) | MemberState::Halted(_) | MemberState::Removed) {
             return;
         }
-        // Answer a Hello whatever its counters are: it may be the first message from a disk that was restored
-        // from an old copy.
-        if !self.note_counters(from, counters) && !matches!(message, Message::Hello(_)) {
+        if !self.note_counters(from, counters, &message) {
             return;
         }
         match message {
@@ -115,7 +116,10 @@ impl Node {
                 self.appends.handle_forward_reply(&mut self.shared, reply, self.election.leader);
             }
             Message::ReadPointRequest(request) => self.handle_read_point_request(now, from, request),
-            Message::ReadPoint(point) => self.reads.handle_read_point(&mut self.shared, point),
+            Message::ReadPoint(point) => {
+                let point = self.verify_read_point(point);
+                self.reads.handle_read_point(&mut self.shared, point);
+            }
             Message::HandOver(hand_over) => self.handle_hand_over(now, from, hand_over),
             Message::Retire(retire) => self.handle_retire(retire),
         }
@@ -142,6 +146,7 @@ impl Node {
             Gated::OwnVote(ballot, slot) => self.handle_accepted(now, self.shared.me, ballot, &[slot]),
             Gated::Snapshot(slot) => self.snapshots.note_durable(slot),
             Gated::Lease(span) => self.leases.note_durable(span),
+            Gated::Decided => self.note_decided(),
             Gated::Admin(request, outcome) => {
                 self.shared.output(Output::AdminReply { request, outcome: Ok(outcome) });
             }

@@ -46,6 +46,7 @@ impl Node {
             }
         };
         self.shared.chosen_through = slot;
+        self.shared.record_chain();
         self.catch_up.note_progress();
         self.pace.note_applied(
             bytes.len(),
@@ -81,6 +82,7 @@ impl Node {
             self.proposer.as_mut().filter(|p| p.ballot == ballot && p.start == Start::Proposed(slot));
         if let Some(proposer) = serving {
             proposer.start = Start::Serving(slot);
+            proposer.probe = None;
             // Count the time since the last leader's newest batch, as far as this member saw it pass.
             proposer.stamped = proposer.stamped.or(self.log_time_seen);
             self.shared.notice(Notice::Leading { ballot, epoch: slot });

@@ -8,6 +8,8 @@
 //! | module | rules of docs: protocol.md |
 //! |---|---|
 //! | `identity` | genesis, handshake, fencing, tombstones |
+//! | `successors` | a peer's restart, or a copy beside it |
+//! | `undecided` | a WAL whose last record is unreadable |
 //! | `acceptor` | promises and votes |
 //! | `rows` | the votes and learnt values above the chosen prefix |
 //! | `views` | reading promises and chosen values from the disk |
@@ -27,6 +29,7 @@
 //! | `lease` | grants, and reading under them |
 //! | `snapshots` | taking, serving, fetching, installing |
 //! | `retention` | marks and trims |
+//! | `chains` | the chain at recent slots |
 //! | `divergence` | comparing chains |
 //! | `membership` | changes, retirement, hand-over |
 //! | `own_disk` | a leader that leaves its slow disk |
@@ -38,6 +41,7 @@ mod adopted;
 mod appends;
 mod batches;
 mod catch_up;
+mod chains;
 mod decoded;
 mod disk;
 mod divergence;
@@ -62,6 +66,8 @@ mod retention;
 mod rows;
 mod shared;
 mod snapshots;
+mod successors;
+mod undecided;
 mod views;
 mod wanted;
 
@@ -92,6 +98,8 @@ pub struct Node {
     genesis_confirmed: bool,
     handshake: identity::Handshake,
     peers: identity::Peers,
+    /// Set while this disk may have forgotten its last promises and votes.
+    undecided: Option<undecided::Undecided>,
 
     /// The highest promised ballot; this member answers no lower one. It is durable before any answer is
     /// sent.
@@ -143,6 +151,7 @@ impl Node {
             genesis_confirmed: disk.genesis_confirmed,
             handshake: identity::Handshake::new(now),
             peers: identity::Peers::new(disk.peers),
+            undecided: None,
             promised: if planted!(PromiseForgotten) { Ballot::ZERO } else { disk.promised },
             rows: rows::Rows::default(),
             decoded: decoded::Decoded::default(),
@@ -166,8 +175,12 @@ impl Node {
             next_beat: now,
             genesis: disk.genesis,
         };
+        node.shared.record_chain();
         node.load_rows(disk.rows, disk.chosen_through);
         node.shared.disk.note_loaded(node.shared.chosen_through);
+        if disk.undecided {
+            node.start_undecided();
+        }
         node.start_life(disk.tombstone.is_some(), disk.fenced);
         node.reset_election_timer(now);
         Ok(node)
@@ -218,6 +231,7 @@ impl Node {
     pub fn poll_output(&mut self, now: Instant) -> Option<Output> {
         self.clock = self.clock.max(now);
         if !self.shared.has_output() && !self.halted {
+            self.try_decide();
             self.drive(now);
             self.flush_disk(now);
         }

@@ -2,7 +2,7 @@
 //! rules 2 and 3).
 
 use super::Node;
-use super::proposer::Start;
+use super::proposer::{Proposer, Start};
 use crate::messages::{Prepare, Promise, PromiseMore, ViewId};
 use crate::row::Row;
 use crate::storage::Gated;
@@ -27,13 +27,15 @@ impl Node {
         let rows: Vec<Row> = self.rows.all().cloned().collect();
         let (trim, chosen_through, me) =
             (self.shared.trim_through, self.shared.chosen_through, self.shared.me);
+        self.note_promise_flag(me, ballot, self.undecided.is_some());
         self.complete_promise(now, me, ballot, trim, chosen_through, rows);
     }
 
     pub(super) fn handle_promise(&mut self, now: Instant, from: MemberId, promise: Promise) {
         let Some(cluster) = self.shared.cluster else { return };
         let bounds = self.shared.bounds;
-        let Promise { ballot, from: first, view, chunk, last, trim_through, chosen_through, rows } = promise;
+        let Promise { ballot, from: first, view, chunk, last, trim_through, chosen_through, rows, undecided } =
+            promise;
         let Some(proposer) = self.proposer.as_mut().filter(|p| p.ballot == ballot) else { return };
         if proposer.promised.contains_key(&from) || rows.iter().any(|row| !row.is_intact(cluster)) {
             return;
@@ -63,6 +65,7 @@ impl Node {
                 // valid.
                 return self.catch_up.note_chosen(from, chosen_through);
             }
+            self.note_promise_flag(from, ballot, undecided);
             self.complete_promise(now, from, ballot, trim_through, chosen_through, rows);
         } else {
             self.shared.send(from, PromiseMore { ballot, view, chunk: chunk + 1 });
@@ -80,6 +83,18 @@ impl Node {
                 .values()
                 .any(|part| now.since(part.touched) < timeout + self.shared.bounds.transit(part.expected))
         })
+    }
+
+    /// Records that a complete promise may lack forgotten votes. That matters only until LeaderStart is proposed,
+    /// since later reports are not used.
+    fn note_promise_flag(&mut self, from: MemberId, ballot: Ballot, undecided: bool) {
+        let recovers = |p: &Proposer| matches!(p.start, Start::Preparing | Start::Recovering);
+        if let Some(proposer) = self.proposer.as_mut().filter(|p| p.ballot == ballot && recovers(p))
+            && undecided
+            && !planted!(UndecidedPromiseCounts)
+        {
+            proposer.undecided.insert(from);
+        }
     }
 
     fn complete_promise(

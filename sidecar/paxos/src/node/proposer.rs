@@ -9,7 +9,8 @@ use super::phase_one::PartialPromise;
 use super::pipeline::Pipeline;
 use super::reads::LeaderReads;
 use super::retention::{Holders, Housekeeping};
-use crate::messages::Accept;
+use crate::configuration::Configuration;
+use crate::messages::{Accept, ChainPoint};
 use crate::row::{self, Row};
 use crate::storage::Gated;
 use crate::types::{Ballot, Instant, MemberId, Slot, Time};
@@ -51,6 +52,8 @@ pub(super) struct Proposer {
     pub(super) partial: BTreeMap<MemberId, PartialPromise>,
     /// Members whose promise is complete, with their trim points.
     pub(super) promised: BTreeMap<MemberId, Slot>,
+    /// Those of them that may have forgotten votes; empty once LeaderStart is proposed.
+    pub(super) undecided: BTreeSet<MemberId>,
     /// From complete promises: the row with the highest ballot for each slot.
     pub(super) reports: BTreeMap<Slot, Row>,
     /// For each slot, the members that reported a value that this member cannot read.
@@ -81,8 +84,10 @@ pub(super) struct Proposer {
     pub(super) stamped: Option<Instant>,
     /// The time of the newest entries proposed under this ballot.
     pub(super) entry_time: Time,
-    /// When the members' chains were first seen to differ.
-    pub(super) diverged_since: Option<Instant>,
+    /// When and at which slot the members' chains were first seen to differ, until a quorum agrees.
+    pub(super) diverged_since: Option<(Instant, Slot)>,
+    /// The recent chain that heartbeats ask members to compare, and when it was picked.
+    pub(super) probe: Option<(Instant, ChainPoint)>,
     pub(super) own_disk: OwnDisk,
 }
 
@@ -96,6 +101,7 @@ impl Proposer {
             start: Start::Preparing,
             partial: BTreeMap::new(),
             promised: BTreeMap::new(),
+            undecided: BTreeSet::new(),
             reports: BTreeMap::new(),
             unreadable: BTreeMap::new(),
             withheld: Slot(0),
@@ -116,6 +122,7 @@ impl Proposer {
             stamped: None,
             entry_time: Time(0),
             diverged_since: None,
+            probe: None,
             own_disk: OwnDisk::new(now),
         }
     }
@@ -133,6 +140,16 @@ impl Proposer {
     /// trim point.
     pub(super) fn promisers(&self, chosen_through: Slot) -> BTreeSet<MemberId> {
         self.promised.iter().filter(|(_, trim)| **trim <= chosen_through).map(|(m, _)| *m).collect()
+    }
+
+    /// Whether phase 1 is complete for a configuration. The promise of a member that may have forgotten a vote
+    /// counts only together with those of all voters, among which is every intact copy of that vote.
+    fn is_promised_by(&self, configuration: &Configuration, chosen_through: Slot) -> bool {
+        let mut promisers = self.promisers(chosen_through);
+        if configuration.voters().any(|voter| !promisers.contains(&voter)) {
+            promisers.retain(|member| !self.undecided.contains(member));
+        }
+        configuration.has_quorum(&promisers)
     }
 
     /// Records that a slot is proposed.
@@ -194,8 +211,7 @@ impl Node {
         let next = self.shared.chosen_through.next();
         let Some(proposer) = self.proposer.as_mut().filter(|p| !p.is_leading()) else { return };
         let Some(system) = &self.shared.system else { return };
-        let promisers = proposer.promisers(self.shared.chosen_through);
-        if !system.configurations.at(next).has_quorum(&promisers) {
+        if !proposer.is_promised_by(system.configurations.at(next), self.shared.chosen_through) {
             return;
         }
         proposer.start = Start::Recovering;
@@ -230,8 +246,7 @@ impl Node {
             return false;
         }
         // Phase 1 for a slot needs a quorum of the slot's own configuration.
-        let promisers = proposer.promisers(chosen_through);
-        if !system.configurations.at(slot).has_quorum(&promisers) {
+        if !proposer.is_promised_by(system.configurations.at(slot), chosen_through) {
             return false;
         }
         if self.rows.get(slot).is_some_and(|row| row.chosen) {
@@ -267,14 +282,16 @@ impl Node {
             Start::Recovering => {
                 // LeaderStart settles the calls of every earlier ballot. So everything that recovery proposed
                 // must be applied first, and every known configuration must have promised.
-                let promisers = proposer.promisers(self.shared.chosen_through);
-                let covered = system.configurations.from(slot).all(|c| c.has_quorum(&promisers));
+                let chosen_through = self.shared.chosen_through;
+                let covered =
+                    system.configurations.from(slot).all(|c| proposer.is_promised_by(c, chosen_through));
                 if slot != self.shared.chosen_through.next() || !covered {
                     return false;
                 }
                 proposer.start = Start::Proposed(slot);
                 proposer.reports.clear();
                 proposer.unreadable.clear();
+                proposer.undecided.clear();
                 let ballot = proposer.ballot;
                 self.propose(now, Value::LeaderStart { ballot }.encode());
                 true

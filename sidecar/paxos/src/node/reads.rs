@@ -109,6 +109,9 @@ impl Reads {
 
     /// Answers the reads whose read point is applied.
     pub(super) fn answer_ready(&mut self, shared: &mut Shared) {
+        if shared.chains.differs() && !planted!(ChainNotCompared) {
+            return;
+        }
         let index = shared.system.as_ref().map(|s| s.last_index).unwrap_or_default();
         while let Some(entry) = self.ready_at.first_entry() {
             if *entry.key() > shared.chosen_through {
@@ -229,7 +232,7 @@ impl Node {
             let request = self.reads.ask(now, leader);
             return self.shared.send(leader.member, ReadPointRequest { request, ballot: leader });
         }
-        let leased = self.has_lease(now);
+        let leased = self.has_lease(now) && !self.is_chain_disputed();
         let ready = |p: &&mut Proposer| p.is_serving() || planted!(ReadBeforeStart);
         let Some(proposer) = self.proposer.as_mut().filter(ready) else { return };
         self.reads.ask(now, leader);
@@ -252,14 +255,14 @@ impl Node {
         from: MemberId,
         ReadPointRequest { request, ballot }: ReadPointRequest,
     ) {
-        let leased = self.has_lease(now);
+        let leased = self.has_lease(now) && !self.is_chain_disputed();
         let point = self.shared.chosen_through;
         let ready = |p: &&mut Proposer| p.ballot == ballot && (p.is_serving() || planted!(ReadBeforeStart));
         match self.proposer.as_mut().filter(ready) {
-            None => self.shared.send(from, ReadPoint { request, slot: None }),
+            None => self.shared.send(from, ReadPoint { request, slot: None, chain: None }),
             Some(_) if leased => {
                 self.reads.under_lease += 1;
-                self.shared.send(from, ReadPoint { request, slot: Some(point) });
+                self.send_read_point(from, request, point);
             }
             Some(proposer) => {
                 proposer.queue_read(point, Reader::Peer(from, request));
@@ -274,14 +277,16 @@ impl Node {
         let Some(system) = &self.shared.system else { return };
         let configuration = system.configurations.at(self.shared.chosen_through.next());
         let confirmed = proposer.confirmed_round(self.shared.me, configuration);
-        let ready = proposer.reads.take_confirmed(confirmed);
+        // While chains differ, this leader's log may be the wrong one.
+        let disputed = proposer.diverged_since.is_some();
+        let ready = if disputed { Vec::new() } else { proposer.reads.take_confirmed(confirmed) };
         if proposer.reads.want_round(confirmed, proposer.sequence) {
             self.send_heartbeats(now);
         }
         for (point, reader) in ready {
             match reader {
                 Reader::Own => self.reads.note_point(&mut self.shared, point),
-                Reader::Peer(to, request) => self.shared.send(to, ReadPoint { request, slot: Some(point) }),
+                Reader::Peer(to, request) => self.send_read_point(to, request, point),
             }
         }
     }
@@ -297,7 +302,7 @@ impl Node {
             })
             .collect();
         for (to, request) in peers {
-            self.shared.send(to, ReadPoint { request, slot: None });
+            self.shared.send(to, ReadPoint { request, slot: None, chain: None });
         }
         if self.reads.asked.is_some_and(|(_, _, ballot)| ballot.member == self.shared.me) {
             self.reads.ask_again();

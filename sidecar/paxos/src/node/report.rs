@@ -46,6 +46,7 @@ impl Node {
             waiting_appends: self.appends.len(),
             unwritten_bytes: self.shared.disk.backlog(),
             disk_hangs: self.shared.disk.is_stalled(now, DISK_HANGS),
+            undecided: self.awaited_voters(),
         }
     }
 

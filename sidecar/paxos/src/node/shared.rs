@@ -1,6 +1,7 @@
 //! The state that all modules of a [`super::Node`] use. Each module has its own state besides; its methods get
 //! this one.
 
+use super::chains::Chains;
 use super::disk::Disk;
 use super::random::Random;
 use crate::codec::DecodeError;
@@ -28,6 +29,7 @@ pub(super) struct Shared {
     pub(super) system: Option<SystemState>,
     pub(super) chosen_through: Slot,
     pub(super) trim_through: Slot,
+    pub(super) chains: Chains,
 
     /// Election timing that overrides the log's.
     pub(super) election_override: Option<ElectionSettings>,
@@ -59,6 +61,7 @@ impl Shared {
             full_disks: BTreeSet::new(),
             chosen_through: system.as_ref().map_or(Slot(0), |s| s.applied),
             trim_through: disk.trim_through,
+            chains: Chains::default(),
             system,
             election_override: None,
             bounds: Bounds::default(),
@@ -77,6 +80,13 @@ impl Shared {
     /// The replicated state of a member that has a genesis; callers run only then.
     pub(super) fn state(&self) -> &SystemState {
         self.system.as_ref().expect("rooms behind the envelope check are reached with a genesis only")
+    }
+
+    /// Records the chain of the replicated state, after each change of its applied slot.
+    pub(super) fn record_chain(&mut self) {
+        if let Some(system) = &self.system {
+            self.chains.record(system);
+        }
     }
 
     /// Number of slots above the chosen prefix for which a member takes Accepts. It bounds memory; later

@@ -413,6 +413,7 @@ impl Node {
         self.log_time_seen = Some(self.clock);
         (self.shared.chosen_through, self.shared.trim_through) = (slot, slot);
         self.shared.system = Some(system);
+        self.shared.record_chain();
         self.rows.note_installed(slot);
         if planted!(InstallLowersPromised) {
             self.promised = crate::types::Ballot::ZERO;

@@ -24,6 +24,8 @@ pub(super) enum ViewUse {
         chunk: u32,
         next: Slot,
         reading: bool,
+        /// Whether the view may lack votes that this member has forgotten.
+        undecided: bool,
     },
     /// Answers a learn request.
     Learn { to: MemberId, request: LearnRequest },
@@ -162,7 +164,9 @@ impl Node {
             return;
         }
         self.views.close_promises_to(&mut self.shared, to);
-        let purpose = ViewUse::Promise { to, ballot, from, chosen, chunk: 0, next: from, reading: true };
+        let undecided = self.undecided.is_some();
+        let purpose =
+            ViewUse::Promise { to, ballot, from, chosen, chunk: 0, next: from, reading: true, undecided };
         let bytes = self.shared.bounds.chunk;
         self.views.open(&mut self.shared, now, from, bytes, purpose);
     }
@@ -247,11 +251,12 @@ impl Node {
         let trim_through = self.shared.trim_through;
         let still_promised = self.promised;
         let open = self.views.open.get(&view).map(|view| &view.purpose);
-        let Some(&ViewUse::Promise { next, chosen, ballot, .. }) = open else { return };
+        let Some(&ViewUse::Promise { next, chosen, ballot, undecided, .. }) = open else { return };
         let missing = self.first_missing(next, &rows, last, chosen);
         let missing = missing.or_else(|| self.lost_vote(next, &rows, last, ballot));
         let Some(open) = self.views.open.get_mut(&view) else { return };
-        let ViewUse::Promise { to, ballot, from, chosen, chunk, next, reading } = &mut open.purpose else {
+        let ViewUse::Promise { to, ballot, from, chosen, chunk, next, reading, .. } = &mut open.purpose
+        else {
             return;
         };
         let (to, ballot, from, chosen_through, number) = (*to, *ballot, *from, *chosen, *chunk);
@@ -279,6 +284,9 @@ impl Node {
             self.note_taken(now, ballot, sent);
         }
         let chunk = number;
-        self.shared.emit(to, Promise { ballot, from, view, chunk, last, trim_through, chosen_through, rows });
+        self.shared.emit(
+            to,
+            Promise { ballot, from, view, chunk, last, trim_through, chosen_through, rows, undecided },
+        );
     }
 }

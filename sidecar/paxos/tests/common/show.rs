@@ -207,6 +207,7 @@ fn write(write: &Write) -> Option<String> {
         Write::Joined { .. } => "cluster to join".into(),
         Write::GenesisConfirmed => "genesis confirmed".into(),
         Write::Tombstone { version, .. } => format!("tombstone by version {version}"),
+        Write::Undecided(undecided) => format!("undecided {undecided}"),
         Write::Fenced(_) => "fence".into(),
         Write::Snapshot { slot, .. } => format!("snapshot {slot:?}"),
         Write::Trim { through } => format!("trim {through:?}"),

@@ -9,6 +9,7 @@ fn main() {
         view: ViewId(1),
         chunk: 0,
         last: true,
+        undecided: false,
         trim_through: Slot(0),
         chosen_through: Slot(0),
         rows: Vec::new(),

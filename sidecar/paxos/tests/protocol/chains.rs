@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use synod_paxos::status::{MemberState, Role};
 use synod_paxos::system::SystemState;
+use synod_paxos::{Consistency, Input, Message, Output, RequestId};
 
 /// Founders that compare chains every four slots. The members in `differing` have a state that does not match
 /// the log.
@@ -86,4 +87,57 @@ fn members_that_agree_are_left_alone() {
         assert_eq!(lab.status(n).state, MemberState::Active);
     }
     assert!(lab.seat(1).node.system().unwrap().chain_points.len() > 1);
+}
+
+/// Member 1 alone has chosen the entries 2 and 3, which a quorum has forgotten and replaced. It has restarted and
+/// is not connected yet. No replicated chain point is near.
+fn with_forked_log() -> Lab {
+    let mut lab = Lab::new(3, |_, _| {});
+    lab.campaign(1);
+    lab.settle();
+    lab.input(1, append(1, None, "common"));
+    beats(&mut lab, 8);
+    let earlier = [2, 3].map(|n| lab.seat(n).disk.clone());
+    for request in [2, 3] {
+        lab.input(1, append(request, None, "only at 1"));
+        lab.settle();
+    }
+    beats(&mut lab, 8);
+    (1..=3).for_each(|n| lab.crash(n));
+    lab.seat(1).disk.peers.clear();
+    for disk in earlier {
+        let n = disk.member.0;
+        lab.seat(n).disk = disk;
+        lab.restart(n);
+    }
+    beats(&mut lab, 60);
+    for request in [4, 5] {
+        lab.input(2, append(request, None, "new"));
+        beats(&mut lab, 2);
+    }
+    lab.restart(1);
+    lab
+}
+
+#[test]
+fn a_forked_member_is_fenced_when_it_connects_and_names_its_own_entries() {
+    let mut lab = with_forked_log();
+    beats(&mut lab, 4);
+    let MemberState::Fenced(why) = lab.status(1).state else { panic!("{:?}", lab.status(1).state) };
+    assert!(why.contains(MemberState::DIVERGED) && why.contains("its entries 2 to "), "{why}");
+}
+
+#[test]
+fn a_forked_member_answers_no_linearizable_read_before_it_is_fenced() {
+    let mut lab = with_forked_log();
+    lab.settle();
+    lab.input(1, Input::Read { request: RequestId(9), consistency: Consistency::Linearizable });
+    for _ in 0..20 {
+        lab.pass(Duration::from_millis(100));
+        lab.running().into_iter().for_each(|n| lab.sync(n));
+        while lab.deliver(|mail| !matches!(mail.message, Message::Diverged(_))) {}
+    }
+    assert!(lab.log.iter().any(|line| line.contains("ReadPoint")), "the read has its read point");
+    let is_answer = |output: &Output| matches!(output, Output::ReadReady { outcome: Ok(_), .. });
+    assert!(!lab.seat(1).other.iter().any(is_answer));
 }

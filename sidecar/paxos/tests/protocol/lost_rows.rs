@@ -180,6 +180,7 @@ fn a_promise_that_lacks_a_chosen_row_does_not_count() {
         view: synod_paxos::messages::ViewId(1),
         chunk: 0,
         last: true,
+        undecided: false,
         trim_through: Slot(0),
         chosen_through: Slot(1),
         rows: Vec::new(),

@@ -2,6 +2,7 @@
 
 mod catch_up;
 mod chains;
+mod copies;
 mod damaged_snapshots;
 mod evidence;
 mod forwarding;
@@ -17,6 +18,7 @@ mod slow_disks;
 mod slow_links;
 mod snapshots;
 mod timing;
+mod undecided;
 mod unreadable;
 
 use crate::common::lab::{Lab, accepted, ballot, m};

@@ -21,6 +21,7 @@ fn promise(ballot: synod_paxos::Ballot, trim: u64, chosen: u64, rows: Vec<Row>) 
         trim_through: Slot(trim),
         chosen_through: Slot(chosen),
         rows,
+        undecided: false,
     })
 }
 
@@ -343,7 +344,7 @@ fn a_read_point_for_an_earlier_life_is_no_answer() {
         Message::ReadPointRequest(ReadPointRequest { request, .. }) => Some(*request),
         _ => None,
     });
-    let late = ReadPoint { request: asked.unwrap(), slot: Some(lab.status(1).chosen_through) };
+    let late = ReadPoint { request: asked.unwrap(), slot: Some(lab.status(1).chosen_through), chain: None };
     lab.mail.clear();
     lab.crash(2);
     lab.restart(2);

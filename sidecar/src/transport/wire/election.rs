@@ -79,6 +79,7 @@ impl OnWire for Promise {
             trim_through: self.trim_through.0,
             chosen_through: self.chosen_through.0,
             rows: self.rows.iter().map(row_out).collect(),
+            undecided: self.undecided,
         }
     }
 
@@ -89,6 +90,7 @@ impl OnWire for Promise {
             view: ViewId(m.view),
             chunk: m.chunk,
             last: m.last,
+            undecided: m.undecided,
             trim_through: slot(m.trim_through)?,
             chosen_through: slot(m.chosen_through)?,
             rows: rows(m.rows)?,

@@ -1,9 +1,9 @@
 //! The handshake.
 
-use super::parts::{counters, counters_out, digest, digest_out, slot};
+use super::parts::{ballot, ballot_out, counters, counters_out, digest, digest_out, gossip, slot};
 use super::{Malformed, OnWire};
 use synod_paxos::MemberId;
-use synod_paxos::messages::{Counters, Hello, Welcome};
+use synod_paxos::messages::{Hello, Welcome};
 use synod_proto::peer::v1 as peer;
 
 impl OnWire for Hello {
@@ -34,6 +34,8 @@ impl OnWire for Welcome {
             genesis_digest: digest_out(self.genesis),
             genesis: self.full_genesis.clone().unwrap_or_default(),
             chosen_through: self.chosen_through.0,
+            promised: Some(ballot_out(self.promised)),
+            last_slot: self.last_slot.0,
         }
     }
 
@@ -45,10 +47,9 @@ impl OnWire for Welcome {
             genesis: digest(&m.genesis_digest)?,
             full_genesis: Some(m.genesis).filter(|genesis| !genesis.is_empty()),
             chosen_through: slot(m.chosen_through)?,
+            // The previous version sends none, and no member of its log is undecided.
+            promised: ballot(m.promised.or(Some(Default::default())))?,
+            last_slot: slot(m.last_slot)?,
         })
     }
-}
-
-fn gossip(wire: &peer::PeerCounter) -> Result<(MemberId, Counters), Malformed> {
-    Ok((MemberId(wire.member), counters(wire)?))
 }

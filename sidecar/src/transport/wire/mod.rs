@@ -145,7 +145,7 @@ mod tests {
                     ..Default::default()
                 }),
                 Wire::LearnRequest(peer::LearnRequest { from: number, ..Default::default() }),
-                Wire::ReadPoint(peer::ReadPoint { request: 1, slot: Some(number) }),
+                Wire::ReadPoint(peer::ReadPoint { request: 1, slot: Some(number), chain: None }),
                 Wire::Retire(peer::Retire { version: number, slot: 4 }),
             ]
         };
@@ -212,6 +212,7 @@ mod tests {
             chain: None,
             source: None,
             taken: Some((Incarnation(3), 8)),
+            counters: Vec::new(),
         };
         assert_eq!(incoming.message, Message::Heartbeat(expected));
     }

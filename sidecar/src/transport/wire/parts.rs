@@ -78,6 +78,10 @@ pub(super) fn counters(wire: &peer::PeerCounter) -> Result<Counters, Malformed> 
     Ok(Counters { incarnation: Incarnation(incarnation), written: WriteCounter(written) })
 }
 
+pub(super) fn gossip(wire: &peer::PeerCounter) -> Result<(MemberId, Counters), Malformed> {
+    Ok((MemberId(wire.member), counters(wire)?))
+}
+
 pub(super) fn hash_out(hash: u128) -> Bytes {
     Bytes::copy_from_slice(&hash.to_le_bytes())
 }

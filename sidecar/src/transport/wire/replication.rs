@@ -1,6 +1,6 @@
 //! Phase 2, and the heartbeats of a leader.
 
-use super::parts::{ballot, ballot_out, chain, chain_out, count, nanos, slot};
+use super::parts::{ballot, ballot_out, chain, chain_out, count, counters_out, gossip, nanos, slot};
 use super::{Malformed, OnWire};
 use std::time::Duration;
 use synod_paxos::messages::{Accept, Accepted, AlreadyChosen, Diverged, Heartbeat, HeartbeatReply};
@@ -76,6 +76,11 @@ impl OnWire for Heartbeat {
             chain: self.chain.map(chain_out),
             source: self.source.map(|member| member.0),
             taken: self.taken.map(taken_out),
+            counters: self
+                .counters
+                .iter()
+                .map(|(member, counters)| counters_out(*member, *counters))
+                .collect(),
         }
     }
 
@@ -89,6 +94,7 @@ impl OnWire for Heartbeat {
             chain: m.chain.as_ref().map(chain).transpose()?,
             source: m.source.map(MemberId),
             taken: m.taken.map(taken).transpose()?,
+            counters: m.counters.iter().map(gossip).collect::<Result<_, _>>()?,
         })
     }
 }
@@ -132,6 +138,7 @@ impl OnWire for Diverged {
         peer::Diverged {
             at: Some(chain_out(self.at)),
             agreed: self.agreed.iter().map(|member| member.0).collect(),
+            history: self.history.iter().copied().map(chain_out).collect(),
         }
     }
 
@@ -139,6 +146,7 @@ impl OnWire for Diverged {
         Ok(Diverged {
             at: chain(&m.at.ok_or(Malformed("chain point"))?)?,
             agreed: m.agreed.into_iter().map(MemberId).collect(),
+            history: m.history.iter().map(chain).collect::<Result<_, _>>()?,
         })
     }
 }

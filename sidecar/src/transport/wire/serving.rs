@@ -1,6 +1,6 @@
 //! Clients' calls and reads on their way to the leader, hand-over and retirement.
 
-use super::parts::{ballot, ballot_out, count, slot};
+use super::parts::{ballot, ballot_out, chain, chain_out, count, slot};
 use super::{Malformed, OnWire};
 use synod_paxos::messages::{
     Forward, ForwardOutcome, ForwardReply, HandOver, ReadPoint, ReadPointRequest, Retire,
@@ -69,11 +69,19 @@ impl OnWire for ReadPoint {
     type Wire = peer::ReadPoint;
 
     fn to_wire(&self) -> peer::ReadPoint {
-        peer::ReadPoint { request: self.request.0, slot: self.slot.map(|slot| slot.0) }
+        peer::ReadPoint {
+            request: self.request.0,
+            slot: self.slot.map(|slot| slot.0),
+            chain: self.chain.map(chain_out),
+        }
     }
 
     fn from_wire(m: peer::ReadPoint) -> Result<ReadPoint, Malformed> {
-        Ok(ReadPoint { request: RequestId(m.request), slot: m.slot.map(slot).transpose()? })
+        Ok(ReadPoint {
+            request: RequestId(m.request),
+            slot: m.slot.map(slot).transpose()?,
+            chain: m.chain.as_ref().map(chain).transpose()?,
+        })
     }
 }
 

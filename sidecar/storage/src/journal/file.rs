@@ -1,19 +1,21 @@
 //! The journal's two files. They are written alternately, each from its beginning, and never grow.
 
-use super::record::{self, BLOCK, Entry};
+use super::Position;
+use super::record::{self, Entry};
+use super::sector::{self, BLOCK, Layout};
+use super::witness::{self, Witness};
 use crate::StorageError;
 use crate::files::{Files, explain_io};
-use bytes::Bytes;
 use redb::StorageBackend;
-use std::collections::BTreeMap;
+use synod_paxos::WriteCounter;
 
-const NAMES: [&str; 2] = ["journal-0", "journal-1"];
-/// Number of bytes per write when a file is created.
-const ZEROS: usize = 1 << 20;
+pub(super) const NAMES: [&str; 2] = ["journal-0", "journal-1"];
+/// Number of blocks per write when a file is created.
+const FILL_BLOCKS: usize = 256;
 
 /// Whether a file belongs to a journal.
 pub(crate) fn is_name(name: &str) -> bool {
-    NAMES.contains(&name)
+    NAMES.contains(&name) || name == witness::NAME
 }
 
 /// One of the files.
@@ -28,6 +30,8 @@ struct File {
 #[derive(Debug)]
 pub(crate) struct Journal {
     files: [File; 2],
+    witness: Box<dyn StorageBackend>,
+    layout: Layout,
     /// The length of each file, in bytes.
     length: u64,
     /// The file that is written, and the offset of its next record.
@@ -36,41 +40,63 @@ pub(crate) struct Journal {
     key: u64,
     /// The number of the last record.
     sequence: u64,
+    /// Buffers for a record, and for its sectors.
     space: Vec<u8>,
+    sectors: Vec<u8>,
 }
 
 impl Journal {
-    /// Opens the files, and creates those that are missing or have another length. New files are filled with
-    /// zeros and made durable before they are used, so that a write changes only their content.
-    pub(crate) fn open(files: &dyn Files, length: u64, key: u64) -> Result<Journal, StorageError> {
+    /// Opens the files, and creates those that are missing, damaged or have another length. New files are filled
+    /// and made durable before they are used, so that a write changes only their content.
+    pub(crate) fn open(
+        files: &dyn Files,
+        length: u64,
+        Position { key, layout, .. }: Position,
+    ) -> Result<Journal, StorageError> {
         let explain = |error| explain_io(files.place(), error);
         let there = files.list().map_err(explain)?;
-        let mut made = false;
-        let mut open = |name: &str| -> std::io::Result<File> {
-            if there.iter().any(|found| found == name) {
-                let file = files.open(name, true)?;
-                if file.len()? == length {
-                    return Ok(File { file, last: 0 });
+        let exists = |name: &str| there.iter().any(|found| found == name);
+        let mut made = !exists(witness::NAME);
+        let mut open = |number: usize| -> std::io::Result<File> {
+            let found = exists(NAMES[number]).then(|| files.open(NAMES[number], true)).transpose()?;
+            let file = match found.filter(|file| is_reusable(&**file, number, length, layout)) {
+                Some(file) => file,
+                None => {
+                    made = true;
+                    create(files, number, length, layout)?
                 }
-            }
-            made = true;
-            let file = files.create(name)?;
-            file.set_len(length)?;
-            let zeros = vec![0; ZEROS.min(length as usize)];
-            for from in (0..length).step_by(zeros.len()) {
-                let part = zeros.len().min((length - from) as usize);
-                file.write(from, &zeros[..part])?;
+            };
+            if layout == Layout::Sectors {
+                let header = sector::header(number, length, key);
+                file.write(0, layout.encode(&header, (number, 0), &mut Vec::new()))?;
             }
             file.sync_data()?;
             Ok(File { file, last: 0 })
         };
-        let opened = (open(NAMES[0]).map_err(explain)?, open(NAMES[1]).map_err(explain)?);
+        let opened = [open(0).map_err(explain)?, open(1).map_err(explain)?];
+        let open_witness = || {
+            let name = witness::NAME;
+            let file = if exists(name) { files.open(name, true) } else { files.create(name) }?;
+            Witness { sequence: 0, written: WriteCounter(0) }.write(&*file, key)?;
+            file.sync_data().map(|()| file)
+        };
+        let witness = open_witness().map_err(explain)?;
         if made {
             files.sync().map_err(explain)?;
         }
         NAMES.iter().for_each(|name| files.drop_cached(name));
-        let files = [opened.0, opened.1];
-        Ok(Journal { files, length, current: 0, at: 0, key, sequence: 0, space: Vec::new() })
+        Ok(Journal {
+            files: opened,
+            witness,
+            layout,
+            length,
+            current: 0,
+            at: layout.start(),
+            key,
+            sequence: 0,
+            space: Vec::new(),
+            sectors: Vec::new(),
+        })
     }
 
     /// Whether both files already exist in full length.
@@ -86,11 +112,6 @@ impl Journal {
         NAMES.iter().for_each(|name| drop(files.remove(name)));
     }
 
-    /// The key in the journal's records.
-    pub(crate) fn key(&self) -> u64 {
-        self.key
-    }
-
     /// The number of the last record.
     pub(crate) fn sequence(&self) -> u64 {
         self.sequence
@@ -104,67 +125,56 @@ impl Journal {
     /// Makes an entry durable with one write and one sync. Returns false if the journal is full until more of
     /// its records are in the database; `moved` is the last one that is.
     pub(crate) fn append(&mut self, entry: &Entry, moved: u64) -> std::io::Result<bool> {
-        record::write(entry, self.key, self.sequence + 1, &mut self.space);
-        if self.at + self.space.len() as u64 > self.length {
+        let block_content = self.layout.block_content();
+        record::write(entry, (self.key, self.sequence + 1), block_content, &mut self.space);
+        let size = (self.space.len() / block_content * BLOCK) as u64;
+        if self.at + size > self.length {
             let next = 1 - self.current;
             if self.files[next].last > moved && !planted!(JournalReusedEarly) {
                 return Ok(false);
             }
-            (self.current, self.at) = (next, 0);
+            (self.current, self.at) = (next, self.layout.start());
         }
         let file = &mut self.files[self.current];
-        file.file.write(self.at, &self.space)?;
+        file.file
+            .write(self.at, self.layout.encode(&self.space, (self.current, self.at), &mut self.sectors))?;
         file.file.sync_data()?;
         self.sequence += 1;
         file.last = self.sequence;
-        self.at += self.space.len() as u64;
+        self.at += size;
+        Witness { sequence: self.sequence, written: entry.written }.write(&*self.witness, self.key)?;
         Ok(true)
     }
 }
 
-/// Returns the entries after record `moved` that were made durable under `key`, in order.
-///
-/// # Errors
-/// Returns an error if a file cannot be read, or if a record before an intact one is missing: that is damage,
-/// not a torn write at the end.
-pub(super) fn read(files: &dyn Files, key: u64, moved: u64) -> Result<Vec<Entry>, StorageError> {
-    let mut found = BTreeMap::new();
-    for name in NAMES {
-        let explain = |error: std::io::Error| match error.kind() {
-            std::io::ErrorKind::NotFound => StorageError::file(files, name, "it is missing"),
-            _ => explain_io(files.place(), error),
-        };
-        let file = files.open(name, false).map_err(explain)?;
-        let length = usize::try_from(file.len().map_err(explain)?).unwrap_or(usize::MAX);
-        let mut bytes = vec![0; length];
-        file.read(0, &mut bytes).map_err(explain)?;
-        let bytes = Bytes::from(bytes);
-        let mut at = 0;
-        while at < length {
-            // After the newest records there may be older ones, or a part of one, so look for a record at
-            // every block.
-            match record::read(&bytes.slice(at..), key) {
-                Some(record) => {
-                    at += record.length;
-                    found.insert(record.sequence, (name, record));
-                }
-                None => at += BLOCK,
-            }
-        }
+/// Returns all bytes of a file.
+pub(super) fn read_all(file: &dyn StorageBackend) -> std::io::Result<Vec<u8>> {
+    let mut bytes = vec![0; usize::try_from(file.len()?).map_err(std::io::Error::other)?];
+    file.read(0, &mut bytes)?;
+    Ok(bytes)
+}
+
+/// Whether a file of an earlier run has the right length and no invalid sector.
+fn is_reusable(file: &dyn StorageBackend, number: usize, length: u64, layout: Layout) -> bool {
+    let is_valid = || read_all(file).is_ok_and(|bytes| layout.decode(bytes, number).1.is_empty());
+    file.len().is_ok_and(|found| found == length) && (layout == Layout::Plain || is_valid())
+}
+
+/// Creates a file of empty blocks, without a sync.
+fn create(
+    files: &dyn Files,
+    number: usize,
+    length: u64,
+    layout: Layout,
+) -> std::io::Result<Box<dyn StorageBackend>> {
+    let file = files.create(NAMES[number])?;
+    file.set_len(length)?;
+    let blocks = length as usize / BLOCK;
+    let (zeros, mut sectors) = (vec![0; FILL_BLOCKS.min(blocks) * layout.block_content()], Vec::new());
+    for first in (0..blocks).step_by(FILL_BLOCKS) {
+        let content = &zeros[..FILL_BLOCKS.min(blocks - first) * layout.block_content()];
+        let at = (first * BLOCK) as u64;
+        file.write(at, layout.encode(content, (number, at), &mut sectors))?;
     }
-    let mut entries = Vec::new();
-    let mut last = moved;
-    if planted!(RecordSkipped) {
-        found.remove(&(moved + 1));
-        last += 1;
-    }
-    for (sequence, (name, record)) in found.split_off(&(moved + 1)) {
-        if sequence != last + 1 && !planted!(RecordGapIgnored) {
-            let why = format!("record {} is missing in front of {sequence}", last + 1);
-            return Err(StorageError::file(files, name, why));
-        }
-        last = sequence;
-        entries.push(record.entry().map_err(|error| StorageError::file(files, name, error))?);
-    }
-    Ok(entries)
+    Ok(file)
 }

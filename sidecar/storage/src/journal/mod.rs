@@ -14,6 +14,9 @@
 mod file;
 mod recent;
 mod record;
+mod replay;
+mod sector;
+mod witness;
 
 use crate::contents::Mark;
 use crate::files::{Files, explain_io};
@@ -29,6 +32,8 @@ use synod_paxos::{Index, Slot, Storage, Write, WriteCounter};
 pub(crate) use file::is_name;
 pub(crate) use recent::{Recent, Rows};
 pub(crate) use record::Entry;
+pub(crate) use replay::{GAP, OnCorruption, replay};
+pub(crate) use sector::Layout;
 
 /// How long a record waits for others before it is moved.
 const GATHER: Duration = Duration::from_millis(200);
@@ -37,6 +42,16 @@ const LENGTHS: (u64, u64) = (16 << 10, 4 << 20);
 /// Divisor of the free space that gives the maximum size of the journal, since the log needs the space on a
 /// small volume.
 const PARTS: u64 = 8;
+
+/// The database's reference to the journal in front of it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Position {
+    /// The key of the journal's records.
+    pub(crate) key: u64,
+    /// The last record that is in the database.
+    pub(crate) moved: u64,
+    pub(crate) layout: Layout,
+}
 
 /// The length of each of the journal's two files, in bytes.
 pub(crate) fn length(options: &Options) -> u64 {
@@ -182,9 +197,11 @@ impl Shared {
             return Ok(());
         }
         let length = length(&self.options);
+        let layout = self.store()?.journal_layout();
+        let position = Position { key: draw_key()?, moved: 0, layout };
         let made = match self.files.room() / PARTS < 2 * length && !Journal::is_there(&*self.files, length) {
             true => Err(StorageError::Full { dir: self.files.place().to_owned() }),
-            false => Journal::open(&*self.files, length, draw_key()?),
+            false => Journal::open(&*self.files, length, position),
         };
         let journal = match made {
             Err(StorageError::Full { .. }) => {
@@ -197,7 +214,7 @@ impl Shared {
             journal => journal?,
         };
         let mut store = self.store()?;
-        store.begin_journal(Some(journal.key()))?;
+        store.begin_journal(Some(position))?;
         self.queue().journal = Some(journal);
         Ok(())
     }
@@ -421,21 +438,4 @@ impl Drop for LogStorage {
             tracing::warn!(%error, "the log was not closed: the next start goes on from its journal");
         }
     }
-}
-
-/// Moves everything that is only in the journal into the database, in one transaction: the records that were
-/// durable when the process was killed.
-///
-/// # Errors
-/// Returns an error if the journal is damaged or missing, or if the database cannot be written.
-pub(crate) fn replay(store: &mut RedbStorage) -> Result<(), StorageError> {
-    let Some((key, moved)) = store.journal.take() else { return Ok(()) };
-    let files = layout(&store.layout).files.clone();
-    let mut entries = file::read(&*files, key, moved)?;
-    let mut written = store.written;
-    for entry in &mut entries {
-        store.add_marks(std::mem::take(&mut entry.marks), entry.noted);
-        written = entry.written;
-    }
-    store.commit(written, &mut entries.iter().flat_map(|entry| &entry.writes))
 }

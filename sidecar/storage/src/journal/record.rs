@@ -19,8 +19,6 @@ use synod_paxos::messages::Counters;
 use synod_paxos::{Ballot, Incarnation, Index, MemberId, Row, Slot, Write, WriteCounter};
 use xxhash_rust::xxh3::xxh3_128;
 
-/// Alignment of records, in bytes: the least that a disk writes at once.
-pub(super) const BLOCK: usize = 4 << 10;
 const MAGIC: &[u8; 8] = b"synodjnl";
 /// Offset of the part that the checksum covers.
 const COVERED: usize = 24;
@@ -54,6 +52,7 @@ impl Entry {
             | Write::Joined { .. }
             | Write::GenesisConfirmed
             | Write::Tombstone { .. }
+            | Write::Undecided(_)
             | Write::Fenced(_) => false,
         })
     }
@@ -172,8 +171,8 @@ fn checksum(covered: &[u8]) -> u128 {
     xxh3_128(if planted!(HeadAloneChecked) { &covered[..HEAD - COVERED] } else { covered })
 }
 
-/// Encodes a record into `space`, padded to whole blocks. Earlier contents are replaced.
-pub(super) fn write(entry: &Entry, key: u64, sequence: u64, space: &mut Vec<u8>) {
+/// Encodes a record into `space`, padded to a multiple of `block` bytes. Earlier contents are replaced.
+pub(super) fn write(entry: &Entry, (key, sequence): (u64, u64), block: usize, space: &mut Vec<u8>) {
     let mut w = Writer::with_capacity(entry.size());
     entry.encode(&mut w);
     let content = w.finish();
@@ -188,37 +187,43 @@ pub(super) fn write(entry: &Entry, key: u64, sequence: u64, space: &mut Vec<u8>)
     space.extend_from_slice(&content);
     let checksum = checksum(&space[COVERED..]);
     space[MAGIC.len()..COVERED].copy_from_slice(&checksum.to_le_bytes());
-    space.resize(space.len().next_multiple_of(BLOCK), 0);
+    space.resize(space.len().next_multiple_of(block), 0);
 }
 
 /// A record that was found in a file.
 pub(super) struct Found {
     pub(super) sequence: u64,
     pub(super) content: Bytes,
-    /// Its length in bytes, including the padding.
+    /// Its length in bytes, without the padding.
     pub(super) length: usize,
 }
 
-/// Decodes the record at the beginning of `bytes`, if it is intact and has this key.
-pub(super) fn read(bytes: &Bytes, key: u64) -> Option<Found> {
+/// Returns the sequence number and the length in bytes that the record at the beginning of `bytes` claims, if it
+/// has this key. The record may be incomplete.
+pub(super) fn read_head(bytes: &[u8], key: u64) -> Option<(u64, usize)> {
     let head = bytes.get(..HEAD)?;
     let number = |from: usize| -> Option<u64> { Some(u64::from_le_bytes(*head[from..].first_chunk()?)) };
     if !head.starts_with(MAGIC) || number(32)? != key {
         return None;
     }
     let length = u32::from_le_bytes(*head[28..].first_chunk()?) as usize;
-    let covered = bytes.get(COVERED..HEAD.checked_add(length)?)?;
-    let is_whole = u128::from_le_bytes(*head[MAGIC.len()..].first_chunk()?) == checksum(covered);
+    Some((number(40)?, HEAD.checked_add(length)?))
+}
+
+/// Decodes the record at the beginning of `bytes`, if it is intact and has this key.
+pub(super) fn read(bytes: &Bytes, key: u64) -> Option<Found> {
+    let (sequence, length) = read_head(bytes, key)?;
+    let covered = bytes.get(COVERED..length)?;
+    let is_whole = u128::from_le_bytes(*bytes[MAGIC.len()..].first_chunk()?) == checksum(covered);
     if !is_whole && !planted!(TornRecordTaken) {
         return None;
     }
-    let content = bytes.slice(HEAD..HEAD + length);
-    Some(Found { sequence: number(40)?, content, length: (HEAD + length).next_multiple_of(BLOCK) })
+    Some(Found { sequence, content: bytes.slice(HEAD..length), length })
 }
 
 impl Found {
     /// Decodes the data that the record makes durable.
-    pub(super) fn entry(self) -> Result<Entry, DecodeError> {
-        Entry::decode(self.content)
+    pub(super) fn entry(&self) -> Result<Entry, DecodeError> {
+        Entry::decode(self.content.clone())
     }
 }

@@ -171,7 +171,7 @@ impl Programs {
 
 /// Options for seeds that can show a bug: a bug of the journal needs members with the real storage engine.
 fn members_of(bug: &str) -> &'static [&'static str] {
-    if bug.contains("journal") { &["--files"] } else { &[] }
+    if bug.contains("journal") || bug.contains("-wal-") { &["--files"] } else { &[] }
 }
 
 /// Returns the first test of a program that fails with the bug.

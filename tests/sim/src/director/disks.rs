@@ -196,10 +196,27 @@ impl Director {
         self.world.restore(victim);
         let pause = self.random.between(Duration::from_millis(1), self.swarm.timeout);
         self.schedule(pause, Event::Restart(victim));
+        self.maybe_stop_leader()
+    }
+
+    /// Sometimes stops the leader for longer than a handshake waits: it knows most about a disk that has just lost
+    /// something.
+    pub(super) fn maybe_stop_leader(&mut self) -> Result<(), Violation> {
+        let Some(leader) = self.serving_leader().filter(|_| self.random.chance(500)) else { return Ok(()) };
+        self.crash(leader, false)?;
+        let pause = self.random.between(Duration::from_millis(1), self.swarm.timeout * 8);
+        self.schedule(pause, Event::Restart(leader));
         Ok(())
     }
 
-    fn others_are_well(&self, id: MemberId) -> bool {
+    /// Starts a second process on a copy of a member's volume.
+    pub(super) fn start_copy(&mut self, victim: MemberId) {
+        let seed = self.random.bits();
+        self.record(|| Action::StartCopy { member: victim.0, seed });
+        self.world.start_copy(victim, seed);
+    }
+
+    pub(super) fn others_are_well(&self, id: MemberId) -> bool {
         let voters: BTreeSet<MemberId> = self.world.configurations().into_iter().flatten().collect();
         voters.iter().all(|v| *v == id || !self.is_impaired(*v))
     }
@@ -219,7 +236,9 @@ impl Director {
         let remembers = |member: &MemberId| {
             self.world.members.get(member).is_some_and(|m| {
                 let known = m.disk.kept().unwrap_or(m.disk.state()).peers.get(&id).copied();
-                known.is_some_and(|known| known.incarnation > boot || known.written > written)
+                let told =
+                    m.disk.kept().is_none() && self.world.counters.must_remember(*member, id) > written;
+                told || known.is_some_and(|known| known.incarnation > boot || known.written > written)
             })
         };
         self.world.configurations().iter().all(|voters| {

@@ -12,6 +12,7 @@ mod operator;
 mod recorder;
 pub mod swarm;
 mod trouble;
+mod wal;
 mod workload;
 
 use crate::action::{Action, Command, Step, Wanted};

@@ -30,6 +30,8 @@ kinds! {
         Misdirect = "misdirect",
         LoseSyncs = "lose_syncs",
         OldCopy = "old_copy",
+        DamageWal = "damage_wal",
+        StartCopy = "start_copy",
         Wipe = "wipe",
         Pause = "pause",
         Suspend = "suspend",

@@ -89,6 +89,11 @@ impl Director {
             Trouble::Flip | Trouble::Misdirect => self.damage(trouble, victim),
             Trouble::LoseSyncs => self.lose_syncs(victim),
             Trouble::OldCopy => self.old_copy(victim),
+            Trouble::DamageWal => self.damage_wal(victim),
+            Trouble::StartCopy => {
+                self.start_copy(victim);
+                Ok(())
+            }
             Trouble::Wipe => self.wipe(victim),
             Trouble::Pause | Trouble::Suspend => {
                 self.pause(trouble, victim);
@@ -133,6 +138,8 @@ impl Director {
             || self.world.diverged.contains(&id)
             || !member.disk.damaged().is_empty()
             || member.disk.is_rotten()
+            || member.disk.wal_damaged
+            || member.disk.state().undecided
     }
 
     /// Whether every configuration in force or pending, and the one that the operator is about to make, has a
@@ -230,8 +237,12 @@ impl Director {
 
     fn power_loss(&mut self) -> Result<(), Violation> {
         self.world.met(Fault::PowerLoss);
+        let tears = self.may_tear_everywhere();
         for id in self.world.running() {
             self.crash(id, false)?;
+            if tears {
+                self.tear_sector(id);
+            }
             let pause = self.random.between(self.swarm.timeout / 10, self.swarm.timeout);
             self.schedule(pause, Event::Restart(id));
         }

@@ -1,13 +1,14 @@
 //! What happens to the members' disks.
 
-use super::World;
+use super::{Effect, World};
 use crate::coverage::Rule;
 use crate::disk_faults::DiskFault;
 use crate::faults::Fault;
 use crate::member::Member;
 use crate::oracle::{Violation, violation};
 use crate::real::{Scrubbed, Unusable};
-use synod_paxos::{Input, MemberId, Slot};
+use crate::wal::WalDamage;
+use synod_paxos::{Input, Instant, MemberId, Node, Output, Slot};
 
 impl World {
     /// Completes the current transaction, and notifies the member.
@@ -31,6 +32,9 @@ impl World {
         for row in std::mem::take(&mut member.disk.fresh) {
             self.chosen.voted(id, &row)?;
             self.proposals.voted(id, &row);
+        }
+        if member.disk.pending.is_empty() {
+            self.counters.synced(id);
         }
         self.promises.check(id, member.disk.state().promised)?;
         self.input(id, Input::Persisted(completed))?;
@@ -112,7 +116,7 @@ impl World {
     pub(super) fn unusable(&mut self, id: MemberId, why: Unusable) -> Result<(), Violation> {
         let Some(member) = self.members.get_mut(&id) else { return Ok(()) };
         match why {
-            Unusable::Damaged(why) if member.disk.is_rotten() => {
+            Unusable::Damaged(why) if member.disk.is_rotten() || member.disk.wal_damaged => {
                 self.trace.line(self.now, || format!("{id:?} cannot start: {why}"));
                 self.coverage.rule(Rule::DiskUnusable);
                 member.destroyed = true;
@@ -129,9 +133,39 @@ impl World {
         let done = self.disk(id, DiskFault::RestoredCopy, |member| stopped && member.disk.restore());
         if done {
             self.promises.forget(id);
+            self.counters.forgot(id);
             self.rolled_back.insert(id);
         }
         done
+    }
+
+    /// Damages the end of a stopped member's WAL.
+    pub fn damage_wal(&mut self, id: MemberId, damage: WalDamage, chance: u64) -> bool {
+        let stopped = !self.is_running(id);
+        let done = self.disk(id, DiskFault::DamagedWal, |m| stopped && m.disk.damage_wal(damage, chance));
+        if done && damage != WalDamage::TornSector {
+            self.promises.forget(id);
+            self.counters.forgot(id);
+        }
+        done
+    }
+
+    /// Starts a second process on a copy of a member's volume, which dials every running member and then ends.
+    pub fn start_copy(&mut self, id: MemberId, seed: u64) -> bool {
+        let Some(member) = self.members.get(&id).filter(|m| !m.destroyed) else { return false };
+        let Ok(mut copy) = Node::new(member.disk.boot_copy(), Instant(0), seed) else { return false };
+        self.coverage.fault(Fault::Cloned);
+        self.trace.step(self.now, 21, id.0, seed);
+        self.trace.line(self.now, || format!("a copy of {id:?} starts"));
+        for peer in self.running() {
+            copy.handle(Instant(0), Input::PeerConnected(peer));
+        }
+        while let Some(output) = copy.poll_output(Instant(0)) {
+            if let Output::Send(outgoing) = output {
+                self.effects.push(Effect::Sent(Box::new(outgoing.to_incoming())));
+            }
+        }
+        true
     }
 
     /// Changes the state of a stopped member.

@@ -1,0 +1,81 @@
+//! Copies of a member's volume (docs: protocol.md, "Identity and amnesia").
+
+use super::{append, texts};
+use crate::common::lab::{Lab, m};
+use std::time::Duration;
+use synod_paxos::status::MemberState;
+use synod_paxos::{Input, Node, Output};
+
+fn with_leader() -> Lab {
+    let mut lab = Lab::new(3, |_, _| {});
+    lab.campaign(1);
+    lab.settle();
+    lab.quiet(Duration::from_secs(1));
+    lab
+}
+
+fn is_fenced(lab: &mut Lab, n: u64) -> bool {
+    matches!(lab.status(n).state, MemberState::Fenced(_))
+}
+
+#[test]
+fn a_copy_that_starts_beside_the_original_changes_nothing() {
+    let mut lab = with_leader();
+    let before = [1, 3].map(|n| lab.seat(n).disk.clone());
+    let mut disk = lab.seat(2).disk.clone();
+    disk.boot();
+    let mut copy = Node::new(disk, lab.now, 99).unwrap();
+    [1, 3].into_iter().for_each(|n| copy.handle(lab.now, Input::PeerConnected(m(n))));
+    while let Some(output) = copy.poll_output(lab.now) {
+        if let Output::Send(outgoing) = output {
+            lab.mail.push_back(outgoing.to_incoming());
+        }
+    }
+    assert_eq!(lab.mail.len(), 2);
+    lab.quiet(Duration::from_secs(1));
+    assert_eq!([1, 3].map(|n| lab.seat(n).disk.clone()), before);
+    lab.crash(3);
+    lab.input(1, append(1, None, "needs the original"));
+    // Its first vote is dropped, until it has proved that it still runs.
+    lab.quiet(Duration::from_millis(900));
+    assert_eq!(texts(&mut lab, 1), ["needs the original"]);
+}
+
+/// A copy that is up to date and starts while the original is cut off cannot be told from a restart.
+#[test]
+fn an_original_whose_copy_took_its_place_is_told() {
+    let mut lab = with_leader();
+    let original = lab.seats.remove(&m(2)).unwrap();
+    lab.place(original.disk.clone());
+    lab.restart(2);
+    lab.quiet(Duration::from_secs(1));
+    lab.seats.insert(m(2), original);
+    // The leader is gone, so only its own dropped messages can reveal it.
+    lab.crash(1);
+    lab.quiet(Duration::from_secs(5));
+    let MemberState::Fenced(why) = lab.status(2).state else { panic!("{:?}", lab.status(2).state) };
+    assert!(why.contains("duplicate identity"), "{why}");
+}
+
+/// The documented window: three heartbeat intervals after a write, every follower has its counter on disk.
+#[test]
+fn an_old_copy_is_fenced_by_a_follower_after_three_heartbeats() {
+    let mut lab = with_leader();
+    let copy = lab.seat(2).disk.clone();
+    lab.input(1, append(1, None, "x"));
+    lab.settle();
+    lab.quiet(Duration::from_millis(300));
+    (1..=3).for_each(|n| lab.crash(n));
+    lab.seat(2).disk = copy;
+    [2, 3].into_iter().for_each(|n| lab.restart(n));
+    lab.quiet(Duration::from_secs(5));
+    assert!(is_fenced(&mut lab, 2));
+}
+
+#[test]
+fn idle_members_stop_writing_each_others_counters() {
+    let mut lab = with_leader();
+    lab.log.clear();
+    lab.quiet(Duration::from_secs(2));
+    assert!(!lab.log.iter().any(|line| line.contains("has it on disk")), "{:#?}", lab.log);
+}

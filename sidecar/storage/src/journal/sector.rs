@@ -1,0 +1,97 @@
+//! The layout of a WAL file: a header, and sectors that each have a checksum (docs: decisions/0103).
+//!
+//! ```text
+//!  file     header block (4 KiB) | blocks of records
+//!  header   "synodwal", version (8), length of the file (8), number of the file (8), key (8)
+//!  sector   504 bytes of content, xxh3-64 of them, seeded with the file's number and the sector's offset
+//! ```
+//! Every sector of a file is valid at all times, also one that was never used. A disk writes a sector as a
+//! whole, so a torn write leaves a mix of valid old and new sectors. An invalid sector is damage.
+
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+/// Alignment of records in a file, in bytes.
+pub(super) const BLOCK: usize = 4 << 10;
+/// The least that a disk writes atomically, in bytes.
+const SECTOR: usize = 512;
+/// Bytes of content in a sector.
+const CONTENT: usize = SECTOR - 8;
+const MAGIC: &[u8; 8] = b"synodwal";
+const VERSION: u64 = 1;
+
+/// How records are stored in a file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Layout {
+    /// Format 4: records alone, which the previous version can replay after a rollback.
+    Plain,
+    /// Format 5: a header, and a checksum in every sector.
+    Sectors,
+}
+
+impl Layout {
+    /// Offset of the first record in a file, in bytes.
+    pub(super) fn start(self) -> u64 {
+        match self {
+            Layout::Plain => 0,
+            Layout::Sectors => BLOCK as u64,
+        }
+    }
+
+    /// Bytes of a record that fit into one block.
+    pub(super) fn block_content(self) -> usize {
+        match self {
+            Layout::Plain => BLOCK,
+            Layout::Sectors => BLOCK / SECTOR * CONTENT,
+        }
+    }
+
+    /// Returns the bytes to write at offset `at` of file number `file`. `content` must fill whole blocks.
+    pub(super) fn encode<'a>(
+        self,
+        content: &'a [u8],
+        (file, at): (usize, u64),
+        buffer: &'a mut Vec<u8>,
+    ) -> &'a [u8] {
+        if self == Layout::Plain {
+            return content;
+        }
+        buffer.clear();
+        for part in content.chunks(CONTENT) {
+            let checksum = checksum(part, file, at + buffer.len() as u64);
+            buffer.extend_from_slice(part);
+            buffer.extend_from_slice(&checksum);
+        }
+        buffer
+    }
+
+    /// Returns the content of a whole file, and the numbers of the blocks with an invalid sector, ascending.
+    pub(super) fn decode(self, bytes: Vec<u8>, file: usize) -> (Vec<u8>, Vec<usize>) {
+        if self == Layout::Plain {
+            return (bytes, Vec::new());
+        }
+        let (mut content, mut invalid) = (Vec::with_capacity(bytes.len()), Vec::new());
+        for (number, sector) in bytes.chunks_exact(SECTOR).enumerate() {
+            let (part, stored) = sector.split_at(CONTENT);
+            content.extend_from_slice(part);
+            if stored != checksum(part, file, (number * SECTOR) as u64) {
+                invalid.push(number * SECTOR / BLOCK);
+            }
+        }
+        invalid.dedup();
+        (content, invalid)
+    }
+}
+
+fn checksum(content: &[u8], file: usize, at: u64) -> [u8; 8] {
+    xxh3_64_with_seed(content, at + file as u64).to_le_bytes()
+}
+
+/// Returns the content of the header block of file number `file`, which has `length` bytes.
+pub(super) fn header(file: usize, length: u64, key: u64) -> Vec<u8> {
+    let mut content = MAGIC.to_vec();
+    for number in [VERSION, length, file as u64, key] {
+        content.extend_from_slice(&number.to_le_bytes());
+    }
+    content.resize(Layout::Sectors.block_content(), 0);
+    content
+}

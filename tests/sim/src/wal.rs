@@ -1,0 +1,120 @@
+//! Damage to the end of a stopped member's WAL: in real files, and in the model of a disk.
+
+use crate::image::Image as Model;
+use crate::medium::Image;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use synod_paxos::{Row, Slot, Write};
+
+const BLOCK: usize = 4 << 10;
+const FILES: [&str; 2] = ["journal-0", "journal-1"];
+
+/// What happens to the WAL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum WalDamage {
+    /// A bit in the first block of the last record flips.
+    Flip,
+    /// The file is zeroed from the last record on.
+    ZeroTail,
+    /// The whole file with the last record is zeroed.
+    ZeroFile,
+    /// The file is truncated in front of the last record.
+    Truncate,
+    /// A power cut tears the next write within a sector. Nothing that was acknowledged is lost.
+    TornSector,
+}
+
+impl WalDamage {
+    /// The kinds that lose the last record.
+    pub const LOSSES: [WalDamage; 4] =
+        [WalDamage::Flip, WalDamage::ZeroTail, WalDamage::ZeroFile, WalDamage::Truncate];
+
+    /// Damages the files; `chance` selects the bit or byte. Returns false if they have no record, or are of the
+    /// format without sector checksums.
+    pub fn apply(self, image: &mut Image, chance: u64) -> bool {
+        let Some((name, at)) = last_record(image) else { return false };
+        let bytes = image.named(name);
+        let offset = (chance >> 3) as usize % BLOCK;
+        match self {
+            WalDamage::Flip => bytes[at + offset] ^= 1 << (chance % 8),
+            WalDamage::ZeroTail => bytes[at..].fill(0),
+            WalDamage::ZeroFile => bytes.fill(0),
+            WalDamage::Truncate => bytes.truncate(at),
+            WalDamage::TornSector => {
+                // Each block holds 4,032 bytes of a record, which has a head of 48.
+                let length = 48 + (number(bytes, at + 28) & 0xffff_ffff) as usize;
+                let Some(byte) = bytes.get_mut(at + length.div_ceil(4_032) * BLOCK + offset) else {
+                    return false;
+                };
+                *byte ^= 0xff;
+            }
+        }
+        true
+    }
+}
+
+fn number(bytes: &[u8], at: usize) -> u64 {
+    bytes[at..].first_chunk().copied().map_or(0, u64::from_le_bytes)
+}
+
+/// The file and offset of the record with the highest sequence number under the key in the header.
+fn last_record(image: &Image) -> Option<(&'static str, usize)> {
+    let mut records = Vec::new();
+    for name in FILES {
+        let bytes = image.files.get(image.names.get(name)?).filter(|bytes| bytes.starts_with(b"synodwal"))?;
+        let is_record =
+            |at: &usize| bytes[*at..].starts_with(b"synodjnl") && number(bytes, at + 32) == number(bytes, 32);
+        let starts = (0..bytes.len() / BLOCK).map(|block| block * BLOCK).filter(is_record);
+        records.extend(starts.map(|at| (number(bytes, at + 40), name, at)));
+    }
+    records.into_iter().max().map(|(_, name, at)| (name, at))
+}
+
+/// What the last commit replaced in the model, if a WAL record can hold that commit.
+#[derive(Debug, Default)]
+pub(crate) struct Undo {
+    writes: Vec<Write>,
+    rows: BTreeMap<Slot, Option<Row>>,
+}
+
+impl Undo {
+    /// Returns how to take `writes` back from `model`, which does not have them yet.
+    pub(crate) fn of(model: &Model, writes: &[&Write]) -> Option<Undo> {
+        let (state, mut undo) = (&model.state, Undo::default());
+        for write in writes {
+            match write {
+                // Healed rows go directly to the database.
+                Write::Row(row) if model.damaged.contains(&row.slot) || row.slot <= state.chosen_through => {
+                    return None;
+                }
+                Write::Row(row) => drop(undo.rows.insert(row.slot, model.rows.get(&row.slot).cloned())),
+                Write::Promised(_) => undo.writes.push(Write::Promised(state.promised)),
+                Write::ChosenThrough(_) => undo.writes.push(Write::ChosenThrough(state.chosen_through)),
+                Write::System { .. } => {
+                    undo.writes.push(Write::System { applied: state.applied, state: state.system.clone() });
+                }
+                &&Write::Peer { member, .. } => {
+                    let counters = state.peers.get(&member).copied().unwrap_or_default();
+                    undo.writes.push(Write::Peer { member, counters });
+                }
+                _ => return None,
+            }
+        }
+        Some(undo)
+    }
+
+    /// Takes the commit back. The write counter stays, as the witness of a real WAL restores it.
+    pub(crate) fn apply(self, model: &mut Model) {
+        self.writes.iter().for_each(|write| model.state.apply(write));
+        let rows = Rc::make_mut(&mut model.rows);
+        for (slot, row) in self.rows {
+            model.damaged.remove(&slot);
+            drop(match row {
+                Some(row) => rows.insert(slot, row),
+                None => rows.remove(&slot),
+            });
+        }
+    }
+}
