@@ -30,6 +30,10 @@ pub(super) fn report(answer: wire::StatusResponse) -> Result<Report, MemberError
         wire::MemberState::Joining => MemberState::Joining,
         wire::MemberState::Recovering | wire::MemberState::Unspecified => MemberState::Recovering,
         wire::MemberState::Active => MemberState::Active,
+        // Its volume may have the only copy of acknowledged entries, so only a person may have it replaced.
+        wire::MemberState::Fenced if answer.reason.contains(MemberState::DIVERGED) => {
+            MemberState::Halted(answer.reason.clone())
+        }
         wire::MemberState::Fenced => MemberState::Fenced(answer.reason.clone()),
         wire::MemberState::Halted => MemberState::Halted(answer.reason.clone()),
         wire::MemberState::Removed => MemberState::Removed,

@@ -265,8 +265,8 @@ fn available(status: &PaxosClusterStatus, view: &View<'_>) -> Says {
             GateKind::NoLeader if view.hidden_leader.is_some() => {
                 says(None, Reason::LeaderUnreachable, gate.message)
             }
-            GateKind::NoLeader => says(false, Reason::NoLeader, gate.message),
-            _ => says(false, Reason::QuorumLost, gate.message),
+            GateKind::NoLeader => says(false, Reason::NoLeader, with_undecided(view, gate.message)),
+            _ => says(false, Reason::QuorumLost, with_undecided(view, gate.message)),
         },
         (None, Some((ordinal, _))) => says(
             true,
@@ -427,8 +427,23 @@ fn why_down(view: &View<'_>, member: MemberId) -> String {
             "{pod} (the node of its volume is gone since {since}: replaced {} later)",
             view.desired.spec.storage.replace_lost.after
         ),
-        None => pod,
+        None => match view.observed.reports.get(ordinal) {
+            Some(report) if matches!(report.state, MemberState::Halted(_)) => format!(
+                "{pod} ({}; it is not replaced automatically: `kubectl synod replace {} {pod}`)",
+                report.reason, view.desired.name.name
+            ),
+            _ => pod,
+        },
     }
+}
+
+/// Appends the reasons of members with an unreadable WAL record, which name the voters that the log waits for.
+fn with_undecided(view: &View<'_>, message: String) -> String {
+    let undecided =
+        view.observed.reports.iter().filter(|(_, r)| r.reason.starts_with(MemberState::UNDECIDED));
+    undecided.fold(message, |message, (ordinal, report)| {
+        format!("{message}; {}: {}", view.desired.name.pod(*ordinal), report.reason)
+    })
 }
 
 fn bootstrapped(status: &PaxosClusterStatus) -> Says {
