@@ -2,10 +2,22 @@
 
 use crate::driver::{Handle, Identity};
 use crate::space::Space;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 use synod_paxos::ClusterId;
 use tokio::sync::watch;
+
+/// Interval at which a lasting duplicate identity is logged. It is reported in the status for twice as long.
+const DUPLICATE_INTERVAL: Duration = Duration::from_secs(15);
+
+/// Connections that were rejected because two processes have one member id.
+#[derive(Debug, Default)]
+struct Duplicates {
+    count: u64,
+    /// The last message that was logged, and when.
+    logged: Option<(Instant, String)>,
+}
 
 /// Phase of the process on its way to a stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,6 +36,7 @@ pub struct Shared {
     phase: watch::Sender<Phase>,
     space: Space,
     unknown_messages: AtomicU64,
+    duplicates: Mutex<Duplicates>,
     /// Whether the core has stopped for another log, and the next one is being read from the disk.
     replacing: AtomicBool,
 }
@@ -34,7 +47,15 @@ impl Shared {
         let phase = watch::Sender::new(Phase::Running);
         let unknown_messages = AtomicU64::new(0);
         let replacing = AtomicBool::new(false);
-        Shared { handle: RwLock::new(handle), identity, phase, space, unknown_messages, replacing }
+        Shared {
+            handle: RwLock::new(handle),
+            identity,
+            phase,
+            space,
+            unknown_messages,
+            duplicates: Mutex::default(),
+            replacing,
+        }
     }
 
     /// Counts a peer's message of a kind that this version does not know.
@@ -45,6 +66,27 @@ impl Shared {
     /// Number of such messages since the start.
     pub fn unknown_messages(&self) -> u64 {
         self.unknown_messages.load(Ordering::Relaxed)
+    }
+
+    /// Counts and logs a connection that either end rejected because two processes have one member id.
+    pub(crate) fn note_duplicate(&self, message: &str) {
+        let mut duplicates = self.duplicates.lock();
+        duplicates.count += 1;
+        if duplicates.logged.as_ref().is_none_or(|(at, _)| at.elapsed() >= DUPLICATE_INTERVAL) {
+            tracing::error!("{message}");
+            duplicates.logged = Some((Instant::now(), message.to_owned()));
+        }
+    }
+
+    /// Number of such connections since the start.
+    pub(crate) fn duplicates(&self) -> u64 {
+        self.duplicates.lock().count
+    }
+
+    /// The description of a duplicate identity that was seen lately.
+    pub(crate) fn duplicate(&self) -> Option<String> {
+        let logged = self.duplicates.lock().logged.clone();
+        logged.filter(|(at, _)| at.elapsed() < DUPLICATE_INTERVAL * 2).map(|(_, message)| message)
     }
 
     /// The free space on the disk.

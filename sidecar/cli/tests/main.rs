@@ -10,6 +10,7 @@ mod commands;
 mod common;
 mod connections;
 mod consumers;
+mod duplicate_identity;
 mod exactly_once;
 mod full_disk;
 mod guides;

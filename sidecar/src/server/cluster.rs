@@ -60,7 +60,13 @@ pub(super) async fn status(shared: &Shared) -> Result<StatusResponse, Status> {
     let report = shared.handle().status().await;
     let report = report.map_err(|error| failure::status(failure::unanswered(&error)))?;
     let identity = shared.identity().borrow().clone();
-    Ok(convert::status(&report, &identity, shared.space()))
+    let mut status = convert::status(&report, &identity, shared.space());
+    if status.state() == v1::MemberState::Recovering
+        && let Some(duplicate) = shared.duplicate()
+    {
+        status.reason = duplicate;
+    }
+    Ok(status)
 }
 
 pub(super) async fn history(shared: &Shared) -> Result<HistoryResponse, Status> {

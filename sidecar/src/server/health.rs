@@ -265,6 +265,12 @@ fn looked_at(running: &Running, report: &Report) -> Registry {
         "Messages of peers of a kind that this version does not know",
         running.shared.unknown_messages(),
     );
+    counter(
+        &mut registry,
+        "duplicate_identities",
+        "Peer connections rejected because two processes have one member id",
+        running.shared.duplicates(),
+    );
     state(&mut registry, &status.state);
     disk(&mut registry, running.shared.space());
     queues(&mut registry, running, status.unwritten_bytes);

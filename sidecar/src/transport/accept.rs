@@ -1,6 +1,6 @@
 //! The incoming side: streams that peers open to this member.
 
-use super::{Contact, Context, GreetingError, LARGEST_MESSAGE, check_greeting, greeting_of, wire};
+use super::{Contact, Context, GreetingError, LARGEST_MESSAGE, check_greeting, duplicate, wire};
 use crate::connections::Caller;
 use crate::tls::Holder;
 use futures::Stream;
@@ -49,10 +49,11 @@ impl PeerService {
         };
         let member = check_greeting(&own, &greeting)
             .map_err(|error| Status::failed_precondition(format!("the dialling member {error}")))?;
+        duplicate::check(&self.context, own.member, &greeting).await?;
         caller.admit().map_err(|error| Status::resource_exhausted(error.to_string()))?;
         let (answer, answers) = mpsc::channel(1);
         // The channel has room for one.
-        drop(answer.try_send(Ok(greeting_of(&own))));
+        drop(answer.try_send(Ok(self.context.greeting(&own))));
         if member != own.member {
             // The channel may have no receiver; then every address is being dialled already.
             drop(
@@ -86,10 +87,13 @@ async fn receive(
     answer: mpsc::Sender<Result<Greeting, Status>>,
 ) {
     let identity = context.identity();
+    // The peer then greets this member again, and drops the connection if this is a stray copy.
+    let mut fenced = std::pin::pin!(context.becomes_fenced());
     loop {
         let frame = tokio::select! {
             frame = frames.message() => frame,
             () = answer.closed() => return,
+            () = &mut fenced => return,
             () = context.shared.closed() => return,
         };
         let Ok(Some(frame)) = frame else { return };

@@ -3,8 +3,7 @@
 use super::link::{Frames, Lanes, Link};
 use super::refusal::refuses;
 use super::{
-    CONNECTION_WINDOW, Contact, Context, GreetingError, PeerSource, STREAM_WINDOW, check_greeting,
-    greeting_of,
+    CONNECTION_WINDOW, Contact, Context, GreetingError, Linked, PeerSource, STREAM_WINDOW, check_greeting,
 };
 use crate::driver::{Command, Identity, Link as _};
 use crate::tls::Tls;
@@ -70,6 +69,8 @@ enum DialError {
     Own,
     #[error("another address leads to the same member")]
     Linked,
+    #[error("the peer is fenced, and its address is not on the list")]
+    Fenced,
 }
 
 impl From<Status> for DialError {
@@ -168,6 +169,10 @@ async fn keep(context: Context, address: String, patience: Option<Duration>) {
             Err(DialError::Linked) => {
                 reached = Instant::now();
                 OWN_PAUSE
+            }
+            Err(DialError::Call(status)) if status.code() == Code::AlreadyExists => {
+                context.shared.note_duplicate(status.message());
+                pause
             }
             Err(error) => {
                 let why = describe(&error);
@@ -326,7 +331,7 @@ async fn greet(
     let (channel, remote) = connect_to(context, address, listed, ping_patience).await?;
     let mut client = PeerClient::new(Under::<formerly::Peer>::new(channel, is_former));
     let (greeted, queued) = oneshot::channel();
-    let frames = outgoing(greeting_of(own), queued);
+    let frames = outgoing(context.greeting(own), queued);
     let opening = async {
         let answers = match which {
             Which::Control => client.control(frames).await,
@@ -347,6 +352,7 @@ struct Peer {
     incarnation: Incarnation,
     name: String,
     remote: Option<SocketAddr>,
+    process: u64,
 }
 
 /// Opens a stream; a peer of the version before knows the service by its former name (docs/decisions/0027-packages.md).
@@ -366,10 +372,14 @@ async fn open(
     let Opened { greeting, answers, remote, greeted } = opened?;
     let greeting = greeting.ok_or(GreetingError::Malformed)?;
     let member = check_greeting(own, &greeting)?;
+    if greeting.fenced && !place.1 {
+        // A fenced copy must not hold the only connection to its member id when the original returns.
+        return Err(DialError::Fenced);
+    }
     // If the stream has ended in the meantime, its answers report it.
     drop(greeted.send(frames));
     let incarnation = Incarnation(greeting.incarnation);
-    Ok((Peer { member, incarnation, name: greeting.name, remote }, answers))
+    Ok((Peer { member, incarnation, name: greeting.name, remote, process: greeting.process }, answers))
 }
 
 /// The right to be the only connection to a member when several addresses lead to it.
@@ -379,12 +389,12 @@ struct Claim<'a> {
 }
 
 impl Claim<'_> {
-    fn take<'a>(context: &'a Context, member: MemberId, address: &str) -> Option<Claim<'a>> {
+    fn take<'a>(context: &'a Context, member: MemberId, peer: Linked) -> Option<Claim<'a>> {
         // Create the claim only if it is taken: an unused `Claim` would, when dropped, release the existing
         // one, and deadlock on the lock that this statement still holds.
         let taken = match context.linked.lock().entry(member) {
             Entry::Vacant(entry) => {
-                entry.insert(address.to_owned());
+                entry.insert(peer);
                 true
             }
             Entry::Occupied(_) => false,
@@ -409,11 +419,12 @@ async fn connect(context: &Context, address: &str, listed: bool) -> Result<(), D
     let (link, Lanes { control, data, bulk }) =
         Link::new(NEXT_LINK.fetch_add(1, Ordering::Relaxed), outbox, space);
     let (peer, mut control) = open(context, place, Which::Control, &own, control).await?;
-    let Peer { member, incarnation, name, remote } = peer;
+    let Peer { member, incarnation, name, remote, process } = peer;
     if member == own.member {
         return Err(DialError::Own);
     }
-    let _claim = Claim::take(context, member, address).ok_or(DialError::Linked)?;
+    let _claim = Claim::take(context, member, Linked { address: address.to_owned(), process })
+        .ok_or(DialError::Linked)?;
     let (on_data, mut data) = open(context, place, Which::Data, &own, data).await?;
     let (on_bulk, mut bulk) = open(context, place, Which::Bulk, &own, bulk).await?;
     if on_data.member != member || on_bulk.member != member {

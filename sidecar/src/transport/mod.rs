@@ -7,6 +7,7 @@
 
 mod accept;
 mod dial;
+mod duplicate;
 mod link;
 mod peers;
 mod refusal;
@@ -25,6 +26,7 @@ use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
+use synod_paxos::status::MemberState;
 use synod_paxos::{ClusterId, MemberId};
 use synod_proto::peer::v1::Greeting;
 use tokio::sync::{broadcast, watch};
@@ -51,6 +53,7 @@ fn greeting_of(identity: &Identity) -> Greeting {
         cluster_id: bytes::Bytes::copy_from_slice(cluster),
         genesis_digest: bytes::Bytes::copy_from_slice(digest),
         address: identity.address.clone(),
+        ..Greeting::default()
     }
 }
 
@@ -111,6 +114,14 @@ struct Contact {
     addresses: Vec<String>,
 }
 
+/// The process at the other end of an outgoing connection.
+#[derive(Debug)]
+struct Linked {
+    address: String,
+    /// Its process id; 0 if it sends none.
+    process: u64,
+}
+
 /// State that dialling and accepting share.
 #[derive(Clone)]
 pub struct Context {
@@ -121,8 +132,10 @@ pub struct Context {
     /// Addresses at which members were reached: connections from there are preferred.
     pub(crate) known: Known,
     contacts: broadcast::Sender<Contact>,
-    /// Members to which this one has an outgoing connection, and the address of each.
-    linked: Arc<Mutex<BTreeMap<MemberId, String>>>,
+    /// Members to which this one has an outgoing connection.
+    linked: Arc<Mutex<BTreeMap<MemberId, Linked>>>,
+    /// A random id of this process.
+    process: u64,
     /// What waits for peers.
     pub(crate) outbox: Arc<Outbox>,
 }
@@ -132,7 +145,36 @@ impl Context {
     pub fn new(shared: Arc<Shared>, tls: Option<Tls>, dial_from: Option<IpAddr>) -> Context {
         let contacts = broadcast::Sender::new(64);
         let known = Known::default();
-        Context { shared, tls, dial_from, known, contacts, linked: Arc::default(), outbox: Arc::default() }
+        // The core has drawn its seed in the same way, so this does not fail; 0 would only disable the check.
+        let process = crate::clock::seed().unwrap_or(0);
+        Context {
+            shared,
+            tls,
+            dial_from,
+            known,
+            contacts,
+            linked: Arc::default(),
+            process,
+            outbox: Arc::default(),
+        }
+    }
+
+    /// This process's greeting.
+    fn greeting(&self, own: &Identity) -> Greeting {
+        Greeting { process: self.process, fenced: self.is_fenced(), ..greeting_of(own) }
+    }
+
+    fn is_fenced(&self) -> bool {
+        matches!(self.handle().current().state, MemberState::Fenced(_))
+    }
+
+    /// Resolves when this member becomes fenced; never if it already is.
+    async fn becomes_fenced(&self) {
+        let mut facts = self.handle().facts();
+        let is_fenced = |facts: &crate::driver::Facts| matches!(facts.state, MemberState::Fenced(_));
+        if self.is_fenced() || facts.wait_for(is_fenced).await.is_err() {
+            std::future::pending::<()>().await;
+        }
     }
 
     /// The members that are connected now.
@@ -145,7 +187,7 @@ impl Context {
     /// # Errors
     /// If the member is not connected, or the new connection fails.
     pub(crate) async fn channel(&self, member: MemberId) -> Result<Channel, Status> {
-        let address = self.linked.lock().get(&member).cloned();
+        let address = self.linked.lock().get(&member).map(|peer| peer.address.clone());
         let address = address.ok_or_else(|| Status::unavailable(format!("{member} is not connected")))?;
         dial::connect_to(self, &address, false, dial::BULKY_PING_PATIENCE)
             .await

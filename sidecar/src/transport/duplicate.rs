@@ -1,0 +1,44 @@
+//! Rejects a second process with the id of a running member, such as one started on a copy of its volume (docs:
+//! protocol.md, "Identity and amnesia").
+
+use super::Context;
+use std::time::Duration;
+use synod_paxos::MemberId;
+use synod_proto::peer::v1::Greeting;
+use tonic::Status;
+
+/// How long a new process waits for the connection to its predecessor to end. This is longer than the pings on
+/// that connection take to fail, and shorter than the new process waits for a greeting.
+const PREDECESSOR_TIMEOUT: Duration = Duration::from_millis(1_700);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Checks the greeting of a process that has dialled member `own`.
+///
+/// # Errors
+/// Returns `ALREADY_EXISTS` if this process, or one that it is connected to, has the same member id.
+pub(super) async fn check(context: &Context, own: MemberId, greeting: &Greeting) -> Result<(), Status> {
+    let member = MemberId(greeting.member);
+    // The previous version sends no process id.
+    let is_other = |process: u64| process != 0 && greeting.process != 0 && process != greeting.process;
+    let original = if member == own {
+        is_other(context.process).then(|| context.identity().borrow().address.clone())
+    } else {
+        let linked = || {
+            let linked = context.linked.lock();
+            linked.get(&member).filter(|peer| is_other(peer.process)).map(|peer| peer.address.clone())
+        };
+        let deadline = tokio::time::Instant::now() + PREDECESSOR_TIMEOUT;
+        while linked().is_some() && tokio::time::Instant::now() < deadline {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        linked()
+    };
+    let Some(original) = original else { return Ok(()) };
+    let message = format!(
+        "duplicate identity: member {member} runs at {original} and at {}; stop the process whose volume is a \
+         copy, or give it an empty volume",
+        greeting.address
+    );
+    context.shared.note_duplicate(&message);
+    Err(Status::already_exists(message))
+}
