@@ -349,14 +349,14 @@ impl World {
         self.hearing.delivered(incoming.to, message);
         self.trims.delivered(from, message);
         self.proposals.delivered(from, incoming.to, message);
-        // Messages of an earlier incarnation are dropped if the receiver knows a later one.
-        let life = self.members.get(&from).map(|m| m.disk.state().incarnation);
-        if life == Some(incoming.counters.incarnation) && !self.rolled_back.contains(&from) {
-            self.recovery.delivered(from, message);
-            if self.node(incoming.to).is_some_and(|node| *node.member_state() == MemberState::Active) {
-                self.counters.delivered(incoming);
-            }
+        let Some(node) = self.node(incoming.to).filter(|n| !n.is_stale(from, incoming.counters, message))
+        else {
+            return;
+        };
+        if *node.member_state() == MemberState::Active {
+            self.counters.delivered(incoming);
         }
+        self.recovery.delivered(from, message);
     }
 
     /// Makes a clock jump forward.

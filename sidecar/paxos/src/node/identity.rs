@@ -189,28 +189,29 @@ impl Node {
         self.genesis = Some(genesis);
     }
 
+    /// Whether a message is dropped because its sender has restarted since, or may have.
+    pub fn is_stale(&self, from: MemberId, counters: Counters, message: &Message) -> bool {
+        let is_superseded = counters.incarnation < self.peers.of(from).incarnation;
+        let is_challenged = || self.handshake.successors.challenge(from, counters.incarnation).is_some();
+        // Answer a Hello whatever its counters are: it may be from a disk that was restored from an old copy.
+        (is_superseded || message.is_gated() && is_challenged())
+            && !matches!(message, Message::Hello(_))
+            && !planted!(IncarnationUnchecked)
+    }
+
     /// Records the sender's counters, if it has passed its handshake: until then it may be a copy of a member that
     /// is still running. Returns false if the message is from an earlier incarnation and must be dropped.
     pub(super) fn note_counters(&mut self, from: MemberId, counters: Counters, message: &Message) -> bool {
-        let checks = !planted!(IncarnationUnchecked);
-        if counters.incarnation < self.peers.of(from).incarnation && checks {
-            // Answer a Hello whatever its counters are: it may be from a disk that was restored from an old copy.
-            let is_hello = matches!(message, Message::Hello(_));
-            if !is_hello {
-                self.report_dropped(from, None);
-            }
-            return is_hello;
+        if self.is_stale(from, counters, message) {
+            let is_superseded = counters.incarnation < self.peers.of(from).incarnation;
+            let challenge = self.handshake.successors.challenge(from, counters.incarnation);
+            self.report_dropped(from, challenge.filter(|_| !is_superseded));
+            return false;
         }
         let successors = &mut self.handshake.successors;
         match message {
             Message::Hello(hello) => successors.note_hello(from, counters.incarnation, hello.nonce),
             Message::Welcome(welcome) => successors.note_welcome(from, counters.incarnation, welcome.nonce),
-            _ if message.is_gated() && checks => {
-                if let Some(challenge) = successors.challenge(from, counters.incarnation) {
-                    self.report_dropped(from, Some(challenge));
-                    return false;
-                }
-            }
             _ => {}
         }
         if message.proves_handshake() || planted!(UnconfirmedPeerRemembered) {

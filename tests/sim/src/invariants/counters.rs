@@ -54,7 +54,7 @@ impl Counters {
         }
     }
 
-    /// Records a message of the sender's current incarnation that reaches an active member.
+    /// Records a message that an active member receives and does not drop.
     pub fn delivered(&mut self, Incoming { from, to, counters, message, .. }: &Incoming) {
         match message {
             Message::Accepted(_) | Message::HeartbeatReply(_) => {
