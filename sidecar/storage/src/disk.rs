@@ -4,7 +4,7 @@ use crate::contents::{left_of, lists, trimmed_files};
 use crate::draft::{Draft, carry_member, put};
 use crate::encoding::{self, Format, META, OLD_PEERS, PEERS, SNAPSHOTS, Summary, name, peer_checksum, seal};
 use crate::files::{Directory, Files, LEGACY, explain_io};
-use crate::journal::{self, LogStorage, OnCorruption, Position, Recent};
+use crate::journal::{self, LogStorage, OnCorruption, Recent};
 use crate::keeper::{Job, Keeper};
 use crate::layout::Layout;
 use crate::load::{Loaded, Rows, load};
@@ -16,6 +16,7 @@ use crate::segment::{
     parse_name, prepare, standing, summarize, values,
 };
 use crate::sums::{self, summed};
+use crate::wal_position::{WalLayout, WalPosition};
 use crate::write::RedbStorage;
 use crate::{Options, StorageError};
 use redb::{ReadableDatabase, ReadableTable};
@@ -98,10 +99,17 @@ pub(crate) fn open_store(
         Some(segment) => {
             bring_in(&files, segment, OnCorruption::Fail).map_err(|error| explain(&*files, error))?
         }
-        None => prepare(&files, 1)?,
+        None => {
+            journal::remove_orphans(&*files).map_err(|error| explain_io(files.place(), error))?;
+            prepare(&files, 1)?
+        }
     };
     boot(&segment).map_err(|error| explain(&*files, error))?;
-    assemble(files, segment, options, rows)
+    let (state, store) = assemble(files.clone(), segment, options, rows)?;
+    if state.fenced.is_none() {
+        journal::check_segment(&*files, store.current.number, state.written)?;
+    }
+    Ok((state, store))
 }
 
 /// Moves records that a killed process had made durable only in its journal into the database.
@@ -358,9 +366,13 @@ fn assemble(
     let layout = Arc::new(RwLock::new(Arc::new(layout)));
     let draft = Draft { summary, format, snapshots, older, trim_through: state.trim_through };
     let level = state.genesis.as_ref().map_or(1, |genesis| genesis.settings.format_level);
-    let journal = [journal::Layout::Plain, journal::Layout::Sectors].into_iter().find_map(|layout| {
-        let name = name::of_journal(layout);
-        Some(encoding::read_pair(name, meta.get(name)?).map(|(key, moved)| Position { key, moved, layout }))
+    let journal = [WalLayout::Plain, WalLayout::Sectors].into_iter().find_map(|layout| {
+        let name = layout.meta_name();
+        Some(encoding::read_pair(name, meta.get(name)?).map(|(key, moved)| WalPosition {
+            key,
+            moved,
+            layout,
+        }))
     });
     let store = RedbStorage {
         keeper,

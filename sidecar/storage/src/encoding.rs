@@ -106,14 +106,6 @@ pub(crate) mod name {
     /// Present from the replay of a journal with an unreadable end until the member's peers have settled it.
     pub(crate) const UNDECIDED: &str = "undecided";
 
-    /// The name of the position in a journal with this layout.
-    pub(crate) fn of_journal(layout: crate::journal::Layout) -> &'static str {
-        match layout {
-            crate::journal::Layout::Plain => JOURNAL,
-            crate::journal::Layout::Sectors => WAL,
-        }
-    }
-
     /// Names that every written segment has; if one is missing, the segment is damaged.
     pub(crate) const ALWAYS: [&str; 10] = [
         MEMBER,

@@ -48,6 +48,7 @@ mod segment;
 mod succession;
 mod sums;
 mod view;
+mod wal_position;
 mod write;
 
 pub use check::check_stored;

@@ -4,10 +4,10 @@ use crate::contents::{Mark, left_of};
 use crate::draft::{Draft, Meta, carry_member, put};
 use crate::encoding::{self, Format, MARKS, META, ROWS, SKIPPED, SNAPSHOTS, Summary, name};
 use crate::files::explain_io;
-use crate::journal::{self, Position};
 use crate::keeper::{Job, Keeper};
 use crate::layout::{Current, Layout, Older, layout};
 use crate::segment::{Db, Segment, begin};
+use crate::wal_position::{WalLayout, WalPosition};
 use crate::{Options, StorageError};
 use redb::{ReadableDatabase, ReadableTable, WriteTransaction};
 use std::sync::{Arc, PoisonError};
@@ -44,7 +44,7 @@ pub(crate) struct RedbStorage {
     /// The log's format level, as far as the storage knows it.
     pub(crate) level: u32,
     /// The journal in front of the database, as the next commit records it.
-    pub(crate) journal: Option<Position>,
+    pub(crate) journal: Option<WalPosition>,
     /// The write counter of the last commit.
     pub(crate) written: WriteCounter,
 }
@@ -72,8 +72,8 @@ impl RedbStorage {
     }
 
     /// The layout of a journal that begins now.
-    pub(crate) fn journal_layout(&self) -> journal::Layout {
-        if self.draft.format >= Format::Fifth { journal::Layout::Sectors } else { journal::Layout::Plain }
+    pub(crate) fn journal_layout(&self) -> WalLayout {
+        if self.draft.format >= Format::Fifth { WalLayout::Sectors } else { WalLayout::Plain }
     }
 
     /// Records that the next commit contains the journal's records up to this one.
@@ -85,7 +85,7 @@ impl RedbStorage {
 
     /// Records durably that the journal may have records that the database lacks; `None` if it
     /// has none.
-    pub(crate) fn begin_journal(&mut self, position: Option<Position>) -> Result<(), StorageError> {
+    pub(crate) fn begin_journal(&mut self, position: Option<WalPosition>) -> Result<(), StorageError> {
         let before = std::mem::replace(&mut self.journal, position);
         if before != self.journal {
             self.commit(self.written, &mut std::iter::empty())?;
@@ -224,8 +224,8 @@ impl RedbStorage {
     }
 
     fn note_journal(&self, meta: &mut Meta<'_>) -> Result<(), StorageError> {
-        if let Some(Position { key, moved, layout }) = self.journal {
-            return put(meta, name::of_journal(layout), &encoding::pair(key, moved));
+        if let Some(WalPosition { key, moved, layout }) = self.journal {
+            return put(meta, layout.meta_name(), &encoding::pair(key, moved));
         }
         meta.remove(name::JOURNAL)?;
         meta.remove(name::WAL)?;

@@ -242,6 +242,28 @@ fn an_older_copy_of_a_file_is_detected() {
     assert!(error.contains("records 1 to 2 were synced"), "{error}");
 }
 
+/// A cleanly closed segment does not refer to the journal, so nothing in it shows that it is an older copy.
+#[test]
+fn a_segment_that_is_older_than_the_journal_is_detected() {
+    let disk = Disk::default();
+    let (opened, states) = three_records(&disk);
+    drop(opened);
+    let mut older = image(&disk);
+    let mut opened = open_on(disk.files(), None, SMALL).unwrap();
+    opened.storage.keep_house();
+    commit(&mut opened, &mut states[3].clone(), &[row(4, 1, 700)]);
+    for name in ["journal-0", "journal-1", "journal-witness"] {
+        older.named(name).clone_from(image(&disk).named(name));
+    }
+    let error = corruption(older.clone());
+    assert!(error.contains("segment-") && error.contains("older copy"), "{error}");
+    // Without any segment the volume is as good as empty, at every start.
+    older.names.retain(|name, _| name.starts_with("journal"));
+    let disk = Disk::with(older);
+    drop(open_on(disk.files(), None, SMALL).unwrap());
+    assert_eq!(after_a_kill(image(&disk)).unwrap().genesis, None);
+}
+
 /// A log below format level 6 keeps the layout that the previous version reads, so only the witness protects it.
 #[test]
 fn the_previous_format_fails_for_a_lost_record() {

@@ -1,11 +1,11 @@
 //! The journal's two files. They are written alternately, each from its beginning, and never grow.
 
-use super::Position;
 use super::record::{self, Entry};
-use super::sector::{self, BLOCK, Layout};
+use super::sector::{self, BLOCK};
 use super::witness::{self, Witness};
 use crate::StorageError;
 use crate::files::{Files, explain_io};
+use crate::wal_position::{WalLayout, WalPosition};
 use redb::StorageBackend;
 use synod_paxos::WriteCounter;
 
@@ -16,6 +16,11 @@ const FILL_BLOCKS: usize = 256;
 /// Whether a file belongs to a journal.
 pub(crate) fn is_name(name: &str) -> bool {
     NAMES.contains(&name) || name == witness::NAME
+}
+
+/// Removes the files of a journal whose segments are all gone, so that a new member does not inherit them.
+pub(crate) fn remove_orphans(files: &dyn Files) -> std::io::Result<()> {
+    files.list()?.iter().filter(|name| is_name(name)).try_for_each(|name| files.remove(name))
 }
 
 /// One of the files.
@@ -31,7 +36,7 @@ struct File {
 pub(crate) struct Journal {
     files: [File; 2],
     witness: Box<dyn StorageBackend>,
-    layout: Layout,
+    layout: WalLayout,
     /// The length of each file, in bytes.
     length: u64,
     /// The file that is written, and the offset of its next record.
@@ -51,7 +56,8 @@ impl Journal {
     pub(crate) fn open(
         files: &dyn Files,
         length: u64,
-        Position { key, layout, .. }: Position,
+        WalPosition { key, layout, .. }: WalPosition,
+        written: WriteCounter,
     ) -> Result<Journal, StorageError> {
         let explain = |error| explain_io(files.place(), error);
         let there = files.list().map_err(explain)?;
@@ -66,7 +72,7 @@ impl Journal {
                     create(files, number, length, layout)?
                 }
             };
-            if layout == Layout::Sectors {
+            if layout == WalLayout::Sectors {
                 let header = sector::header(number, length, key);
                 file.write(0, layout.encode(&header, (number, 0), &mut Vec::new()))?;
             }
@@ -77,7 +83,7 @@ impl Journal {
         let open_witness = || {
             let name = witness::NAME;
             let file = if exists(name) { files.open(name, true) } else { files.create(name) }?;
-            Witness { sequence: 0, written: WriteCounter(0) }.write(&*file, key)?;
+            Witness { sequence: 0, written }.write(&*file, key)?;
             file.sync_data().map(|()| file)
         };
         let witness = open_witness().map_err(explain)?;
@@ -155,9 +161,9 @@ pub(super) fn read_all(file: &dyn StorageBackend) -> std::io::Result<Vec<u8>> {
 }
 
 /// Whether a file of an earlier run has the right length and no invalid sector.
-fn is_reusable(file: &dyn StorageBackend, number: usize, length: u64, layout: Layout) -> bool {
+fn is_reusable(file: &dyn StorageBackend, number: usize, length: u64, layout: WalLayout) -> bool {
     let is_valid = || read_all(file).is_ok_and(|bytes| layout.decode(bytes, number).1.is_empty());
-    file.len().is_ok_and(|found| found == length) && (layout == Layout::Plain || is_valid())
+    file.len().is_ok_and(|found| found == length) && (layout == WalLayout::Plain || is_valid())
 }
 
 /// Creates a file of empty blocks, without a sync.
@@ -165,7 +171,7 @@ fn create(
     files: &dyn Files,
     number: usize,
     length: u64,
-    layout: Layout,
+    layout: WalLayout,
 ) -> std::io::Result<Box<dyn StorageBackend>> {
     let file = files.create(NAMES[number])?;
     file.set_len(length)?;

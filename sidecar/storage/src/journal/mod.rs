@@ -21,6 +21,7 @@ mod witness;
 use crate::contents::Mark;
 use crate::files::{Files, explain_io};
 use crate::layout::layout;
+use crate::wal_position::WalPosition;
 use crate::write::RedbStorage;
 use crate::{Options, StorageError};
 use file::Journal;
@@ -29,11 +30,11 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 use synod_paxos::{Index, Slot, Storage, Write, WriteCounter};
 
-pub(crate) use file::is_name;
+pub(crate) use file::{is_name, remove_orphans};
 pub(crate) use recent::{Recent, Rows};
 pub(crate) use record::Entry;
 pub(crate) use replay::{GAP, OnCorruption, replay};
-pub(crate) use sector::Layout;
+pub(crate) use witness::check_segment;
 
 /// How long a record waits for others before it is moved.
 const GATHER: Duration = Duration::from_millis(200);
@@ -42,16 +43,6 @@ const LENGTHS: (u64, u64) = (16 << 10, 4 << 20);
 /// Divisor of the free space that gives the maximum size of the journal, since the log needs the space on a
 /// small volume.
 const PARTS: u64 = 8;
-
-/// The database's reference to the journal in front of it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Position {
-    /// The key of the journal's records.
-    pub(crate) key: u64,
-    /// The last record that is in the database.
-    pub(crate) moved: u64,
-    pub(crate) layout: Layout,
-}
 
 /// The length of each of the journal's two files, in bytes.
 pub(crate) fn length(options: &Options) -> u64 {
@@ -197,11 +188,11 @@ impl Shared {
             return Ok(());
         }
         let length = length(&self.options);
-        let layout = self.store()?.journal_layout();
-        let position = Position { key: draw_key()?, moved: 0, layout };
+        let (layout, written) = self.store().map(|store| (store.journal_layout(), store.written))?;
+        let position = WalPosition { key: draw_key()?, moved: 0, layout };
         let made = match self.files.room() / PARTS < 2 * length && !Journal::is_there(&*self.files, length) {
             true => Err(StorageError::Full { dir: self.files.place().to_owned() }),
-            false => Journal::open(&*self.files, length, position),
+            false => Journal::open(&*self.files, length, position, written),
         };
         let journal = match made {
             Err(StorageError::Full { .. }) => {

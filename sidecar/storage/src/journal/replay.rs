@@ -2,14 +2,15 @@
 //!
 //! Source: Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018.
 
+use super::LENGTHS;
 use super::file::{NAMES, read_all};
 use super::record::{self, Entry, Found};
-use super::sector::{self, BLOCK, Layout};
+use super::sector::{self, BLOCK};
 use super::witness::Witness;
-use super::{LENGTHS, Position};
 use crate::StorageError;
 use crate::files::{Files, explain_io};
 use crate::layout::layout;
+use crate::wal_position::{WalLayout, WalPosition};
 use crate::write::RedbStorage;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -94,8 +95,8 @@ pub(crate) fn replay(store: &mut RedbStorage, on_corruption: OnCorruption) -> Re
     store.commit(written, &mut scan.entries.iter().flat_map(|entry| &entry.writes).chain(&last))
 }
 
-fn scan(files: &dyn Files, position: Position) -> Result<Scan, StorageError> {
-    let Position { key, moved, layout } = position;
+fn scan(files: &dyn Files, position: WalPosition) -> Result<Scan, StorageError> {
+    let WalPosition { key, moved, layout } = position;
     let mut scan = Scan::default();
     let contents = [load(files, 0, position, &mut scan)?, load(files, 1, position, &mut scan)?];
     if contents[0].bytes.len() != contents[1].bytes.len() && !planted!(WalDamageIgnored) {
@@ -129,9 +130,9 @@ fn scan(files: &dyn Files, position: Position) -> Result<Scan, StorageError> {
         None => (last == 0).then_some((0, layout.start() as usize / BLOCK)),
     };
     scan.undecided = is_tail_damaged(&contents, end, position, last + 1);
-    match Witness::read(files, key) {
+    match Witness::read(files).filter(|(found, _)| *found == key).map(|(_, witness)| witness) {
         Some(witness) if witness.sequence <= last => {}
-        Some(witness) if witness.sequence == last + 1 && layout == Layout::Sectors => {
+        Some(witness) if witness.sequence == last + 1 && layout == WalLayout::Sectors => {
             (scan.undecided, scan.written) = (true, Some(witness.written));
         }
         Some(witness) => scan.corrupt(
@@ -139,7 +140,7 @@ fn scan(files: &dyn Files, position: Position) -> Result<Scan, StorageError> {
             format!("records {} to {} were synced and are missing", last + 1, witness.sequence),
         ),
         // The previous version writes no witness.
-        None if layout == Layout::Plain => {}
+        None if layout == WalLayout::Plain => {}
         None => tracing::warn!("the WAL's witness file is missing or damaged; it is written again"),
     }
     Ok(scan)
@@ -149,7 +150,7 @@ fn scan(files: &dyn Files, position: Position) -> Result<Scan, StorageError> {
 fn load(
     files: &dyn Files,
     file: usize,
-    position: Position,
+    position: WalPosition,
     scan: &mut Scan,
 ) -> Result<Content, StorageError> {
     let bytes = match files.open(NAMES[file], false).and_then(|opened| read_all(&*opened)) {
@@ -162,8 +163,8 @@ fn load(
     };
     let length = bytes.len() as u64;
     let (content, invalid) = position.layout.decode(bytes, file);
-    let has_header =
-        position.layout == Layout::Plain || content.starts_with(&sector::header(file, length, position.key));
+    let has_header = position.layout == WalLayout::Plain
+        || content.starts_with(&sector::header(file, length, position.key));
     if !planted!(WalDamageIgnored) {
         if length == 0 || !length.is_multiple_of(LENGTHS.0) {
             scan.corrupt(file, format!("it was truncated to {length} bytes"));
@@ -175,7 +176,7 @@ fn load(
 }
 
 /// Returns the intact records with the WAL's key, by sequence number.
-fn find_records(contents: &[Content; 2], position: Position) -> BTreeMap<u64, Located> {
+fn find_records(contents: &[Content; 2], position: WalPosition) -> BTreeMap<u64, Located> {
     let size = position.layout.block_content();
     let mut found = BTreeMap::new();
     for (file, content) in contents.iter().enumerate() {
@@ -200,7 +201,7 @@ fn find_records(contents: &[Content; 2], position: Position) -> BTreeMap<u64, Lo
 fn is_tail_damaged(
     contents: &[Content; 2],
     end: Option<(usize, usize)>,
-    position: Position,
+    position: WalPosition,
     sequence: u64,
 ) -> bool {
     let Some((file, block)) = end else {

@@ -8,6 +8,7 @@
 //! Every sector of a file is valid at all times, also one that was never used. A disk writes a sector as a
 //! whole, so a torn write leaves a mix of valid old and new sectors. An invalid sector is damage.
 
+use crate::wal_position::WalLayout;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// Alignment of records in a file, in bytes.
@@ -19,29 +20,20 @@ const CONTENT: usize = SECTOR - 8;
 const MAGIC: &[u8; 8] = b"synodwal";
 const VERSION: u64 = 1;
 
-/// How records are stored in a file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Layout {
-    /// Format 4: records alone, which the previous version can replay after a rollback.
-    Plain,
-    /// Format 5: a header, and a checksum in every sector.
-    Sectors,
-}
-
-impl Layout {
+impl WalLayout {
     /// Offset of the first record in a file, in bytes.
     pub(super) fn start(self) -> u64 {
         match self {
-            Layout::Plain => 0,
-            Layout::Sectors => BLOCK as u64,
+            WalLayout::Plain => 0,
+            WalLayout::Sectors => BLOCK as u64,
         }
     }
 
     /// Bytes of a record that fit into one block.
     pub(super) fn block_content(self) -> usize {
         match self {
-            Layout::Plain => BLOCK,
-            Layout::Sectors => BLOCK / SECTOR * CONTENT,
+            WalLayout::Plain => BLOCK,
+            WalLayout::Sectors => BLOCK / SECTOR * CONTENT,
         }
     }
 
@@ -52,7 +44,7 @@ impl Layout {
         (file, at): (usize, u64),
         buffer: &'a mut Vec<u8>,
     ) -> &'a [u8] {
-        if self == Layout::Plain {
+        if self == WalLayout::Plain {
             return content;
         }
         buffer.clear();
@@ -66,7 +58,7 @@ impl Layout {
 
     /// Returns the content of a whole file, and the numbers of the blocks with an invalid sector, ascending.
     pub(super) fn decode(self, bytes: Vec<u8>, file: usize) -> (Vec<u8>, Vec<usize>) {
-        if self == Layout::Plain {
+        if self == WalLayout::Plain {
             return (bytes, Vec::new());
         }
         let (mut content, mut invalid) = (Vec::with_capacity(bytes.len()), Vec::new());
@@ -92,6 +84,6 @@ pub(super) fn header(file: usize, length: u64, key: u64) -> Vec<u8> {
     for number in [VERSION, length, file as u64, key] {
         content.extend_from_slice(&number.to_le_bytes());
     }
-    content.resize(Layout::Sectors.block_content(), 0);
+    content.resize(WalLayout::Sectors.block_content(), 0);
     content
 }
