@@ -79,7 +79,7 @@ pub struct Config {
     pub peers: PeerSource,
     /// Directory of the certificates; `None`: plaintext.
     pub tls_dir: Option<PathBuf>,
-    /// Allows the admin port on other addresses than loopback without certificates.
+    /// Allows the admin and peer ports on other addresses than loopback without certificates.
     pub insecure: bool,
     /// The cluster that the disk must belong to; a disk of another cluster is refused.
     pub cluster: Option<ClusterId>,
@@ -111,13 +111,15 @@ pub enum StartError {
         "this member voted while its log was being recovered, so there is a quorum: the log stays as it was"
     )]
     Voted,
-    /// The admin port would be open to everyone.
+    /// The admin or peer port would be open to everyone.
     #[error(
-        "the admin port would be open to everybody on {address}: give --tls-dir, listen on 127.0.0.1, \
+        "the {port} port would be open to everybody on {address}: give --tls-dir, listen on 127.0.0.1, \
          or say --insecure if the network is guarded otherwise"
     )]
-    OpenAdmin {
-        /// Address of the admin port.
+    OpenPort {
+        /// `admin` or `peer`.
+        port: &'static str,
+        /// Address of the port.
         address: SocketAddr,
     },
 }
@@ -144,6 +146,19 @@ struct Services {
     shares: Shares,
     tally: Tally,
     calls: Calls,
+}
+
+/// Rejects ports that anyone on the network could use to read the log or change the cluster.
+fn check_exposure(config: &Config) -> Result<(), StartError> {
+    if config.tls_dir.is_some() || config.insecure {
+        return Ok(());
+    }
+    for (port, address) in [("admin", config.admin_listen), ("peer", Some(config.peer_listen))] {
+        if let Some(address) = address.filter(|address| !address.ip().is_loopback()) {
+            return Err(StartError::OpenPort { port, address });
+        }
+    }
+    Ok(())
 }
 
 async fn open_disk(config: &Config) -> Result<Opened, StorageError> {
@@ -182,13 +197,7 @@ impl Member {
 
     async fn assemble(config: Config) -> Result<Member, StartError> {
         let tls = config.tls_dir.as_deref().map(|dir| Tls::load(dir, &config.name)).transpose()?;
-        if let Some(address) = config.admin_listen
-            && tls.is_none()
-            && !address.ip().is_loopback()
-            && !config.insecure
-        {
-            return Err(StartError::OpenAdmin { address });
-        }
+        check_exposure(&config)?;
         let shares = Shares::of(descriptors::for_connections(descriptors::raise()));
         let mut tasks = Vec::new();
         let health = Health::default();

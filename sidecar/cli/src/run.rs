@@ -73,8 +73,8 @@ pub(super) struct Options {
     /// Certificates: ca.crt, NAME.crt, NAME.key. Without it traffic between members is not encrypted.
     #[arg(long, env = "SYNOD_TLS_DIR", value_name = "DIR")]
     tls_dir: Option<PathBuf>,
-    /// Without certificates, let the admin port listen elsewhere than on loopback: anyone who reaches it
-    /// can change the cluster.
+    /// Without certificates, let the admin and peer ports listen elsewhere than on loopback: anyone who reaches them
+    /// can read the log and change the cluster.
     #[arg(long, env = "SYNOD_INSECURE")]
     insecure: bool,
     /// Refuse to start on a disk of another cluster.

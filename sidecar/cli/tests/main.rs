@@ -21,6 +21,7 @@ mod messages;
 mod metrics;
 mod monitoring;
 mod offline;
+mod peer_port;
 mod random_calls;
 mod read_errors;
 mod recovery;

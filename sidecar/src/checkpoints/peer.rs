@@ -2,15 +2,12 @@
 
 use super::file::BLOCK;
 use super::{Checkpoints, Error, named};
-use crate::connections::Caller;
-use crate::tls::Holder;
 use futures::Stream;
 use std::pin::Pin;
 use std::sync::Arc;
-use synod_paxos::MemberId;
 use synod_proto::peer::v1::peer_checkpoints_server::{PeerCheckpoints, PeerCheckpointsServer};
 use synod_proto::peer::v1::{
-    Between, CheckpointChunk, HoldCheckpointRequest, HoldCheckpointResponse, ReadCheckpointRequest,
+    CheckpointChunk, HoldCheckpointRequest, HoldCheckpointResponse, ReadCheckpointRequest,
 };
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
@@ -36,30 +33,6 @@ impl PeerCheckpointsService {
         let service = PeerCheckpointsService { checkpoints, reads: Arc::new(Semaphore::new(READS)) };
         PeerCheckpointsServer::new(service).max_decoding_message_size(LARGEST_MESSAGE)
     }
-
-    /// Checks that the caller is a member of this cluster and addresses this member.
-    fn judge<T>(&self, request: &Request<T>, between: Option<&Between>) -> Result<MemberId, Status> {
-        let context = &self.checkpoints.0.context;
-        let caller = Caller::of(request.extensions())?;
-        if let Some(tls) = &context.tls
-            && tls.holder(caller.certificates()) != Holder::Member
-        {
-            return Err(Status::permission_denied("this port is for members of this cluster"));
-        }
-        let identity = self.checkpoints.0.shared.identity().borrow().clone();
-        let meant = between.is_some_and(|between| {
-            let cluster =
-                identity.cluster.is_some_and(|(cluster, _)| between.cluster_id == cluster.0.as_slice());
-            cluster && between.to == identity.member.0
-        });
-        match between {
-            Some(between) if meant => {
-                caller.admit().map_err(|error| Status::resource_exhausted(error.to_string()))?;
-                Ok(MemberId(between.from))
-            }
-            _ => Err(Status::failed_precondition("this is another member than the one that was meant")),
-        }
-    }
 }
 
 fn malformed() -> Status {
@@ -74,7 +47,8 @@ impl PeerCheckpoints for PeerCheckpointsService {
         &self,
         request: Request<HoldCheckpointRequest>,
     ) -> Result<Response<HoldCheckpointResponse>, Status> {
-        let from = self.judge(&request, request.get_ref().between.as_ref())?;
+        let context = &self.checkpoints.0.context;
+        let (from, _) = context.authorize(request.extensions(), request.get_ref().between.as_ref()).await?;
         let wanted = named(request.into_inner().checkpoint).ok_or_else(malformed)?;
         match self.checkpoints.hold(wanted, from).await {
             Ok(()) => Ok(Response::new(HoldCheckpointResponse {})),
@@ -85,7 +59,11 @@ impl PeerCheckpoints for PeerCheckpointsService {
     }
 
     async fn read(&self, request: Request<ReadCheckpointRequest>) -> Result<Response<Chunks>, Status> {
-        self.judge(&request, request.get_ref().between.as_ref())?;
+        self.checkpoints
+            .0
+            .context
+            .authorize(request.extensions(), request.get_ref().between.as_ref())
+            .await?;
         let ReadCheckpointRequest { checkpoint: wanted, offset, .. } = request.into_inner();
         let wanted = named(wanted).ok_or_else(malformed)?;
         let checkpoints = self.checkpoints.clone();

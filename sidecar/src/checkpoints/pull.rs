@@ -18,9 +18,7 @@ const PATIENCE: Duration = Duration::from_secs(15);
 impl Checkpoints {
     /// The header of each message between members.
     pub(super) fn between(&self, to: MemberId) -> Result<Between, Error> {
-        let identity = self.0.shared.identity().borrow().clone();
-        let (cluster, _) = identity.cluster.ok_or(Error::NotActive)?;
-        Ok(Between { cluster_id: Bytes::copy_from_slice(&cluster.0), from: identity.member.0, to: to.0 })
+        self.0.context.between(to).ok_or(Error::NotActive)
     }
 
     /// Opens a separate connection to `peer`: a large transfer must not delay a heartbeat.

@@ -1,15 +1,13 @@
 //! Reads the disks of survivors: this member's own, and those of others through the peers' port.
 
-use crate::connections::Caller;
 use crate::storage::{LogReader, StorageError};
-use crate::tls::Holder;
 use crate::transport::{Context, LARGEST_MESSAGE, wire};
 use std::sync::Arc;
 use std::time::Duration;
 use synod_paxos::{DurableState, Genesis, MemberId, Row, Slot};
 use synod_proto::peer::v1::peer_disk_client::PeerDiskClient;
 use synod_proto::peer::v1::peer_disk_server::{PeerDisk, PeerDiskServer};
-use synod_proto::peer::v1::{Between, DiskHead, DiskPart, ReadDiskRequest};
+use synod_proto::peer::v1::{DiskHead, DiskPart, ReadDiskRequest};
 use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
@@ -55,9 +53,7 @@ pub(super) async fn fetch(
     genesis: &Genesis,
     from: Slot,
 ) -> Result<DurableState, Status> {
-    let own = context.shared.identity().borrow().member;
-    let cluster_id = bytes::Bytes::copy_from_slice(&genesis.cluster.0);
-    let between = Some(Between { cluster_id, from: own.0, to: member.0 });
+    let between = context.between(member);
     let mut client =
         PeerDiskClient::new(context.channel(member).await?).max_decoding_message_size(2 * LARGEST_MESSAGE);
     let late = |_| Status::deadline_exceeded("it did not answer in time");
@@ -103,23 +99,19 @@ impl PeerDiskService {
         PeerDiskServer::new(PeerDiskService { context, reads: Arc::new(Semaphore::new(1)) })
     }
 
-    /// Checks that the caller is a member of this cluster and means this member.
-    fn judge(&self, request: &Request<ReadDiskRequest>) -> Result<(), Status> {
-        let caller = Caller::of(request.extensions())?;
-        if let Some(tls) = &self.context.tls
-            && tls.holder(caller.certificates()) != Holder::Member
-        {
-            return Err(Status::permission_denied("this port is for members of this cluster"));
+    /// Checks the client. The disk is served only without a leader, since only a recovery from a lost quorum needs it.
+    async fn authorize(&self, request: &Request<ReadDiskRequest>) -> Result<(), Status> {
+        let (_, status) =
+            self.context.authorize(request.extensions(), request.get_ref().between.as_ref()).await?;
+        // A leader that is gone stays known until the election timeout.
+        let is_reachable =
+            |leader: &MemberId| *leader == status.member || self.context.linked_members().contains(leader);
+        match status.leader.map(|ballot| ballot.member).filter(is_reachable) {
+            Some(leader) => Err(Status::failed_precondition(format!(
+                "{leader} leads the log: nothing has to be recovered"
+            ))),
+            None => Ok(()),
         }
-        let identity = self.context.shared.identity().borrow().clone();
-        let is_meant = request.get_ref().between.as_ref().is_some_and(|between| {
-            let of_cluster = |(cluster, _): (synod_paxos::ClusterId, _)| between.cluster_id == cluster.0[..];
-            identity.cluster.is_some_and(of_cluster) && between.to == identity.member.0
-        });
-        if !is_meant {
-            return Err(Status::failed_precondition("this is another member than the one that was meant"));
-        }
-        caller.admit().map_err(|error| Status::resource_exhausted(error.to_string()))
     }
 }
 
@@ -128,7 +120,7 @@ impl PeerDisk for PeerDiskService {
     type ReadStream = ReceiverStream<Result<DiskPart, Status>>;
 
     async fn read(&self, request: Request<ReadDiskRequest>) -> Result<Response<Self::ReadStream>, Status> {
-        self.judge(&request)?;
+        self.authorize(&request).await?;
         let from = wire::slot(request.get_ref().from).map_err(|e| Status::invalid_argument(e.to_string()))?;
         let permit = self.reads.clone().acquire_owned().await;
         let permit = permit.map_err(|_| Status::unavailable("this member is stopping"))?;

@@ -1,8 +1,6 @@
 //! The incoming side: streams that peers open to this member.
 
 use super::{Contact, Context, GreetingError, LARGEST_MESSAGE, check_greeting, duplicate, wire};
-use crate::connections::Caller;
-use crate::tls::Holder;
 use futures::Stream;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -32,12 +30,7 @@ impl PeerService {
     }
 
     async fn accept(&self, request: Request<Streaming<PeerFrame>>) -> Result<Response<Greetings>, Status> {
-        let caller = Caller::of(request.extensions())?.clone();
-        if let Some(tls) = &self.context.tls
-            && tls.holder(caller.certificates()) != Holder::Member
-        {
-            return Err(Status::permission_denied("this port is for members of this cluster"));
-        }
+        let caller = self.context.authenticate(request.extensions())?;
         let remote = caller.remote();
         let mut frames = request.into_inner();
         let first = tokio::time::timeout(GREETING_PATIENCE, frames.message()).await;

@@ -6,6 +6,7 @@
 //! the core sends it again.
 
 mod accept;
+mod auth;
 mod dial;
 mod duplicate;
 mod link;

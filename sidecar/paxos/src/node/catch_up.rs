@@ -195,15 +195,25 @@ impl Node {
         if self.views.learning(from) {
             return;
         }
-        if slot <= self.shared.trim_through || slot > self.shared.chosen_through {
+        if slot <= self.shared.trim_through || slot > self.shared.chosen_through.min(self.readable_by(from)) {
             return self.send_learned(now, from, request, Vec::new());
         }
         self.serve_or_wait(now, from, Wish::Rows(request));
     }
 
+    /// The last slot that `member` may learn. A removed member gets the entry that removed it and the slots in which it
+    /// still votes, and no later entry (docs: security.md, "Who is trusted").
+    fn readable_by(&self, member: MemberId) -> Slot {
+        let removed = self.shared.system.as_ref().and_then(|system| system.configurations.removed_in(member));
+        match (removed, &self.genesis) {
+            (Some(slot), Some(genesis)) => Slot(slot.0.saturating_add(u64::from(genesis.alpha))).previous(),
+            _ => Slot(u64::MAX),
+        }
+    }
+
     /// Sends the rows of a view that are known to be chosen, from slot `from` up to the first gap.
     pub(super) fn send_learned(&mut self, now: Instant, to: MemberId, request: LearnRequest, rows: Vec<Row>) {
-        let LearnRequest { from, through, .. } = request;
+        let (from, through) = (request.from, request.through.min(self.readable_by(to)));
         let Some(cluster) = self.shared.cluster else { return };
         let (trim_through, chosen_through) = (self.shared.trim_through, self.shared.chosen_through);
         let mut next = from;

@@ -13,6 +13,7 @@ mod long_promises;
 mod lost_rows;
 mod membership;
 mod recovery;
+mod removed_reads;
 mod rules;
 mod slow_disks;
 mod slow_links;
