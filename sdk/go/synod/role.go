@@ -17,7 +17,7 @@ type Leadership struct {
 	// Leads: the application may act as the one that leads, under this epoch. It is false also while the member cannot be
 	// heard.
 	Leads bool
-	// FencingEpoch is the newest leadership that the member has applied. It only grows. Give it to [WithFence] with all that
+	// FencingEpoch is the newest leadership that the member has applied. In one log it only grows. Give it to [WithFence] with all that
 	// the application appends as the leader.
 	FencingEpoch uint64
 	// Leader is the member that leads, 0 if it is not known.
@@ -33,7 +33,10 @@ func (c *Client) WatchRole(ctx context.Context) iter.Seq2[Leadership, error] {
 		// tell returns false if the caller has enough.
 		tell := func(now Leadership) bool {
 			// A member that has just started has applied less at first.
-			now.FencingEpoch = max(now.FencingEpoch, last.FencingEpoch)
+			// A leader keeps its own epoch: a lower one means that the log was replaced.
+			if !now.Leads {
+				now.FencingEpoch = max(now.FencingEpoch, last.FencingEpoch)
+			}
 			if told && now == last {
 				return true
 			}

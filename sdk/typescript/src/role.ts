@@ -9,7 +9,7 @@ import type { WatchRoleResponse } from "./wire/messages.js";
 export interface Leadership {
   /** It leads: its application may act as the one that does, under this epoch. False also while the member does not answer. */
   leads: boolean;
-  /** The newest leadership that the member has applied. It only grows. Give it as the `fence` of what you append as the leader. */
+  /** The newest leadership that the member has applied. In one log it only grows. The `fence` of a leader's appends. */
   fencingEpoch: number;
   /** The id of the leader, if it is known. */
   leader: string | undefined;
@@ -38,7 +38,9 @@ export async function* watchRole(channel: Channel, signal?: AbortSignal): AsyncG
         if (!isResumable(error as SynodError) && (error as SynodError).reason !== "NOT_ACTIVE") throw error;
       }
       // A member that has just started has applied less at first.
-      const fencingEpoch = Math.max(toNumber(answer?.fencingEpoch), last?.fencingEpoch ?? 0);
+      // A leader keeps its own epoch: a lower one means that the log was replaced.
+      const floor = answer?.leads ? 0 : (last?.fencingEpoch ?? 0);
+      const fencingEpoch = Math.max(toNumber(answer?.fencingEpoch), floor);
       const role = { leads: answer?.leads ?? false, fencingEpoch, leader: toId(field(answer, "leader")) };
       if (isNews(role)) yield role;
       if (answer) {

@@ -56,7 +56,8 @@ pub(super) async fn run(options: Options) -> anyhow::Result<()> {
     let mut roles = client.watch_role();
     while let Some(role) = roles.try_next().await.map_err(|error| options.member.explain(error))? {
         // The stream begins without an epoch if the member has just fallen silent.
-        let fencing_epoch = role.fencing_epoch.max(shown.fencing_epoch);
+        let fencing_epoch =
+            if role.leads { role.fencing_epoch } else { role.fencing_epoch.max(shown.fencing_epoch) };
         let role = Role { leads: role.leads, fencing_epoch, leader: role.leader.map(views::member) };
         if role != shown {
             role.print(options.output)?;

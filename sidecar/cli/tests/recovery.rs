@@ -239,3 +239,39 @@ async fn a_recovery_has_the_log_in_memory_once() {
     let more = cluster.members[0].peak_memory() - before;
     assert!(more < (ENTRIES + 64) << 20, "{} MiB more than {}", more >> 20, before >> 20);
 }
+
+/// An application outlives its log: first the log is recovered, then it is replaced by a new one, whose epoch is lower.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn leader_can_use_its_fence_after_a_recovery_and_in_a_new_log() {
+    let mut cluster = Cluster::of(3).await;
+    let ids = ids(&cluster).await;
+    append(&cluster.members[0], 1..=3).await;
+    let client = cluster.members[0].client();
+    let socket = cluster.members[0].socket.clone();
+    let old = cluster.members[0].answers().await.fencing_epoch;
+    cluster.members.drain(1..).for_each(|mut member| destroy(&mut member));
+    let plan = planned(&cluster, 0, &ids[..1]).await;
+    admin(&cluster.members[0]).recover(order(&cluster, &plan, uuid::Uuid::new_v4())).await.unwrap();
+    cluster.members[0].ready().await;
+    let mut roles = client.watch_role();
+    let mut next_leadership = async || loop {
+        let role = roles.try_next().await.unwrap().unwrap();
+        if role.leads {
+            return role.fencing_epoch;
+        }
+    };
+    let fenced = |fence| {
+        let options = synod_client::AppendOptions { fence: Some(fence), ..Default::default() };
+        let client = synod_client::Client::connect(&socket).unwrap();
+        async move { client.append_with(vec!["led".into()], options).await.is_ok() }
+    };
+    let recovered = next_leadership().await;
+    assert!(old < 1 << 44 && recovered >> 44 == 1, "{old} {recovered}");
+    assert!(fenced(recovered).await && !fenced(recovered - (1 << 44)).await);
+
+    destroy(&mut cluster.members[0]);
+    cluster.members[0].start();
+    cluster.form().await;
+    assert!(fenced(next_leadership().await).await);
+}

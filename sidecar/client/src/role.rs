@@ -19,7 +19,7 @@ pub struct Leadership {
     /// The member leads, so its application may act as the leader, under this epoch. Also false while the
     /// member cannot be reached.
     pub leads: bool,
-    /// The newest leadership that the member has applied; its own if it leads. It never decreases. A leader's
+    /// The newest leadership that the member has applied; its own if it leads. In one log it only grows. A leader's
     /// application should use it as [`crate::AppendOptions::fence`] in its appends.
     pub fencing_epoch: u64,
     /// The id of the leader, if known.
@@ -86,7 +86,8 @@ impl Watching {
                 Ok(Some(WatchRoleResponse { leads, fencing_epoch, leader, .. })) => {
                     self.pause = FIRST_PAUSE;
                     // A member that has just restarted may have applied less than before.
-                    let fencing_epoch = fencing_epoch.max(self.epoch());
+                    // A leader keeps its own epoch: a lower one means that the log was replaced.
+                    let fencing_epoch = if leads { fencing_epoch } else { fencing_epoch.max(self.epoch()) };
                     self.news(Leadership { leads, fencing_epoch, leader })
                 }
                 // A member that does not take part in the cluster does not lead.

@@ -97,7 +97,7 @@ impl Driver {
     pub(super) fn history(&self) -> History {
         self.node.system().map_or_else(History::default, |system| History {
             configurations: system.configurations.all().to_vec(),
-            leaders: system.leaders.clone(),
+            leaders: system.leaderships(),
         })
     }
 }

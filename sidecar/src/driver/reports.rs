@@ -51,7 +51,7 @@ impl Facts {
         Facts {
             state: node.member_state().clone(),
             role: node.role(),
-            epoch: newest.map_or(Slot(0), |(slot, _)| slot),
+            epoch: system.map_or(Slot(0), |system| system.fencing_epoch()),
             // A leader may apply the first entry of its successor before it learns that it was replaced.
             leads: node.role() == Role::Leader && newest.map(|(_, ballot)| ballot) == node.leader(),
             leader: node.leader().map(|ballot| ballot.member),

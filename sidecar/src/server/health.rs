@@ -223,7 +223,7 @@ fn looked_at(running: &Running, report: &Report) -> Registry {
     gauge("applied_slot", "Every slot up to it is applied here", status.applied.0);
     gauge("chosen_through", "Every slot up to it is known chosen here", status.chosen_through.0);
     gauge("durable_through", "Every slot up to it is on this disk", status.durable_through.0);
-    gauge("fencing_epoch", "The slot of the newest applied LeaderStart", status.fencing_epoch.0);
+    gauge("fencing_epoch", "The fencing epoch of the newest applied leadership", status.fencing_epoch.0);
     gauge("is_leader", "Whether this member leads", u64::from(status.role == Role::Leader));
     gauge("has_leader", "Whether this member knows a leader", u64::from(status.leader.is_some()));
     gauge("ready", "Whether this member is ready", u64::from(convert::readiness(status).is_ok()));

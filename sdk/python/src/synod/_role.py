@@ -18,7 +18,7 @@ class Leadership:
 
     #: It leads: its application may act as the one that does. False also while the member does not answer.
     leads: bool
-    #: The newest leadership that the member has applied. It only grows. What the application appends as the leader has it
+    #: The newest leadership that the member has applied. In one log it only grows. What the leader appends has it
     #: as its `fence`.
     fencing_epoch: int
     #: The id of the leader, if it is known.
@@ -48,7 +48,9 @@ class Leaderships(Stream[Leadership]):
                 for message in self._begin(lambda: self._connection.cluster.WatchRole(cluster_pb2.WatchRoleRequest())):
                     pauses.reset()
                     # A member that was restarted has applied less at first.
-                    epoch = max(message.fencing_epoch, self._last.fencing_epoch if self._last else 0)
+                    # A leader keeps its own epoch: a lower one means that the log was replaced.
+                    floor = self._last.fencing_epoch if self._last and not message.leads else 0
+                    epoch = max(message.fencing_epoch, floor)
                     leader = message.leader if message.HasField("leader") else None
                     yield from self._tell(Leadership(message.leads, epoch, leader))
             except grpc.RpcError as error:

@@ -5,7 +5,7 @@ use crate::io::Refusal;
 use crate::limits;
 use crate::settings::Settings;
 use crate::types::{Ballot, Instant, RequestId, Slot, Time};
-use crate::value::{Call, Fields, Origin, Value};
+use crate::value::{Call, Fields, Operation, Origin, Value};
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -153,8 +153,14 @@ impl Node {
     /// Takes the calls of the next batch, and the time by which it advances log time.
     fn take_calls(&mut self, now: Instant) -> Option<(Ballot, Duration, Vec<Call>)> {
         let proposer = self.proposer.as_mut()?;
-        let calls = proposer.queue.take_batch();
-        let advance = proposer.advance(now, self.shared.system.as_ref()?);
+        let mut calls = proposer.queue.take_batch();
+        let system = self.shared.system.as_ref()?;
+        for call in &mut calls {
+            if let Operation::FencedAppend { fence, .. } = &mut call.operation {
+                *fence = system.slot_of_fence(*fence);
+            }
+        }
+        let advance = proposer.advance(now, system);
         Some((proposer.ballot, advance, calls))
     }
 }

@@ -85,7 +85,8 @@ impl Node {
             proposer.probe = None;
             // Count the time since the last leader's newest batch, as far as this member saw it pass.
             proposer.stamped = proposer.stamped.or(self.log_time_seen);
-            self.shared.notice(Notice::Leading { ballot, epoch: slot });
+            let epoch = self.shared.state().fencing_epoch();
+            self.shared.notice(Notice::Leading { ballot, epoch });
         }
         self.appends.settle_before(&mut self.shared, ballot);
     }

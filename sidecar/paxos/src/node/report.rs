@@ -23,7 +23,7 @@ impl Node {
             role: self.role(),
             promised: self.promised,
             leader: self.election.leader,
-            fencing_epoch: system.and_then(|s| s.newest_leader()).map_or(Slot(0), |(slot, _)| slot),
+            fencing_epoch: system.map_or(Slot(0), |s| s.fencing_epoch()),
             recoveries: system.map_or(0, |s| s.recoveries),
             trim_through: self.shared.trim_through,
             chosen_through: self.shared.chosen_through,

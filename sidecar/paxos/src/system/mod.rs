@@ -4,6 +4,7 @@
 //! bytes. A snapshot is this state, encoded at a mark.
 
 mod encoding;
+mod epoch;
 mod outcome;
 
 use outcome::note_outcome;
@@ -60,7 +61,7 @@ pub struct SystemState {
     pub settings: Settings,
     /// The configurations, which say who votes in which slot.
     pub configurations: ConfigurationHistory,
-    /// LeaderStart entries, oldest first: fencing epoch and ballot. Only the newest `LEADERS` are kept.
+    /// LeaderStart entries, oldest first: slot and ballot. Only the newest `LEADERS` are kept.
     pub leaders: Vec<(Slot, Ballot)>,
     /// How often the cluster was recovered from a lost quorum. Fencing epochs are ordered by (recoveries,
     /// slot).
@@ -270,9 +271,9 @@ impl SystemState {
         let tail = self.last_index;
         // A fence above the newest leadership belongs to a log that was lost, or is invented. It must not
         // admit calls of every leadership until the log reaches that slot.
-        let epoch = self.newest_leader().map_or(Slot(0), |(epoch, _)| epoch);
-        if fence.is_some_and(|fence| fence != epoch) {
-            return Err(CallRefused::Fenced { epoch });
+        let newest = self.newest_leader().map_or(Slot(0), |(slot, _)| slot);
+        if fence.is_some_and(|fence| fence != newest) {
+            return Err(CallRefused::Fenced { epoch: self.fencing_epoch() });
         }
         if append.expected_index.is_some_and(|expected| expected != tail) {
             return Ok(Outcome::UnexpectedIndex { tail });
@@ -463,7 +464,7 @@ impl SystemState {
         }
     }
 
-    /// The newest LeaderStart: its slot, which is the fencing epoch, and its ballot.
+    /// The newest LeaderStart: its slot and its ballot.
     pub fn newest_leader(&self) -> Option<(Slot, Ballot)> {
         self.leaders.last().copied()
     }

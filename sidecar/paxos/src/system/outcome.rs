@@ -169,7 +169,8 @@ pub(super) fn note_outcome(result: &Result<Reply, CallRefused>, w: &mut Writer) 
         }
         Err(CallRefused::Fenced { epoch }) => {
             w.u8(8);
-            w.u64(epoch.0);
+            // Older versions chain the slot alone.
+            w.u64(super::epoch::slot_of(*epoch).0);
         }
         Err(
             CallRefused::Call(_)

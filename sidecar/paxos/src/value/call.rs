@@ -41,7 +41,7 @@ pub enum Operation {
     Append(Append),
     /// Appends entries, unless a later leadership than `fence` has started; since level 3.
     FencedAppend {
-        /// The fencing epoch of the leadership that the caller relies on.
+        /// The fencing epoch of the leadership that the caller relies on. In the log: the slot of its LeaderStart.
         fence: Slot,
         /// The entries.
         append: Append,

@@ -10,7 +10,8 @@ use synod_paxos::status::Role;
 use synod_paxos::system::SystemState;
 use synod_paxos::value::{Append, Identity, Operation};
 use synod_paxos::{
-    AdminCommand, ClusterId, Digest, DurableState, Index, Input, Output, Reply, RequestId, SessionId, Slot,
+    AdminCommand, ClusterId, Digest, DurableState, Index, Input, Output, Refusal, Reply, RequestId,
+    SessionId, Slot,
 };
 
 const NEW: ClusterId = ClusterId([8; 16]);
@@ -214,4 +215,32 @@ fn what_cannot_be_recovered_from_is_refused() {
     assert!(matches!(found.found(NEW, &long), Err(RecoveryError::Name(_))));
     let old = BTreeMap::from([(m(1), "log-0".to_owned())]);
     assert_eq!(found.found(NEW, &old), Err(RecoveryError::Members));
+}
+
+/// The recovered log elects its first leader in a slot that a lost leadership may have had.
+#[test]
+fn fencing_epoch_grows_across_a_recovery() {
+    let mut lab = lab_of(&plan(&survivors()[1..2]).unwrap());
+    let epoch = lab.status(11).fencing_epoch;
+    let system = lab.seat(11).node.system().unwrap();
+    let (slot, _) = system.newest_leader().unwrap();
+    assert_eq!(epoch, Slot((1 << 44) + slot.0));
+    let history: Vec<Slot> = system.leaderships().into_iter().map(|(epoch, _)| epoch).collect();
+    assert_eq!(history, [Slot(1), epoch]);
+    let mut fenced = |request: u64, fence: Slot| {
+        let operation = Operation::FencedAppend { fence, append: Append::plain(vec!["x".into()]) };
+        lab.input(11, Input::Call { request: RequestId(request), operation });
+        lab.settle();
+        lab.seat(11).other.iter().find_map(|output| match output {
+            Output::CallReply { request: of, outcome } if of.0 == request => Some(outcome.clone().map(drop)),
+            _ => None,
+        })
+    };
+    assert_eq!(fenced(1, slot), Some(Err(Refusal::Fenced { epoch })), "the same slot in the lost history");
+    assert_eq!(
+        fenced(2, Slot(epoch.0 + (1 << 44))),
+        Some(Err(Refusal::Fenced { epoch })),
+        "a later recovery"
+    );
+    assert_eq!(fenced(3, epoch), Some(Ok(())));
 }
