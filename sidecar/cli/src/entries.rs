@@ -145,7 +145,7 @@ pub(super) async fn append(options: AppendOptions) -> anyhow::Result<()> {
             None => Repeats::Minted,
         };
         let how = HowToAppend { expected_index, timeout, repeats, ..HowToAppend::default() };
-        let appended = client.append_entries(with_headers(entries, &headers), how).await;
+        let appended = append_once(&client, with_headers(entries, &headers), how).await;
         let appended = appended.map_err(|error| options.socket.explain(error))?;
         let printed = tell(&mut std::io::stdout().lock(), &appended, options.output, true);
         return printed.with_context(|| {
@@ -155,6 +155,26 @@ pub(super) async fn append(options: AppendOptions) -> anyhow::Result<()> {
     }
     let how = HowToAppend { expected_index, timeout, repeats: Repeats::Session, ..HowToAppend::default() };
     append_lines(&client, how, &headers, options.output).await
+}
+
+/// Appends one batch. If the table of keys is full, a batch without a key of the user's own goes through a session.
+async fn append_once(
+    client: &Client,
+    entries: Vec<synod_client::NewEntry>,
+    how: HowToAppend,
+) -> Result<Appended, synod_client::AppendError> {
+    match client.append_entries(entries.clone(), how.clone()).await {
+        Err(synod_client::AppendError::Refused(error))
+            if error.reason == synod_client::Reason::TooManyKeys
+                && matches!(how.repeats, Repeats::Minted) =>
+        {
+            let appended =
+                client.append_entries(entries, HowToAppend { repeats: Repeats::Session, ..how }).await;
+            client.close().await;
+            appended
+        }
+        outcome => outcome,
+    }
 }
 
 /// Appends the lines of standard input in their order: those that are there already together, so that a file goes fast and

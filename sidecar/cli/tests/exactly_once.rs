@@ -191,6 +191,29 @@ async fn a_retry_after_expiry_is_told_so() {
     assert_eq!(first.first_index, 1);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn clients_without_keys_append_while_keys_fill_the_table() {
+    let cluster = Cluster::of(1).await;
+    let member = &cluster.members[0];
+    settings(member, &["--session-rows", "16"]);
+    for n in 0..16 {
+        append(member, keyed(&n.to_string(), None, "keyed")).await.unwrap();
+    }
+    assert_eq!(append(member, keyed("16", None, "keyed")).await.unwrap_err().reason, Reason::TooManyKeys);
+    assert_eq!(
+        ["synod_session_rows_in_use", "synod_session_rows_limit"].map(|name| member.metric(name)),
+        [16, 16]
+    );
+    let output = crate::common::command(&["append", "--socket", member.socket.to_str().unwrap(), "cli"]);
+    assert!(output.status.success(), "{}", crate::common::stderr(&output));
+    assert_eq!(member.client().append("sdk").await.unwrap().first_index, 18);
+    let error = append(member, keyed("future", Some(19), "keyed")).await.unwrap_err();
+    assert_eq!(
+        (error.reason, error.outcome, error.tail),
+        (Reason::BeyondTail, Outcome::NotAppended, Some(18))
+    );
+}
+
 /// A closed client leaves nothing in the session table. If it is used again, it opens another session.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]

@@ -7,7 +7,7 @@
 
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::limits;
-use crate::settings::Limits;
+use crate::settings::{Limits, Settings};
 use crate::types::{Index, SessionId};
 use crate::value::{Append, Identity};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -110,6 +110,11 @@ pub(crate) struct Rules {
 }
 
 impl Rules {
+    /// Rows that sessions and their outcomes may use however many keys there are.
+    fn session_reserve(&self) -> usize {
+        if self.level >= Settings::SESSION_RESERVE { self.limits.session_rows as usize / 4 } else { 0 }
+    }
+
     fn keys_have_ages(&self) -> bool {
         self.level >= 2 && !planted!(IdleKeyEvicted)
     }
@@ -120,7 +125,7 @@ impl Rules {
 }
 
 /// The table of sessions and keys. Invariant: `rows` counts sessions, their calls and keys. Old keys are
-/// evicted first; if only sessions are left, the table exceeds its limit by at most one row per session.
+/// evicted first. The table exceeds its limit by at most the sessions' reserve, plus one row per session.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sessions {
     last_id: u64,
@@ -141,6 +146,28 @@ impl Sessions {
     /// Number of sessions, remembered calls and keys.
     pub fn rows(&self) -> usize {
         self.rows
+    }
+
+    /// Number of rows that cannot be evicted at log time `now`: sessions, their calls, and keys within their horizon.
+    pub fn rows_in_use(&self, now: Duration, limits: &Limits) -> usize {
+        let Some((&first, _)) = self.keys.first_key_value() else { return self.rows };
+        // Keys have consecutive numbers in the order of their age: binary search for the first recent one.
+        let (mut low, mut high) = (first, first + self.keys.len() as u64);
+        while low < high {
+            let middle = low + (high - low) / 2;
+            match self.keys.get(&middle).is_some_and(|key| now.saturating_sub(key.used) > limits.session_idle)
+            {
+                true => low = middle + 1,
+                false => high = middle,
+            }
+        }
+        self.rows - usize::try_from(low - first).unwrap_or(0)
+    }
+
+    /// Whether sessions may use `more` further rows.
+    fn sessions_fit(&self, more: usize, rules: &Rules) -> bool {
+        self.rows + more <= rules.limits.session_rows as usize
+            || self.rows - self.keys.len() + more <= rules.session_reserve()
     }
 
     /// Number of open sessions.
@@ -166,7 +193,7 @@ impl Sessions {
         self.evict_keys(rules, 1);
         let id = wanted.unwrap_or(SessionId(self.last_id + 1));
         // Drawing the same random number twice is as unlikely as guessing one.
-        if self.rows >= rules.limits.session_rows as usize || self.open.contains_key(&id) {
+        if !self.sessions_fit(1, rules) || self.open.contains_key(&id) {
             return Err(IdentityRefused::TooManySessions);
         }
         if wanted.is_none() {
@@ -263,19 +290,18 @@ impl Sessions {
         tail: Index,
         rules: &Rules,
     ) {
-        let limits = &rules.limits;
         let remembered = Remembered { digest, outcome };
         match identity {
             Identity::None => {}
             Identity::Session { session, sequence, .. } => {
                 self.evict_keys(rules, 1);
+                let full = !self.sessions_fit(1, rules);
                 let Some(session) = self.open.get_mut(session) else { return };
                 session.last = *sequence;
                 session.calls.insert(*sequence, remembered);
                 self.rows += 1;
                 // The table stays within its limit whatever the clients do: the session forgets its oldest
                 // outcome, and a retry of that call is refused.
-                let full = self.rows > limits.session_rows as usize;
                 if (full && session.calls.len() > 1) || session.calls.len() > limits::SESSION_WINDOW {
                     session.calls.pop_first();
                     self.rows -= 1;

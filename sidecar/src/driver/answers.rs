@@ -60,7 +60,10 @@ impl Driver {
             let governing = system.configurations.at(status.chosen_through.next());
             (latest.clone(), governing.version == latest.version)
         });
-        Report { status, configuration }
+        let system = self.node.system();
+        let session_rows_in_use =
+            system.map_or(0, |s| s.sessions.rows_in_use(s.log_time, &s.settings.limits));
+        Report { status, configuration, session_rows_in_use }
     }
 
     pub(super) fn application(&self) -> Application {

@@ -14,6 +14,8 @@ pub struct Report {
     pub status: Status,
     /// The newest configuration, and whether it governs the next slot.
     pub configuration: Option<(Configuration, bool)>,
+    /// Rows of the session table that cannot be evicted yet.
+    pub session_rows_in_use: usize,
 }
 
 /// The configurations and leaderships so far.

@@ -324,7 +324,7 @@ impl Recovery {
     async fn look(&self, cluster: ClusterId, survivors: &BTreeSet<MemberId>) -> Result<Planned, Refused> {
         let context = &self.0.context;
         let handle = context.shared.handle();
-        let Report { status, configuration } = handle.status().await?;
+        let Report { status, configuration, .. } = handle.status().await?;
         if status.cluster != Some(cluster) {
             return Err(Refused::OtherCluster(cluster));
         }

@@ -158,6 +158,7 @@ async fn metrics(State(health): State<Health>) -> Response {
     let mut text = String::new();
     let mut now = looked_at(running, &report);
     consumers(&mut now, &application);
+    replicated_state(&mut now, &report);
     kept(&mut now, running.kept.look(LOOP_PATIENCE).await);
     let told = encode_registry(&mut text, &running.counted)
         .and_then(|()| encode_registry(&mut text, &now))
@@ -208,6 +209,24 @@ fn counted(metrics: &Metrics) -> Registry {
     version.get_or_create(&[("version", env!("CARGO_PKG_VERSION"))]).set(1);
     registry.register("build_info", "1, with the version of this program", version);
     registry
+}
+
+/// Gauges of the replicated state that warn before requests fail.
+fn replicated_state(registry: &mut Registry, report: &Report) {
+    let limit = report.status.settings.map_or(0, |settings| settings.limits.session_rows);
+    let gauges = [
+        (
+            "session_rows_in_use",
+            "Sessions, their outcomes and keys that cannot be evicted yet",
+            report.session_rows_in_use as u64,
+        ),
+        ("session_rows_limit", "Rows in use at which new keys are rejected", u64::from(limit)),
+    ];
+    for (name, help, value) in gauges {
+        let gauge = Gauge::<i64>::default();
+        gauge.set(i64::try_from(value).unwrap_or(i64::MAX));
+        registry.register(name, help, gauge);
+    }
 }
 
 /// Metrics that are read from the core and the system at each scrape.

@@ -172,6 +172,8 @@ impl Settings {
     pub const FORMAT_LEVEL: u32 = 6;
     /// The first format level at which entries have times.
     pub const TIMES: u32 = 4;
+    /// The first format level at which rows are reserved for sessions, and a key's `minted_at` must be in the log.
+    pub const SESSION_RESERVE: u32 = 6;
 
     /// Checks requested settings. Every member can read back valid ones unchanged.
     ///

@@ -296,7 +296,7 @@ impl Appender {
     }
 
     /// Appends with a new key. `minted_at` is the highest index that this client has seen. If the log has
-    /// forgotten keys since then, a new key is made with the log's last index.
+    /// forgotten keys since then, or is shorter after a recovery, a new key is made with the log's last index.
     async fn minted(
         &self,
         content: Content,
@@ -314,7 +314,9 @@ impl Appender {
             let key = v1::IdempotencyKey { key: self.minter.key(), minted_at: Some(minted_at) };
             let request = condition.request(content.clone(), Some(Identity::Key(key)));
             match self.loose(request, bytes, deadline, Told::Minted).await {
-                Err(AppendError::Refused(error)) if error.reason == Reason::KeyExpired && !asked => {
+                Err(AppendError::Refused(error))
+                    if matches!(error.reason, Reason::KeyExpired | Reason::BeyondTail) && !asked =>
+                {
                     asked = true
                 }
                 outcome => return outcome,

@@ -240,6 +240,12 @@ impl SystemState {
             Lookup::Repeat(outcome) => (outcome, true),
             Lookup::New => {
                 let (identity, rules) = (append.identity.clone(), self.session_rules());
+                // Such a key would pass the check for evicted keys, and a retry could append it twice.
+                let is_future =
+                    matches!(identity, Identity::Key { minted_at: Some(minted), .. } if minted > tail);
+                if is_future && rules.level >= Settings::SESSION_RESERVE {
+                    return Err(CallRefused::BeyondTail { tail });
+                }
                 self.sessions.make_room(&identity, &rules)?;
                 let outcome = self.add_entries(append, fence, entries)?;
                 self.sessions.remember(&identity, digest, outcome, tail, &rules);

@@ -69,7 +69,7 @@ pub enum CallRefused {
         /// The first index in the log.
         first: Index,
     },
-    /// The index of a cursor or checkpoint is after the end of the log.
+    /// The index of a cursor or checkpoint, or a key's `minted_at`, is after the end of the log.
     #[error("the log ends at index {tail}: nothing can stand behind it")]
     BeyondTail {
         /// The last index.

@@ -191,6 +191,46 @@ fn a_key_is_never_forgotten_within_its_horizon() {
     assert_eq!(call(&mut state, append(keyed("first", Some(0)), None, "a")), (expired, 0));
 }
 
+#[test]
+fn keys_cannot_crowd_out_sessions() {
+    let limits = Limits { session_rows: 16, session_idle: Duration::from_secs(10), ..Limits::default() };
+    let filled = |level| {
+        let mut state = state_at(level, limits);
+        for n in 0..16 {
+            let operation = append(keyed(&n.to_string(), None), None, "a");
+            assert!(apply(&mut state, Duration::from_millis(100), operation).0.is_ok());
+        }
+        state
+    };
+    let full = refused(IdentityRefused::TooManySessions);
+    assert_eq!(call(&mut filled(5), Operation::OpenSession).0, full, "as the previous version decides");
+    let mut state = filled(6);
+    let in_use = |ms| state.sessions.rows_in_use(Duration::from_millis(ms), &limits);
+    assert_eq!([1_600, 10_100, 10_550, 11_601].map(in_use), [16, 16, 11, 0]);
+    let session = open(&mut state);
+    for repeat in [false, true] {
+        for sequence in 1..=3 {
+            assert_eq!(
+                call(&mut state, append(numbered(session, sequence), None, "b")).0,
+                at(16 + sequence, repeat)
+            );
+        }
+    }
+    assert_eq!(call(&mut state, Operation::OpenSession).0, full, "the reserve is bounded");
+    assert_eq!(call(&mut state, append(keyed("0", None), None, "a")).0, at(1, true), "no key was evicted");
+    assert_eq!(SystemState::decode(state.encode()).as_ref(), Ok(&state));
+}
+
+#[test]
+fn minted_at_beyond_the_end_of_the_log_is_rejected() {
+    let operation = |minted_at| append(keyed("key", Some(minted_at)), None, "a");
+    let mut state = state_at(6, Limits::default());
+    assert_eq!(call(&mut state, operation(1)), (Err(CallRefused::BeyondTail { tail: Index(0) }), 0));
+    assert_eq!(call(&mut state, operation(0)), (at(1, false), 1));
+    assert_eq!(call(&mut state, operation(9)), (at(1, true), 0), "a duplicate gets its first response");
+    assert_eq!(call(&mut state_at(5, Limits::default()), operation(1)), (at(1, false), 1));
+}
+
 /// Level 1 decides as the previous version does. The age of keys from that level starts when the level rises.
 #[test]
 fn keys_have_ages_from_level_2_on() {
