@@ -52,6 +52,8 @@ pub struct Metrics {
     pub scrub_slot: Gauge,
     /// Checkpoints saved through this member.
     pub checkpoints_saved: Counter,
+    /// Those of them that replaced a different state at the same index.
+    pub checkpoint_conflicts: Counter,
     /// Bytes of checkpoints sent to peers.
     pub checkpoint_bytes_given: Counter,
     /// Bytes of checkpoints received from peers.
@@ -86,6 +88,7 @@ impl Default for Metrics {
             scrub_broken: Counter::default(),
             scrub_slot: Gauge::default(),
             checkpoints_saved: Counter::default(),
+            checkpoint_conflicts: Counter::default(),
             checkpoint_bytes_given: Counter::default(),
             checkpoint_bytes_taken: Counter::default(),
             checkpoints_damaged: Counter::default(),

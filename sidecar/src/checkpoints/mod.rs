@@ -101,6 +101,11 @@ pub enum Error {
     /// Too many states are received at once.
     #[error("{SAVES} checkpoints are being saved here already: try again later")]
     Busy,
+    /// The upload is slow and blocks another transfer.
+    #[error(
+        "the state arrives at less than 1 MiB in 5 s, and blocks other transfers: resume it with another request"
+    )]
+    TooSlow,
     /// No such checkpoint is known.
     #[error("the log names no such checkpoint: look at the list")]
     Unknown,

@@ -11,7 +11,7 @@ use std::time::Duration;
 use synod_paxos::configuration::Configuration;
 use synod_paxos::status::MemberState;
 use synod_paxos::value::{Checkpoint, Operation};
-use synod_paxos::{Consistency, Digest, Index, MemberId, Refusal};
+use synod_paxos::{Consistency, Digest, Index, MemberId, Refusal, Reply};
 use synod_proto::peer::v1::HoldCheckpointRequest;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
@@ -24,6 +24,9 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 const PATIENCE: Duration = Duration::from_secs(10);
 /// Pause between two checks of the membership.
 const LOOK: Duration = Duration::from_millis(500);
+/// An upload that blocks another transfer is ended if it delivers fewer than `RATE_BYTES` in `RATE_WINDOW`.
+const RATE_WINDOW: Duration = Duration::from_secs(5);
+const RATE_BYTES: usize = 1 << 20;
 
 /// A state that is being received.
 pub struct Saving {
@@ -36,6 +39,8 @@ pub struct Saving {
     claim: Option<Claim>,
     /// Length of the state so far, in bytes.
     length: u64,
+    /// Start of the current rate window, and the bytes received in it.
+    window: (Instant, usize),
     _permit: OwnedSemaphorePermit,
 }
 
@@ -101,6 +106,7 @@ impl Checkpoints {
             writing: None,
             claim: None,
             length: offset,
+            window: (Instant::now(), 0),
             _permit: permit,
         };
         let this = self.clone();
@@ -125,6 +131,8 @@ impl Checkpoints {
             }
         });
         saving.writing = writing.await?;
+        // The wait for the file does not count against the client.
+        saving.window.0 = Instant::now();
         match saving.writing.as_ref().map(Writing::length) {
             Some(standing) if standing != offset => Err(Error::Offset { standing }),
             _ => Ok(saving),
@@ -213,10 +221,20 @@ impl Checkpoints {
             return Ok(());
         }
         let handle = self.0.shared.handle();
-        tokio::select! {
+        let reply = tokio::select! {
             named = handle.call_and_wait(Operation::SaveCheckpoint(checkpoint), None) => named?,
             () = self.0.shared.stopped() => return Err(Unanswered::Refused(Refusal::OutcomeUnknown).into()),
         };
+        // Not an error: equal states may be serialized differently, as maps without an order are.
+        if reply == Reply::CheckpointReplaced {
+            self.0.metrics.checkpoint_conflicts.inc();
+            tracing::warn!(
+                index = checkpoint.index.0,
+                digest = %checkpoint.digest,
+                "this checkpoint replaces a different state at the same index: the application's replicas have diverged, or \
+                 they do not serialize their state deterministically"
+            );
+        }
         Ok(())
     }
 
@@ -242,6 +260,23 @@ impl Checkpoints {
 }
 
 impl Saving {
+    /// Counts `bytes` that the client has sent.
+    ///
+    /// # Errors
+    /// [`Error::TooSlow`] if the upload trickles while another transfer waits for the same file, or while no
+    /// further upload is admitted. The part that was saved can be resumed.
+    pub fn check_rate(&mut self, bytes: usize) -> Result<(), Error> {
+        let (began, received) = (self.window.0, self.window.1 + bytes);
+        self.window = if received >= RATE_BYTES { (Instant::now(), 0) } else { (began, received) };
+        if self.window.0.elapsed() < RATE_WINDOW {
+            return Ok(());
+        }
+        let inner = &self.checkpoints.0;
+        let is_awaited =
+            self.announced.is_some_and(|announced| inner.store.is_awaited(&Name::of(&announced)));
+        if is_awaited || inner.saves.available_permits() == 0 { Err(Error::TooSlow) } else { Ok(()) }
+    }
+
     /// Appends the next bytes, and waits for the disk.
     ///
     /// # Errors

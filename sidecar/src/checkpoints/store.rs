@@ -93,6 +93,12 @@ impl Store {
         claims.get(name).is_some_and(|lock| Arc::strong_count(lock) > 1)
     }
 
+    /// Whether another writer waits for the one that has this checkpoint.
+    pub(super) fn is_awaited(&self, name: &Name) -> bool {
+        // The table, the holder and each waiter have a reference.
+        self.claims.lock().get(name).is_some_and(|lock| Arc::strong_count(lock) > 2)
+    }
+
     /// Whether the complete file is here; its blocks are checked when they are read.
     pub(super) fn has(&self, checkpoint: &Checkpoint) -> bool {
         self.path(&Name::of(checkpoint), WHOLE).is_file()

@@ -94,6 +94,7 @@ fn failed(error: &Error) -> Failure {
         Error::Compacted { first } => failure::compacted(*first, None),
         Error::Superseded { newest } => Failure { checkpoint: Some(newest.0), ..plain(Reason::Superseded) },
         Error::Busy => plain(Reason::Backpressure).retry_after(RETRY),
+        Error::TooSlow => plain(Reason::Stalled),
         Error::Unknown => plain(Reason::NoCheckpoint),
         Error::Behind => plain(Reason::Behind).retry_after(RETRY),
         Error::NobodyHasIt(_) => plain(Reason::NoSource),
@@ -147,7 +148,10 @@ impl Checkpoints for CheckpointsService {
                         let failure = failure::refused(Reason::ChunkTooLarge, message);
                         return Err(failure::status(failure));
                     }
-                    Part::Chunk(chunk) => saving.push(chunk).await.map_err(|error| refused(&error))?,
+                    Part::Chunk(chunk) => {
+                        saving.check_rate(chunk.len()).map_err(|error| refused(&error))?;
+                        saving.push(chunk).await.map_err(|error| refused(&error))?;
+                    }
                     Part::Finish(SaveFinish { length, digest }) => {
                         let digest = maybe_digest(&digest)?;
                         let saved = saving.finish(length, digest).await;

@@ -283,6 +283,7 @@ pub(super) fn appended(reply: Reply) -> Option<v1::AppendResponse> {
         | Reply::CursorNew(_)
         | Reply::CursorRemoved
         | Reply::CheckpointSaved
+        | Reply::CheckpointReplaced
         | Reply::SettingsChanged(_) => None,
     }
 }

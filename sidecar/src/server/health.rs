@@ -481,6 +481,11 @@ fn checkpoints(registry: &mut Registry, metrics: &Metrics) {
         metrics.checkpoints_saved.clone(),
     );
     registry.register(
+        "checkpoint_conflicts",
+        "Checkpoints saved here that replaced a different state at the same index",
+        metrics.checkpoint_conflicts.clone(),
+    );
+    registry.register(
         "checkpoints_damaged",
         "Checkpoints that failed a checksum on this disk",
         metrics.checkpoints_damaged.clone(),

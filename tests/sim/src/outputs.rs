@@ -152,7 +152,7 @@ impl World {
                     Ok(Reply::Appended { first, last, .. }) => Outcome::Appended(first, last),
                     Ok(Reply::SessionOpened(session)) => Outcome::Session(session.0),
                     Ok(Reply::CursorSet(index) | Reply::CursorNew(index)) => Outcome::Cursor(index),
-                    Ok(Reply::CheckpointSaved) => Outcome::Checkpoint,
+                    Ok(Reply::CheckpointSaved | Reply::CheckpointReplaced) => Outcome::Checkpoint,
                     Ok(Reply::SettingsChanged(settings)) => Outcome::Settings(settings.version),
                     Ok(_) => Outcome::Unknown,
                     Err(Refusal::OutcomeUnknown) => Outcome::Unknown,

@@ -275,3 +275,42 @@ async fn the_commands_do_the_same() {
         assert!(help.contains("--help") && help.lines().all(|line| line.len() <= 80), "{help}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn different_states_at_one_index_are_reported() {
+    let cluster = Cluster::of(1).await;
+    let member = &cluster.members[0];
+    append(&member.client(), 2).await;
+    for (index, seed, conflicts) in [(1, 1, 0), (1, 1, 0), (1, 2, 1), (2, 1, 1)] {
+        member.client().checkpoints().save(index, Cursor::new(state(seed, 100))).await.unwrap();
+        assert_eq!(member.metric("synod_checkpoint_conflicts_total"), conflicts, "state {seed} at {index}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn trickling_upload_gives_way_to_another_save() {
+    let cluster = Cluster::of(1).await;
+    let member = &cluster.members[0];
+    append(&member.client(), 1).await;
+    let whole_state = state(1, MIB);
+    let (parts, stream) = mpsc::channel(1);
+    let mut slow = service(member);
+    let slow = tokio::spawn(async move { slow.save(ReceiverStream::new(stream)).await });
+    let trickled = whole_state.clone();
+    tokio::spawn(async move {
+        for part in [begin(1, &trickled)].into_iter().chain(trickled.chunks(1).map(chunk)) {
+            if parts.send(SaveCheckpointRequest { part: Some(part) }).await.is_err() {
+                return;
+            }
+            tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+        }
+    });
+    until("the slow upload has the file", || async { files(member).pop().ok_or("no file") }).await;
+    let checkpoints = member.client().checkpoints();
+    let saving = checkpoints.save(1, Cursor::new(whole_state.clone()));
+    tokio::time::timeout(crate::common::PATIENCE, saving).await.unwrap().unwrap();
+    assert!(fetched(member).await.1 == whole_state);
+    let ended = slow.await.unwrap().unwrap_err();
+    assert!(ended.message().contains("blocks other transfers"), "{ended}");
+}

@@ -403,13 +403,15 @@ impl SystemState {
         if checkpoint.index < self.trim.index {
             return Err(CallRefused::Compacted { first: self.trim.index.next() });
         }
+        let differs =
+            self.checkpoints.iter().any(|held| held.index == checkpoint.index && *held != checkpoint);
         self.checkpoints.retain(|held| held.index != checkpoint.index);
         self.checkpoints.push(checkpoint);
         self.checkpoints.sort_by_key(|held| held.index);
         if self.checkpoints.len() > limits::CHECKPOINTS {
             self.checkpoints.remove(0);
         }
-        Ok(Reply::CheckpointSaved)
+        Ok(if differs { Reply::CheckpointReplaced } else { Reply::CheckpointSaved })
     }
 
     /// The index past which nothing is trimmed: that of the slowest cursor or of the newest checkpoint,

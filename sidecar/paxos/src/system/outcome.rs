@@ -37,6 +37,8 @@ pub enum Reply {
     SettingsChanged(Settings),
     /// The checkpoint is registered.
     CheckpointSaved,
+    /// The checkpoint is registered in place of another state at the same index.
+    CheckpointReplaced,
 }
 
 /// Why an applied call changed nothing.
@@ -146,7 +148,9 @@ pub(super) fn note_outcome(result: &Result<Reply, CallRefused>, w: &mut Writer) 
             w.u8(2);
             w.u64(index.0);
         }
-        Ok(Reply::SessionClosed | Reply::CursorRemoved | Reply::CheckpointSaved) => w.u8(3),
+        Ok(
+            Reply::SessionClosed | Reply::CursorRemoved | Reply::CheckpointSaved | Reply::CheckpointReplaced,
+        ) => w.u8(3),
         Ok(Reply::SettingsChanged(settings)) => {
             w.u8(4);
             w.u64(settings.version);

@@ -139,6 +139,7 @@ async fn take(
         let part = tokio::time::timeout(PATIENCE, parts.next()).await.map_err(|_| stalled())?;
         let Some(part) = part else { break };
         let part = part.map_err(|error| Problem::of_body(&error))?;
+        saving.check_rate(part.len()).map_err(|error| refused(&error))?;
         length += part.len() as u64;
         gathered.extend_from_slice(&part);
         while gathered.len() >= GATHERED {
