@@ -63,7 +63,8 @@ impl Driver {
         let system = self.node.system();
         let session_rows_in_use =
             system.map_or(0, |s| s.sessions.rows_in_use(s.log_time, &s.settings.limits));
-        Report { status, configuration, session_rows_in_use }
+        let entry_time_ahead = system.map(|s| clock::ahead(s.entry_time)).unwrap_or_default();
+        Report { status, configuration, session_rows_in_use, entry_time_ahead }
     }
 
     pub(super) fn application(&self) -> Application {

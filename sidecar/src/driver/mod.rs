@@ -124,6 +124,9 @@ pub struct Driver {
     healing: u32,
     /// The threads that use the disk.
     threads: Vec<JoinHandle<()>>,
+    entry_clock: clock::EntryClock,
+    /// Whether the newest entry's time was ahead of this member's clock at the last check.
+    time_is_ahead: bool,
     stopping: bool,
 }
 
@@ -201,6 +204,8 @@ impl Driver {
             healed,
             healing: 0,
             threads: vec![writing, viewing],
+            entry_clock: clock::EntryClock::new(clock::wall(), clock::now()),
+            time_is_ahead: false,
             stopping: false,
         };
         Ok((driver, handle))
@@ -253,6 +258,7 @@ impl Driver {
             self.take_messages();
             if deadline.is_some_and(|deadline| deadline <= clock::now()) {
                 self.handle(Input::Tick);
+                self.check_entry_time();
             }
             self.settle()?;
         }
@@ -272,8 +278,22 @@ impl Driver {
     }
 
     fn handle(&mut self, input: Input) {
-        self.node.set_wall_clock(clock::wall());
-        self.node.handle(clock::now(), input);
+        let now = clock::now();
+        self.node.set_wall_clock(self.entry_clock.read(clock::wall(), now));
+        self.node.handle(now, input);
+    }
+
+    /// Warns once when entry times get ahead of this member's clock.
+    fn check_entry_time(&mut self) {
+        let ahead = self.node.system().map_or(Duration::ZERO, |system| clock::ahead(system.entry_time));
+        if !ahead.is_zero() && !self.time_is_ahead {
+            tracing::warn!(
+                seconds = ahead.as_secs(),
+                "the newest entry's time is ahead of this clock: check the clocks of all members. Entry times never \
+                 decrease, so they stand still until the leader's clock has reached it"
+            );
+        }
+        self.time_is_ahead = !ahead.is_zero();
     }
 
     fn take_messages(&mut self) {

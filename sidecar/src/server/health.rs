@@ -211,10 +211,15 @@ fn counted(metrics: &Metrics) -> Registry {
     registry
 }
 
-/// Gauges of the replicated state that warn before requests fail.
+/// Gauges of the replicated state that show a problem before requests do.
 fn replicated_state(registry: &mut Registry, report: &Report) {
     let limit = report.status.settings.map_or(0, |settings| settings.limits.session_rows);
     let gauges = [
+        (
+            "entry_time_ahead_seconds",
+            "How far the newest entry's time is ahead of this clock; 0 up to a minute",
+            report.entry_time_ahead.as_secs(),
+        ),
         (
             "session_rows_in_use",
             "Sessions, their outcomes and keys that cannot be evicted yet",
