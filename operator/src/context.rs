@@ -122,6 +122,8 @@ struct Memory {
     waits_turn: bool,
     /// Pods whose members follow no leader, by UID, and the time since which every look has found them so.
     cut_off: BTreeMap<String, Timestamp>,
+    /// Time since which every reconcile has found a quorum without a leader.
+    leaderless_since: Option<Timestamp>,
 }
 
 /// The existing nodes.
@@ -268,6 +270,15 @@ impl Context {
                 .filter(|(at, _)| now.duration_since(*at).as_secs() >= CUT_OFF_SECONDS)
                 .map(|(_, pod)| pod)
                 .collect()
+        })
+    }
+
+    /// Records whether a quorum answers without a leader. Returns for how many seconds that has been so.
+    pub fn leaderless(&self, uid: &str, is_leaderless: bool) -> i64 {
+        let now = self.now();
+        self.memory(uid, |m| {
+            m.leaderless_since = is_leaderless.then(|| m.leaderless_since.unwrap_or(now));
+            m.leaderless_since.map_or(0, |since| now.duration_since(since).as_secs())
         })
     }
 

@@ -34,7 +34,7 @@ use crate::pauses::{LONGEST, after_failure, is_told_by_watches, jittered, pause,
 use crate::plan::{self, GateKind, Plan, Step};
 use crate::recovery;
 use crate::report::{announce, announce_changes, is_due, leave_to, tell_unseen, unreadable, write_status};
-use crate::status;
+use crate::status::{self, Refusal};
 use crate::validate::{Desired, validate};
 use crate::watched::said;
 
@@ -240,8 +240,7 @@ pub async fn look(ctx: &Context, ns: &str, name: &str) -> Result<Option<Duration
         ControlFlow::Break(pause) => return Ok(pause),
     };
     let mut read = dereference(ctx, &fresh, &desired, raw.clone()).await;
-    let cut_off = plan::cut_off(&plan::View::new(&desired, &read.observed));
-    read.observed.cut_off = ctx.cut_off(&desired.name.uid, cut_off);
+    add_durations(ctx, &desired, &mut read.observed);
     let plan = plan::plan(&desired, &read.observed);
     if known.is_some() && (plan.step.is_some() || !plan.claims.is_empty() || plan.finalizer.is_some()) {
         // Never act on earlier reads: read again first.
@@ -294,6 +293,16 @@ pub async fn look(ctx: &Context, ns: &str, name: &str) -> Result<Option<Duration
     }))
 }
 
+/// Adds the observations that depend on how long a state has lasted.
+fn add_durations(ctx: &Context, desired: &Desired, observed: &mut Observed) {
+    let view = plan::View::new(desired, observed);
+    let is_leaderless =
+        view.hidden_leader.is_none() && view.no_quorum().is_some_and(|gate| gate.kind == GateKind::NoLeader);
+    let cut_off = plan::cut_off(&view);
+    observed.cut_off = ctx.cut_off(&desired.name.uid, cut_off);
+    observed.leaderless_seconds = ctx.leaderless(&desired.name.uid, is_leaderless);
+}
+
 /// The PaxosCluster, what it asks for, and its objects, from fresh reads unless they are `known`; the time until the next
 /// reconcile if this operator has nothing to do for it.
 async fn gather(
@@ -322,13 +331,18 @@ async fn gather(
     let desired = match validate(&fresh, &ctx.settings.sidecar_image, &ctx.settings.cluster_domain) {
         Ok(desired) => desired,
         Err(invalid) => {
-            return Ok(ControlFlow::Break(Some(reject(ctx, api, &fresh, &invalid.to_string()).await?)));
+            let refusal = Refusal { reason: Reason::InvalidSpec, message: invalid.to_string() };
+            return Ok(ControlFlow::Break(Some(reject(ctx, api, &fresh, &refusal).await?)));
         }
     };
     let raw = match known {
         Some(known) => known.raw.clone(),
         None => match read(ctx, &desired).await {
             Ok(raw) => raw,
+            Err(error @ Error::RestoredCopy { .. }) => {
+                let refusal = Refusal { reason: Reason::RestoredCopy, message: error.to_string() };
+                return Ok(ControlFlow::Break(Some(reject(ctx, api, &fresh, &refusal).await?)));
+            }
             Err(error) => return Err(tell_unseen(ctx, api, &fresh, error).await),
         },
     };
@@ -372,12 +386,12 @@ async fn fetch(
     }
 }
 
-/// Reports a spec that cannot be followed at all. Returns the time until the next reconcile.
+/// Reports a spec that cannot be followed at all, or restored objects. Returns the time until the next reconcile.
 async fn reject(
     ctx: &Context,
     api: &Api<PaxosCluster>,
     fresh: &PaxosCluster,
-    why: &str,
+    refusal: &Refusal,
 ) -> Result<Duration, Error> {
     // Nothing is rolled here until the spec is corrected.
     ctx.turns.end(&fresh.uid().unwrap_or_default());
@@ -385,7 +399,11 @@ async fn reject(
         return Ok(Duration::ZERO);
     }
     let generation = fresh.metadata.generation.unwrap_or(0);
-    let mut new = status::invalid(&status_of(fresh), generation, ctx.now(), Reason::InvalidSpec, why);
+    let (old, now) = (status_of(fresh), ctx.now());
+    let mut new = match refusal.reason {
+        Reason::RestoredCopy => status::restored(&old, generation, now, &refusal.message),
+        reason => status::invalid(&old, generation, now, reason, &refusal.message),
+    };
     new.operator = Some(ctx.settings.lease.clone());
     announce_changes(ctx, fresh, &new).await;
     write_status(ctx, api, fresh, new).await?;

@@ -5,7 +5,7 @@ use thiserror::Error;
 
 use crate::crd::Reason;
 use crate::members::MemberError;
-use crate::names::ClusterName;
+use crate::names::{ANNOTATION_NAMESPACE, ClusterName};
 use crate::status::Refusal;
 use crate::tls::TlsError;
 
@@ -52,6 +52,20 @@ pub enum Error {
         /// Its name.
         name: String,
     },
+    /// An object was restored from a backup of another namespace.
+    #[error(
+        "{object} was restored from namespace {origin}: when the restore is complete, run `kubectl synod fork {} \
+         --namespace {}` to make the copy a log of its own",
+        cluster.name, cluster.namespace
+    )]
+    RestoredCopy {
+        /// The object's name.
+        object: String,
+        /// The namespace for which it was built.
+        origin: String,
+        /// The PaxosCluster in this namespace.
+        cluster: Box<ClusterName>,
+    },
     /// An object of a deleted PaxosCluster with the same name still exists.
     #[error(
         "{kind:?} {name} still belongs to a deleted PaxosCluster of the same name: it is being collected"
@@ -97,6 +111,7 @@ impl Error {
         let (reason, message) = match self {
             Error::Template(_) => (Reason::InvalidTemplate, self.to_string()),
             Error::NameConflict { .. } => (Reason::NameConflict, self.to_string()),
+            Error::RestoredCopy { .. } => (Reason::RestoredCopy, self.to_string()),
             Error::Secret { .. } | Error::Tls(_) => (Reason::InvalidSpec, self.to_string()),
             // Excludes temporary errors: a conflict, a missing object, an overloaded server.
             Error::Api { doing, source: kube::Error::Api(status) }
@@ -125,6 +140,7 @@ impl Error {
             Error::Tls(_) => "tls",
             Error::Secret { .. } => "secret",
             Error::NameConflict { .. } => "name_conflict",
+            Error::RestoredCopy { .. } => "restored_copy",
             Error::Leftover { .. } => "leftover",
             Error::Moved { .. } => "conflict",
             Error::TooLong => "too_long",
@@ -142,6 +158,18 @@ pub(crate) fn code(error: &kube::Error) -> Option<u16> {
     }
 }
 
+/// Fails if an object was built for another namespace than the cluster's. docs: decisions/0110.
+pub(crate) fn check_origin(meta: &ObjectMeta, name: &ClusterName) -> Result<(), Error> {
+    match meta.annotations.as_ref().and_then(|annotations| annotations.get(ANNOTATION_NAMESPACE)) {
+        Some(origin) if *origin != name.namespace => Err(Error::RestoredCopy {
+            object: meta.name.clone().unwrap_or_default(),
+            origin: origin.clone(),
+            cluster: Box::new(name.clone()),
+        }),
+        _ => Ok(()),
+    }
+}
+
 /// Fails if an object is not ours: permanently if it is a stranger's, and until it is gone if it belongs to a
 /// deleted cluster of the same name.
 pub(crate) fn check_owner(
@@ -153,6 +181,7 @@ pub(crate) fn check_owner(
     if owners.iter().any(|o| o.uid == name.uid) {
         return Ok(());
     }
+    check_origin(meta, name)?;
     let object = meta.name.clone().unwrap_or_default();
     let predecessor = owners.iter().any(|o| o.kind == "PaxosCluster" && o.name == name.name);
     if predecessor {

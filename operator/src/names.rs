@@ -38,6 +38,9 @@ pub const ANNOTATION_ROTATE: &str = "synod.dev/rotate-ca";
 pub const ANNOTATION_ISSUER: &str = "synod.dev/issuer";
 /// Annotation of an applied object: the hash of the applied content.
 pub const ANNOTATION_APPLIED: &str = "synod.dev/applied";
+/// Annotation of every object and pod that the operator builds: the namespace for which it was built. In any other namespace
+/// the object is a restored copy.
+pub const ANNOTATION_NAMESPACE: &str = "synod.dev/namespace";
 /// Annotation of the disruption budget: the pods that it counts.
 pub const ANNOTATION_COUNTED: &str = "synod.dev/counted";
 /// Annotation of the StatefulSet: the replicas that the operator wrote last.

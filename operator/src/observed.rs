@@ -67,6 +67,8 @@ pub struct Observed {
     pub template_refused: bool,
     /// UIDs of the pods whose members have run for a while without following the leader.
     pub cut_off: BTreeSet<String>,
+    /// Seconds for which every reconcile has found a quorum that answers and has no leader.
+    pub leaderless_seconds: i64,
     /// Why pods could not be created (FailedCreate events), newest first.
     pub failed_creates: Vec<String>,
     /// The existing nodes, by name; `None` if the operator may not read them.

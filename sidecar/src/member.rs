@@ -1,5 +1,6 @@
 //! One member: assembles the disk, the core's driver, the transport and the servers.
 
+mod origin;
 mod room;
 mod supervisor;
 
@@ -71,6 +72,9 @@ pub struct Config {
     pub health_listen: Option<SocketAddr>,
     /// Name of the pod.
     pub name: String,
+    /// Kubernetes namespace of the pod; empty: none. Peers in other namespaces are rejected, and a volume from another one
+    /// halts the member.
+    pub namespace: String,
     /// Address at which peers dial this member, as host:port; empty: the address it listens on.
     pub advertise: String,
     /// Local address for connections to peers; `None`: the system chooses.
@@ -173,6 +177,15 @@ async fn finish_recovery(config: &Config) -> Result<(), StorageError> {
     blocking(move || storage::finish_succession(&dir)).await
 }
 
+/// Why the member must halt, if its volume was restored from another namespace.
+async fn check_origin(config: &Config, disk: &Opened) -> Option<String> {
+    let (dir, namespace) = (config.data_dir.clone(), config.namespace.clone());
+    let (member, has_log) = (disk.state.member, disk.state.genesis.is_some());
+    let why = blocking(move || origin::check(&dir, &namespace, member, has_log)).await?;
+    tracing::warn!("{why}");
+    Some(why)
+}
+
 fn identity(config: &Config, disk: &Opened, peer_address: SocketAddr) -> Identity {
     let genesis = disk.state.genesis.as_ref().map(|genesis| (genesis.cluster, genesis.digest()));
     let advertise = &config.advertise;
@@ -180,6 +193,7 @@ fn identity(config: &Config, disk: &Opened, peer_address: SocketAddr) -> Identit
         member: disk.state.member,
         incarnation: disk.state.incarnation,
         name: config.name.clone(),
+        namespace: config.namespace.clone(),
         address: if advertise.is_empty() { peer_address.to_string() } else { advertise.clone() },
         cluster: genesis.or(disk.state.joined),
     }
@@ -228,7 +242,9 @@ impl Member {
         );
         let identity = watch::Sender::new(identity);
         let metrics = Arc::new(Metrics::default());
-        let (driver, handle) = Driver::start(disk, identity.clone(), metrics.clone(), config.election)?;
+        let restored = check_origin(&config, &disk).await;
+        let (mut driver, handle) = Driver::start(disk, identity.clone(), metrics.clone(), config.election)?;
+        restored.into_iter().for_each(|why| driver.halt(why));
         let shared = Arc::new(Shared::new(handle, identity, space.clone()));
         let context = Context::new(shared.clone(), tls.clone(), config.dial_from);
         let checkpoints =

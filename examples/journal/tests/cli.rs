@@ -24,6 +24,7 @@ async fn member(dir: &std::path::Path) -> (Member, PathBuf) {
         admin_listen: None,
         health_listen: None,
         name: "only".to_owned(),
+        namespace: String::new(),
         advertise: String::new(),
         peers: PeerSource::default(),
         tls_dir: None,

@@ -15,7 +15,7 @@ use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
 use synod_types::Hex;
 
-use crate::names::{ANNOTATION_APPLIED, ClusterName, LABEL_CLUSTER, MANAGED_BY};
+use crate::names::{ANNOTATION_APPLIED, ANNOTATION_NAMESPACE, ClusterName, LABEL_CLUSTER, MANAGED_BY};
 use crate::validate::Desired;
 
 pub use workload::{disruption_budget, stateful_set};
@@ -102,7 +102,7 @@ pub(crate) fn metadata(name: &ClusterName, object: &str, component: &str) -> Val
         "name": object,
         "namespace": name.namespace,
         "labels": labels(name, component),
-        "annotations": {},
+        "annotations": { ANNOTATION_NAMESPACE: name.namespace },
         "ownerReferences": [owner(name)],
     })
 }

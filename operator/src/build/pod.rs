@@ -9,7 +9,9 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value, json};
 
 use crate::crd::{PodSecurity, PodTemplate, Resources, Socket, Tls, TlsMode, Tracing};
-use crate::names::{CLAIM, CONTAINER, LABEL_CLUSTER, LABEL_ZONE, PORT_ADMIN, PORT_HEALTH, PORT_PEER};
+use crate::names::{
+    ANNOTATION_NAMESPACE, CLAIM, CONTAINER, LABEL_CLUSTER, LABEL_ZONE, PORT_ADMIN, PORT_HEALTH, PORT_PEER,
+};
 use crate::validate::Desired;
 
 use super::{labels, selector};
@@ -45,7 +47,9 @@ pub(super) fn template(desired: &Desired, parts: &Parts<'_>) -> Value {
     merged.extend(object(metadata.get("labels")));
     merged.insert(LABEL_CLUSTER.into(), desired.name.name.clone().into());
     metadata.insert("labels".into(), merged.into());
-    metadata.insert("annotations".into(), movable(object(metadata.get("annotations"))).into());
+    let mut annotations = movable(object(metadata.get("annotations")));
+    annotations.insert(ANNOTATION_NAMESPACE.into(), desired.name.namespace.clone().into());
+    metadata.insert("annotations".into(), annotations.into());
 
     let mut spec = object(user.get("spec"));
     let mut containers: Vec<Value> = array(spec.get("containers"));
@@ -243,6 +247,9 @@ fn environment(parts: &Parts, more: &[(&str, String)]) -> Value {
     let mut env = vec![
         field("POD_NAME", "metadata.name"),
         field("POD_IP", "status.podIP"),
+        // From the downward API, so that a restored pod has its real namespace. A variable, not an argument: older
+        // sidecars ignore it.
+        field("SYNOD_NAMESPACE", "metadata.namespace"),
         json!({ "name": "SYNOD_SOCKET", "value": SOCKET_PATH }),
         json!({ "name": "SYNOD_SOCKET_MODE", "value": mode }),
         json!({ "name": "SYNOD_LOG_FORMAT", "value": "json" }),

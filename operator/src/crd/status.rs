@@ -358,6 +358,10 @@ pub enum Reason {
     QuorumLost,
     /// A quorum answers, and no leader is known yet.
     NoLeader,
+    /// A quorum has answered for a long time without electing a leader.
+    ElectionStuck,
+    /// Objects or volumes were restored from another namespace.
+    RestoredCopy,
     /// A quorum follows a leader that does not answer the operator.
     LeaderUnreachable,
     /// Nothing has been formed yet.

@@ -21,7 +21,7 @@ pub(crate) use secrets::{Stored, authority, offset, secret, text};
 
 use crate::context::{Context, status_of};
 use crate::crd::PaxosCluster;
-use crate::error::{Error, code};
+use crate::error::{Error, check_origin, code};
 use crate::members::{Credentials, Target};
 use crate::names::{
     ANNOTATION_APPLIED, ANNOTATION_REPLACE, ANNOTATION_ROTATE, ANNOTATION_TRANSFER, ClusterName, FINALIZER,
@@ -94,7 +94,7 @@ pub struct Raw {
 /// Reads the cluster's objects.
 ///
 /// # Errors
-/// If the API server does not answer.
+/// If the API server does not answer, or [`Error::RestoredCopy`].
 pub async fn read(ctx: &Context, desired: &Desired) -> Result<Raw, Error> {
     let name = &desired.name;
     let (client, ns) = (ctx.client.clone(), name.namespace.as_str());
@@ -114,8 +114,14 @@ pub async fn read(ctx: &Context, desired: &Desired) -> Result<Raw, Error> {
     let pods = pods.map_err(Error::api("listing the pods"))?.items;
     let claims = claims.map_err(Error::api("listing the volume claims"))?.items;
     let budget = budget.map_err(Error::api("reading the disruption budget"))?;
+    let members = pods.iter().filter(|pod| name.ordinal_of_pod(&pod.name_any()).is_some());
+    set.iter()
+        .map(|set| &set.metadata)
+        .chain(members.map(|pod| &pod.metadata))
+        .try_for_each(|meta| check_origin(meta, name))?;
     let mut refusals = Vec::new();
     let access = access.or_else(|error| match error.refusal() {
+        _ if matches!(error, Error::RestoredCopy { .. }) => Err(error),
         Some(refusal) => {
             refusals.push(refusal);
             Ok(Access::NotYet)
@@ -191,6 +197,7 @@ pub async fn dereference(ctx: &Context, cluster: &PaxosCluster, desired: &Desire
         refused: BTreeMap::new(),
         waits_turn: ctx.waits_turn(&name.uid),
         cut_off: BTreeSet::new(),
+        leaderless_seconds: 0,
         template_refused: ctx.refused_lately(&name.uid, &crate::apply::set_key(desired)),
         failed_creates,
         nodes: nodes.map(|n| (*n).clone()),

@@ -8,6 +8,7 @@ mod contested;
 mod races;
 mod recoveries;
 mod refusals;
+mod restores;
 mod unplaced;
 mod upgrades;
 

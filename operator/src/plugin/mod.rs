@@ -82,6 +82,11 @@ enum Command {
     ///
     /// First run it with the name only: nothing is changed, and a report says what would be kept and lost.
     Recover(recover::Recover),
+    /// Make a copy that was restored from another namespace a log of its own
+    ///
+    /// It replaces the restored pods, certificates and other objects, keeps the volumes, and gives the log a new id. It
+    /// changes nothing in a cluster that is not such a copy.
+    Fork(Cluster),
     /// Print a PaxosCluster that runs a Deployment's pods, each with a member of a log
     Convert(convert::Convert),
     /// Collect what somebody needs who helps you, without secrets and entries
@@ -246,6 +251,7 @@ pub fn run(arguments: &Arguments) -> Result<String, PluginError> {
         Command::Replace(replace) => replace.run(),
         Command::RotateCertificates(cluster) => change::rotate(cluster),
         Command::Recover(recover) => recover.run(),
+        Command::Fork(cluster) => recover::fork::run(cluster),
         Command::Convert(convert) => convert.run(),
         Command::Report(report) => report::run(&report.cluster, report.to.as_deref()),
     }

@@ -1,5 +1,6 @@
 //! `kubectl synod recover`: writes a PaxosRecovery, first to get its report, then to approve it, and says how it goes.
 
+pub(super) mod fork;
 mod text;
 
 use std::collections::BTreeSet;
@@ -205,7 +206,8 @@ fn survivors(name: &str, log: &str, answers: &[Answer]) -> Result<Vec<String>, S
     if let Some((pod, _)) = ours.iter().find(|(_, member)| member["role"] == "leader") {
         return Err(format!("{pod} leads {name}: its quorum is there, and nothing has to be recovered"));
     }
-    let usable = ours.iter().filter(|(_, m)| m["state"] == "active" || m["state"] == "recovering");
+    let usable =
+        ours.iter().filter(|(_, m)| m["state"] == "active" || m["state"] == "recovering" || fork::is_copy(m));
     let ids: Vec<String> =
         usable.filter_map(|(_, member)| member["member"].as_str().map(str::to_owned)).collect();
     if !ids.is_empty() {

@@ -2,6 +2,7 @@
 //! `Degraded` and `Bootstrapped` for people.
 
 mod disks;
+mod outage;
 mod unplanned;
 
 use std::collections::BTreeMap;
@@ -17,7 +18,7 @@ use crate::plan::{GateKind, Plan, Step, View, majority};
 
 use super::{Refusal, whole_seconds};
 
-pub use unplanned::{contested, invalid, unseen};
+pub use unplanned::{contested, invalid, restored, unseen};
 
 /// Seconds for which the report of another operator is kept.
 const CONTESTED_SECONDS: i64 = 1_800;
@@ -74,7 +75,7 @@ pub(super) fn set(
         (Some((reason, message)), _) => says(false, *reason, message.clone()),
         (None, _) => says(true, Reason::AsDesired, "all members are as desired and have caught up"),
     };
-    let all = [
+    let mut all = [
         (ConditionType::Ready, ready),
         (ConditionType::Available, available),
         (ConditionType::Reconciling, reconciling),
@@ -82,6 +83,7 @@ pub(super) fn set(
         (ConditionType::Degraded, degraded(view)),
         (ConditionType::Bootstrapped, bootstrapped(status)),
     ];
+    outage::report(view, plan, &mut all);
     let generation = view.observed.generation;
     let contested = recently_contested(status, view.observed.now);
     status.conditions = all

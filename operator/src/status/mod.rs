@@ -21,7 +21,7 @@ use crate::observed::{MemberState, Observed};
 use crate::plan::{Operation, Plan, Step, View};
 use crate::validate::{Desired, Part};
 
-pub use conditions::{contested, invalid, unseen};
+pub use conditions::{contested, invalid, restored, unseen};
 
 /// Shortest time between two writes that change only positions, in seconds.
 const POSITIONS_SECONDS: i64 = 30;

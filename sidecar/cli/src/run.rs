@@ -52,6 +52,10 @@ pub(super) struct Options {
     /// This member's name, for people and for its certificate: the pod's name.
     #[arg(long, env = "SYNOD_NAME", default_value = "synod", value_parser = parse_name, value_name = "NAME")]
     name: String,
+    /// The pod's Kubernetes namespace. Peers in other namespaces are rejected, and a volume that was restored from another
+    /// one serves nothing until it is recovered as a new log.
+    #[arg(long, env = "SYNOD_NAMESPACE", value_parser = parse_name, value_name = "NAME")]
+    namespace: Option<String>,
     /// Where peers can dial this member; by default where it listens.
     #[arg(
         long,
@@ -144,6 +148,7 @@ impl Options {
             admin_listen: self.admin_listen,
             health_listen: self.health_listen,
             name: self.name,
+            namespace: self.namespace.unwrap_or_default(),
             advertise: self.advertise,
             dial_from: self.dial_from,
             peers: PeerSource::new(self.peers, self.peers_file),

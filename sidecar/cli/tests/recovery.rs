@@ -10,6 +10,7 @@ use std::time::Duration;
 use synod_client::ReadOptions;
 use synod_proto::admin::v1::{PlanRecoveryRequest, PlanRecoveryResponse, RecoverRequest, RenewRequest};
 use synod_proto::formerly::{AdminClient, Either};
+use synod_proto::peer::v1::{Greeting, PeerFrame, peer_client::PeerClient, peer_frame::Frame};
 use synod_proto::v1::{MemberState, StatusResponse};
 use tonic::{Code, Status};
 
@@ -274,4 +275,76 @@ async fn leader_can_use_its_fence_after_a_recovery_and_in_a_new_log() {
     cluster.members[0].start();
     cluster.form().await;
     assert!(fenced(next_leadership().await).await);
+}
+
+/// A restore drill without Kubernetes: copies of all volumes run in another namespace, with the original's peers.
+async fn restored_copy_becomes_its_own_log(size: usize) {
+    let mut original = Cluster::prepared(size, |member| member.extra.push("--namespace=prod".into())).await;
+    original.form().await;
+    let ids = ids(&original).await;
+    append(&original.members[0], 1..=5).await;
+    let dir = tempfile::tempdir().unwrap();
+    let mut drill = Cluster { dir, members: Vec::new(), cluster_id: original.cluster_id };
+    for member in &mut original.members {
+        member.kill();
+        let mut restored = Member::new(drill.dir.path(), &member.name);
+        copy(&member.data_dir, &restored.data_dir);
+        restored.extra = vec!["--namespace=drill".into()];
+        drill.members.push(restored);
+    }
+    original.members.iter_mut().for_each(Member::start);
+    let all = original.members.iter().chain(&drill.members);
+    let peers: String = all.map(|member| format!("{}\n", member.peer)).collect();
+    std::fs::write(drill.dir.path().join("peers"), peers).unwrap();
+    for member in &mut drill.members {
+        // The second start gives the copy a higher incarnation than the original has.
+        for _ in 0..2 {
+            member.kill();
+            member.start();
+            let status = member.answers().await;
+            assert_eq!(status.state(), MemberState::Halted);
+            assert!(status.reason.contains("a copy from namespace prod"), "{}", status.reason);
+        }
+    }
+    let peer = format!("http://{}", original.members[0].peer);
+    let mut peer = until("the original listens", || async {
+        tonic::transport::Endpoint::from_shared(peer.clone()).unwrap().connect().await.map(PeerClient::new)
+    })
+    .await;
+    let greeting = Greeting {
+        format_version: synod_proto::FORMAT_VERSION,
+        member: ids[size - 1],
+        cluster_id: Bytes::copy_from_slice(original.cluster_id.as_bytes()),
+        namespace: Some("drill".into()),
+        ..Greeting::default()
+    };
+    let frames = futures::stream::iter([PeerFrame { frame: Some(Frame::Greeting(greeting)) }]);
+    refused(peer.control(frames).await.map(drop), "runs in namespace drill");
+    append(&original.members[0], 6..=8).await;
+
+    let plan = planned(&drill, 0, &ids).await;
+    assert_eq!((plan.last_index, plan.must_be_destroyed.len()), (5, 0), "{plan:?}");
+    let new = uuid::Uuid::new_v4();
+    admin(&drill.members[0]).recover(order(&drill, &plan, new)).await.unwrap();
+    drill.members[0].kill();
+    drill.members[0].start();
+    assert_eq!(drill.members[0].ready().await.cluster_id, new.as_bytes()[..]);
+    assert_eq!(log(&drill.members[0]).await, expected(5));
+    for member in &original.members {
+        assert_eq!(log(member).await, expected(8));
+        assert!(member.ready().await.peers.iter().all(|peer| peer.incarnation <= 2));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn restored_copy_of_three_members_leaves_the_original_alone() {
+    restored_copy_becomes_its_own_log(3).await;
+}
+
+/// A sole voter needs no peer to elect itself under the original's id.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn restored_copy_of_a_sole_voter_serves_nothing_under_the_old_id() {
+    restored_copy_becomes_its_own_log(1).await;
 }

@@ -211,6 +211,12 @@ impl Driver {
         Ok((driver, handle))
     }
 
+    /// Halts the core before it runs; see [`Node::halt`].
+    pub fn halt(&mut self, why: String) {
+        self.node.halt(why);
+        self.facts.send_replace(Facts::of(&self.node));
+    }
+
     /// Runs until it is stopped or fails, then waits for the write under way, so that the disk is closed by
     /// the time the process ends.
     ///

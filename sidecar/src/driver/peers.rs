@@ -15,6 +15,8 @@ pub struct Identity {
     pub name: String,
     /// Address at which peers can dial it, as host:port.
     pub address: String,
+    /// The Kubernetes namespace in which it runs; empty if it was given none.
+    pub namespace: String,
     /// The cluster that the disk belongs to, if known.
     pub cluster: Option<(ClusterId, Digest)>,
 }

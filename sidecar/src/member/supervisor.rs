@@ -1,6 +1,6 @@
 //! Owns the core's task, and starts another core when the disk gets another log.
 
-use super::{Config, StartError, identity, open_disk};
+use super::{Config, StartError, check_origin, identity, open_disk};
 use crate::checkpoints::blocking;
 use crate::driver::{Driver, Fatal};
 use crate::recovery::Succession;
@@ -109,6 +109,8 @@ impl Supervisor {
         let disk = open_disk(&config).await?;
         let identity = identity(&self.config, &disk, self.peer_address);
         let member = identity.member;
+        // A new member is never a copy: this only records its namespace.
+        check_origin(&config, &disk).await;
         let (driver, handle) = {
             let (identity, metrics) = (self.shared.identity_sender(), self.metrics.clone());
             Driver::start(disk, identity, metrics, self.config.election)?

@@ -1,7 +1,7 @@
 //! Access control of the peer port (docs: security.md, "Who is trusted"). Every service on that port calls it, so that none
 //! has a weaker check than the others.
 
-use super::Context;
+use super::{Context, check_namespace};
 use crate::connections::Caller;
 use crate::tls::Holder;
 use synod_paxos::{MemberId, Status as CoreStatus};
@@ -24,7 +24,7 @@ impl Context {
     /// be removed, and addresses this member. Returns the client's id and this member's status.
     ///
     /// # Errors
-    /// `PERMISSION_DENIED` for a stranger or a removed member, `FAILED_PRECONDITION` for another cluster or recipient.
+    /// `PERMISSION_DENIED` for a stranger or a removed member, `FAILED_PRECONDITION` for another cluster, namespace or recipient.
     pub(crate) async fn authorize(
         &self,
         extensions: &Extensions,
@@ -39,6 +39,8 @@ impl Context {
         let Some(between) = between.filter(is_addressed) else {
             return Err(Status::failed_precondition("this is another member than the one that was meant"));
         };
+        check_namespace(&own, self.format_level(), between.namespace.as_deref())
+            .map_err(|error| Status::failed_precondition(format!("the client {error}")))?;
         let from = MemberId(between.from);
         let report = self.handle().status().await.map_err(|error| Status::unavailable(error.to_string()))?;
         if report.status.removed.iter().any(|removed| removed.member == from) {
@@ -52,6 +54,11 @@ impl Context {
     pub(crate) fn between(&self, to: MemberId) -> Option<Between> {
         let own = self.identity().borrow().clone();
         let (cluster, _) = own.cluster?;
-        Some(Between { cluster_id: bytes::Bytes::copy_from_slice(&cluster.0), from: own.member.0, to: to.0 })
+        Some(Between {
+            cluster_id: bytes::Bytes::copy_from_slice(&cluster.0),
+            from: own.member.0,
+            to: to.0,
+            namespace: Some(own.namespace),
+        })
     }
 }

@@ -371,7 +371,7 @@ async fn open(
     };
     let Opened { greeting, answers, remote, greeted } = opened?;
     let greeting = greeting.ok_or(GreetingError::Malformed)?;
-    let member = check_greeting(own, &greeting)?;
+    let member = check_greeting(own, context.format_level(), &greeting)?;
     if greeting.fenced && !place.1 {
         // A fenced copy must not hold the only connection to its member id when the original returns.
         return Err(DialError::Fenced);

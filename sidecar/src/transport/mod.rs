@@ -54,6 +54,7 @@ fn greeting_of(identity: &Identity) -> Greeting {
         cluster_id: bytes::Bytes::copy_from_slice(cluster),
         genesis_digest: bytes::Bytes::copy_from_slice(digest),
         address: identity.address.clone(),
+        namespace: Some(identity.namespace.clone()),
         ..Greeting::default()
     }
 }
@@ -82,13 +83,46 @@ pub enum GreetingError {
         /// This member's cluster.
         own: ClusterId,
     },
+    /// The peer runs in another namespace.
+    #[error(
+        "runs in namespace {found}, this member in {own}: one of them is a restored copy (docs/guides/backup.md)"
+    )]
+    Namespace {
+        /// The peer's namespace.
+        found: String,
+        /// This member's namespace.
+        own: String,
+    },
+    /// The peer is too old to be a member of this log.
+    #[error(
+        "is of a version that cannot read this log's format level: it is a copy from an old backup, or must be upgraded"
+    )]
+    Outdated,
     /// The first frame is not a greeting, or not a valid one.
     #[error("did not greet as a member does")]
     Malformed,
 }
 
-/// Checks a greeting, and returns the peer's id.
-fn check_greeting(own: &Identity, greeting: &Greeting) -> Result<MemberId, GreetingError> {
+/// First format level that only versions which name their namespace can read.
+const NAMESPACE_LEVEL: u32 = 6;
+
+/// Checks the namespace that a peer names; `None` if its version names none. `level` is the log's format level.
+///
+/// A restored copy has the ids and certificates of the original, so this is all that tells them apart. During an upgrade,
+/// members may have no namespace yet.
+fn check_namespace(own: &Identity, level: u32, found: Option<&str>) -> Result<(), GreetingError> {
+    match found {
+        _ if own.namespace.is_empty() => Ok(()),
+        None if level >= NAMESPACE_LEVEL => Err(GreetingError::Outdated),
+        Some(found) if !found.is_empty() && found != own.namespace => {
+            Err(GreetingError::Namespace { found: found.to_owned(), own: own.namespace.clone() })
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Checks a greeting, and returns the peer's id. `level` is the log's format level.
+fn check_greeting(own: &Identity, level: u32, greeting: &Greeting) -> Result<MemberId, GreetingError> {
     if greeting.format_version != synod_proto::FORMAT_VERSION {
         return Err(GreetingError::Format { found: greeting.format_version });
     }
@@ -96,6 +130,7 @@ fn check_greeting(own: &Identity, greeting: &Greeting) -> Result<MemberId, Greet
     if member == MemberId::NONE {
         return Err(GreetingError::Malformed);
     }
+    check_namespace(own, level, greeting.namespace.as_deref())?;
     if let Some((own, _)) = own.cluster
         && !greeting.cluster_id.is_empty()
     {
@@ -200,6 +235,11 @@ impl Context {
         self.shared.identity()
     }
 
+    /// The log's format level; 0 if this member does not know it yet.
+    fn format_level(&self) -> u32 {
+        self.handle().current().settings.map_or(0, |settings| settings.format_level)
+    }
+
     fn handle(&self) -> Handle {
         self.shared.handle()
     }
@@ -216,15 +256,29 @@ mod tests {
             incarnation: Incarnation(1),
             name: format!("m{member}"),
             address: String::new(),
+            namespace: "prod".into(),
             cluster: cluster.map(|id| (ClusterId([id; 16]), Digest([id; 32]))),
         }
+    }
+
+    #[test]
+    fn other_namespaces_are_rejected_and_upgrades_are_not() {
+        let accepts = |own: &str, level, found: Option<&str>| {
+            let greeting =
+                Greeting { namespace: found.map(str::to_owned), ..greeting_of(&identity(2, Some(7))) };
+            check_greeting(&Identity { namespace: own.into(), ..identity(1, Some(7)) }, level, &greeting)
+                .is_ok()
+        };
+        assert!(accepts("prod", 6, Some("prod")) && !accepts("prod", 5, Some("drill")));
+        assert!(accepts("prod", 5, None) && !accepts("prod", 6, None), "an older version");
+        assert!(accepts("prod", 6, Some("")) && accepts("", 6, Some("prod")), "a pod of an older template");
     }
 
     /// docs: reliability.md, fault 44: a pod address that another cluster uses now.
     #[test]
     fn greetings_are_judged() {
         let own = identity(1, Some(7));
-        let check = |greeting: &Greeting| check_greeting(&own, greeting);
+        let check = |greeting: &Greeting| check_greeting(&own, 5, greeting);
         assert_eq!(check(&greeting_of(&identity(2, Some(7)))), Ok(MemberId(2)));
         // A member without a cluster may be about to join this one.
         assert_eq!(check(&greeting_of(&identity(2, None))), Ok(MemberId(2)));
@@ -234,6 +288,9 @@ mod tests {
         assert_eq!(check(&newer), Err(GreetingError::Format { found: 2 }));
         let garbled = Greeting { cluster_id: vec![7; 3].into(), ..greeting_of(&identity(2, None)) };
         assert_eq!(check(&garbled), Err(GreetingError::Malformed));
-        assert_eq!(check_greeting(&identity(1, None), &greeting_of(&identity(2, Some(8)))), Ok(MemberId(2)));
+        assert_eq!(
+            check_greeting(&identity(1, None), 5, &greeting_of(&identity(2, Some(8)))),
+            Ok(MemberId(2))
+        );
     }
 }

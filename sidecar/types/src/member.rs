@@ -32,6 +32,15 @@ impl MemberState {
     /// The beginning of the reason of a member that is not ready because the end of its WAL is unreadable.
     pub const UNDECIDED: &str = "its last WAL record is unreadable and may have been acknowledged";
 
+    /// Start of the reason of a member that is halted because its volume was restored from another namespace. The operator
+    /// and the kubectl plugin match on it.
+    pub const RESTORED_COPY: &str = "RESTORED_COPY";
+
+    /// Whether the member is halted because its volume was restored from another namespace.
+    pub fn is_restored_copy(&self) -> bool {
+        matches!(self, MemberState::Halted(why) if why.contains(Self::RESTORED_COPY))
+    }
+
     /// Says why a member in this state serves no calls.
     pub fn explanation(&self) -> &str {
         match self {

@@ -19,5 +19,6 @@ mod plugin;
 mod quorum;
 mod recipes;
 mod recovery;
+mod restore;
 mod upgrades;
 mod waiting;

@@ -59,6 +59,7 @@ pub(crate) fn nothing() -> Observed {
         refused: BTreeMap::new(),
         waits_turn: false,
         cut_off: BTreeSet::new(),
+        leaderless_seconds: 0,
         template_refused: false,
         failed_creates: Vec::new(),
         nodes: None,

@@ -36,6 +36,20 @@ pub fn invalid(
     status
 }
 
+/// The status of a cluster whose objects were restored from another namespace.
+pub fn restored(
+    old: &PaxosClusterStatus,
+    generation: i64,
+    now: Timestamp,
+    message: &str,
+) -> PaxosClusterStatus {
+    let mut status = invalid(old, generation, now, Reason::RestoredCopy, message);
+    for (kind, holds) in [(ConditionType::Available, false), (ConditionType::Degraded, true)] {
+        put(&mut status, kind, says(holds, Reason::RestoredCopy, message), generation, now);
+    }
+    status
+}
+
 /// The status of a cluster whose objects the operator may not read: whether it takes appends is not known.
 pub fn unseen(
     old: &PaxosClusterStatus,

@@ -366,3 +366,36 @@ fn a_disk_that_hangs_beside_a_voter_that_starts_is_not_available() {
     world.o.reports.get_mut(&2).unwrap().disk_hangs = true;
     assert_eq!(says(&of(&world), "Available"), ("False", "DiskHangs"));
 }
+
+/// A formed log whose members all answer, in these states, and know no leader.
+fn leaderless(states: [MemberState; 3]) -> World {
+    let mut world = World::formed(3);
+    for (report, state) in world.o.reports.values_mut().zip(states) {
+        (report.state, report.leads, report.leader) = (state, false, None);
+    }
+    world
+}
+
+#[test]
+fn permanent_outages_are_stalled_at_once() {
+    use MemberState::{Active, Fenced, Halted};
+    let copy = || Halted(format!("halted: {}: from prod", MemberState::RESTORED_COPY));
+    let mut election = leaderless([Active, Active, Active]);
+    election.o.leaderless_seconds = 30;
+    assert_eq!(says(&of(&election), "Available"), ("False", "NoLeader"));
+    assert_eq!(says(&of(&election), "Stalled"), ("False", "NotStalled"));
+    election.o.leaderless_seconds = 31;
+    for (world, reason) in [
+        (election, "ElectionStuck"),
+        (leaderless([copy(), copy(), copy()]), "RestoredCopy"),
+        (leaderless([Active, Fenced("old".into()), Halted("differs".into())]), "QuorumLost"),
+    ] {
+        let status = of(&world);
+        assert_eq!(says(&status, "Available"), ("False", reason));
+        assert_eq!(says(&status, "Ready"), ("False", reason));
+        assert_eq!(says(&status, "Stalled"), ("True", reason));
+        assert_eq!(says(&status, "Degraded").0, "True", "{reason}");
+    }
+    let one_fenced = leaderless([Active, Active, Fenced("old".into())]);
+    assert_eq!(says(&of(&one_fenced), "Stalled"), ("False", "NotStalled"));
+}

@@ -87,6 +87,12 @@ fn recover() {
 
 #[test]
 #[ignore = "suite: interop"]
+fn backup() {
+    works("docs/guides/backup.md");
+}
+
+#[test]
+#[ignore = "suite: interop"]
 fn troubleshooting() {
     works("docs/guides/troubleshooting.md");
 }

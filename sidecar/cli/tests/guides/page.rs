@@ -39,6 +39,7 @@ pub(crate) const PAGES: &[&str] = &[
     "docs/guides/monitor.md",
     "docs/guides/troubleshooting.md",
     "docs/guides/recover.md",
+    "docs/guides/backup.md",
     "docs/guides/limits.md",
     "docs/guides/python.md",
 ];

@@ -199,6 +199,15 @@ impl Node {
         self.reset_election_timer(now);
     }
 
+    /// Halts a member before its first input: it sends nothing, writes nothing more, and rejects requests with `why`. A
+    /// member that is already fenced, halted or removed keeps that state.
+    pub fn halt(&mut self, why: alloc::string::String) {
+        if matches!(self.life, MemberState::Joining | MemberState::Recovering | MemberState::Active) {
+            self.life = MemberState::Halted(why);
+            self.halted = true;
+        }
+    }
+
     /// Sets the wall-clock time. Entries that this member appends as a leader get this time, or that of the
     /// newest entry if it is later. Without it, entries have no time of their own.
     pub fn set_wall_clock(&mut self, wall: Time) {
