@@ -106,6 +106,7 @@ bugs! {
     UndecidedPromiseCounts = "promise-of-an-undecided-member-counts-in-full",
     UnconfirmedPeerRemembered = "counters-of-an-unconfirmed-peer-remembered",
     HeartbeatCountersIgnored = "counters-in-heartbeats-ignored",
+    VoidByNewest = "batch-voided-by-the-newest-leader-start-only",
 }
 
 static PLANTED: AtomicUsize = AtomicUsize::new(usize::MAX);

@@ -168,6 +168,8 @@ pub enum SettingsError {
 }
 
 impl Settings {
+    /// The first format level at which a batch is void after any LeaderStart of a higher ballot, not only the newest.
+    pub const VOID_BY_HIGHEST: u32 = 6;
     /// The newest format level that this program can read.
     pub const FORMAT_LEVEL: u32 = 6;
     /// The first format level at which entries have times.

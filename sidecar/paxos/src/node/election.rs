@@ -167,7 +167,9 @@ impl Node {
     pub(super) fn reaches(&self, now: Instant, leader: Ballot) -> bool {
         let silence = self.shared.settings().heartbeat * SILENT_HEARTBEATS;
         let is_silent = now.since(self.election.spoken) >= silence;
-        (self.shared.connected.contains(&leader.member) && !is_silent) || planted!(ForwardedToTheDead)
+        // A superseded leader may still send heartbeats, but its batches are void.
+        let is_able = self.shared.connected.contains(&leader.member) && !self.is_superseded(leader);
+        (is_able && !is_silent) || planted!(ForwardedToTheDead)
     }
 
     /// Whether this member may campaign: it granted no lease to another that is still valid, it is a voter of
@@ -218,7 +220,7 @@ impl Node {
     fn next_ballot(&self) -> Ballot {
         let promised = if planted!(BallotReused) { 0 } else { self.promised.round };
         // A member can learn a LeaderStart without ever promising its ballot.
-        let started = self.shared.state().newest_leader().map_or(0, |(_, ballot)| ballot.round);
+        let started = self.shared.state().highest_ballot().round;
         Ballot { round: self.election.round.max(promised).max(started) + 1, member: self.shared.me }
     }
 

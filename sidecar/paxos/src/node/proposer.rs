@@ -199,12 +199,16 @@ impl Node {
     /// Steps down if the applied log has the LeaderStart of a higher ballot, as after a Nack. That entry made this
     /// ballot's calls void and their clients may know it, so a LeaderStart of this ballot must never follow it.
     fn step_down_if_superseded(&mut self, now: Instant) {
-        let (Some(proposer), Some(system)) = (&self.proposer, &self.shared.system) else { return };
-        let superseded = system.newest_leader().is_some_and(|(_, ballot)| ballot > proposer.ballot);
-        if superseded && !planted!(HigherLeaderStartIgnored) {
+        if self.proposer.as_ref().is_some_and(|proposer| self.is_superseded(proposer.ballot)) {
             self.step_down("a leader with a higher ballot has started");
             self.reset_election_timer(now);
         }
+    }
+
+    /// Whether the applied log has the LeaderStart of a ballot above `ballot`.
+    pub(super) fn is_superseded(&self, ballot: Ballot) -> bool {
+        self.shared.system.as_ref().is_some_and(|system| system.highest_ballot() > ballot)
+            && !planted!(HigherLeaderStartIgnored)
     }
 
     fn become_leader(&mut self, now: Instant) {

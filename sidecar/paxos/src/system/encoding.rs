@@ -123,6 +123,7 @@ impl SystemState {
             entry_time,
             settings,
             configurations,
+            highest_ballot: super::highest_ballot(&leaders),
             leaders,
             recoveries,
             sessions,

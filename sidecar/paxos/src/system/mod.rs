@@ -63,6 +63,8 @@ pub struct SystemState {
     pub configurations: ConfigurationHistory,
     /// LeaderStart entries, oldest first: slot and ballot. Only the newest `LEADERS` are kept.
     pub leaders: Vec<(Slot, Ballot)>,
+    /// The highest ballot in `leaders`. It is cached because every batch needs it, and is not encoded.
+    highest_ballot: Ballot,
     /// How often the cluster was recovered from a lost quorum. Fencing epochs are ordered by (recoveries,
     /// slot).
     pub recoveries: u32,
@@ -97,6 +99,7 @@ impl SystemState {
             settings: genesis.settings,
             configurations: ConfigurationHistory::new(genesis),
             leaders: Vec::new(),
+            highest_ballot: Ballot::ZERO,
             recoveries: 0,
             sessions: Sessions::default(),
             cursors: BTreeMap::new(),
@@ -132,6 +135,7 @@ impl SystemState {
                 if self.leaders.len() > LEADERS {
                     self.leaders.remove(0);
                 }
+                self.highest_ballot = highest_ballot(&self.leaders);
                 Effect::LeaderStart(ballot)
             }
             // The batch comes after the LeaderStart of a higher ballot. Its callers were told that nothing
@@ -164,7 +168,9 @@ impl SystemState {
     }
 
     fn is_void(&self, ballot: Ballot) -> bool {
-        self.newest_leader().is_some_and(|(_, newest)| ballot < newest) && !planted!(VoidBatchApplied)
+        let by_highest = self.settings.format_level >= Settings::VOID_BY_HIGHEST && !planted!(VoidByNewest);
+        let newest = self.newest_leader().map_or(Ballot::ZERO, |(_, newest)| newest);
+        ballot < if by_highest { self.highest_ballot } else { newest } && !planted!(VoidBatchApplied)
     }
 
     fn apply_batch(
@@ -477,6 +483,12 @@ impl SystemState {
         self.leaders.last().copied()
     }
 
+    /// The highest ballot of the last 1,024 LeaderStart entries; [`Ballot::ZERO`] before the first. It differs from
+    /// the newest one's only in a log that an earlier version wrote, or that a disaster recovery assembled.
+    pub fn highest_ballot(&self) -> Ballot {
+        self.highest_ballot
+    }
+
     /// Whether an applied entry removed `member`.
     pub fn is_removed(&self, member: MemberId) -> bool {
         self.configurations.removed_in(member).is_some()
@@ -486,6 +498,10 @@ impl SystemState {
     pub fn chain_at(&self, slot: Slot) -> Option<u128> {
         self.chain_points.iter().find(|(point, _)| *point == slot).map(|(_, chain)| *chain)
     }
+}
+
+fn highest_ballot(leaders: &[(Slot, Ballot)]) -> Ballot {
+    leaders.iter().map(|(_, ballot)| *ballot).max().unwrap_or(Ballot::ZERO)
 }
 
 /// Returns the size of the entries in bytes, if the limits in force allow it.

@@ -404,3 +404,43 @@ fn a_new_leader_outranks_every_applied_leader_start() {
     let (slot, newest) = lab.seat(1).node.system().unwrap().newest_leader().unwrap();
     assert!(slot > Slot(1) && newest > learnt, "{newest:?} at {slot:?}");
 }
+
+/// "Leader", rule 2, in a log whose ballots go down. A leader between the two would propose only void batches.
+#[test]
+fn a_leader_outranks_the_highest_leader_start_after_a_disaster_recovery() {
+    let mut survivor = Lab::new(3, |_, _| {}).seat(1).disk.clone();
+    for (slot, by) in [(1, ballot(7, 3)), (2, ballot(2, 2))] {
+        survivor.rows.insert(Slot(slot), chosen_leader_start(slot, by));
+    }
+    survivor.chosen_through = Slot(2);
+    let plan = synod_paxos::recovery::plan(&[survivor]).unwrap();
+    let members = [(m(11), "log-0".to_owned())].into();
+    let mut disk = plan.found(synod_paxos::ClusterId([8; 16]), &members).unwrap().remove(0);
+    assert!(disk.promised < ballot(7, 3));
+    disk.boot();
+    let mut lab = Lab::empty();
+    lab.place(disk);
+    lab.campaign(11);
+    lab.settle();
+    lab.input(11, append(1, None, "x"));
+    lab.settle();
+    assert_eq!(texts(&mut lab, 11), ["x"]);
+}
+
+/// "Leader", rule 7: a follower holds requests while the only leader that it hears is superseded in its own log.
+#[test]
+fn no_request_is_forwarded_to_a_superseded_leader() {
+    for (started, forwards) in [(ballot(1, 1), 1), (ballot(2, 3), 0)] {
+        let mut lab = Lab::new(3, |_, _| {});
+        lab.campaign(1);
+        lab.settle();
+        let slot = Slot(2);
+        let rows = vec![chosen_leader_start(slot.0, started)];
+        tell(&mut lab, 3, 2, Learned { from: slot, trim_through: Slot(0), chosen_through: slot, rows });
+        lab.pass(Duration::from_millis(100));
+        while lab.deliver(|i| i.to == m(2)) {}
+        assert_eq!(lab.status(2).chosen_through, slot);
+        lab.input(2, append(1, None, "x"));
+        assert_eq!(lab.mail_of(|m| matches!(m, Message::Forward(_))), forwards, "after {started:?}");
+    }
+}

@@ -343,6 +343,25 @@ fn a_void_batch_leaves_no_row_behind() {
     assert_eq!(calls[0].result, at(1, false));
 }
 
+/// docs: protocol.md, "Format level 6". A log of a lower level must keep the indexes that it has assigned.
+#[test]
+fn a_lower_leader_start_revives_no_batch_from_level_6() {
+    for (level, is_void) in [(5, false), (6, true)] {
+        let mut state = state_at(level, Limits::default());
+        for ballot in [Ballot { round: 2, member: MemberId(1) }, BALLOT] {
+            state.apply(state.applied.next(), &Value::LeaderStart { ballot }.encode()).unwrap();
+        }
+        let origin = Origin { member: MemberId(1), incarnation: Incarnation(1), request: RequestId(1) };
+        let calls = vec![Call { origin, operation: append(Identity::None, None, "a") }];
+        let batch = Value::Batch { ballot: BALLOT, advance: Duration::ZERO, fields: Fields::NONE, calls };
+        let from_snapshot = SystemState::decode(state.encode()).unwrap();
+        for mut state in [state, from_snapshot] {
+            let effect = state.apply(state.applied.next(), &batch.encode()).unwrap();
+            assert_eq!(effect == Effect::None, is_void, "level {level}");
+        }
+    }
+}
+
 /// A fenced append is refused once a later leadership has started. A repeat of one that was appended gets its
 /// first answer.
 #[test]
