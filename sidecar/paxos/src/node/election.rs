@@ -91,7 +91,7 @@ impl Node {
     /// heard: one that cannot reach a quorum must not hold up members that can.
     pub(super) fn hear(&mut self, now: Instant, ballot: Ballot, has_quorum: bool) {
         self.election.note_round(ballot.round);
-        self.election.evidence.note_speaker(ballot);
+        self.election.evidence.note_speaker(ballot, has_quorum);
         self.election.spoken = now;
         if self.proposer.as_ref().is_some_and(|p| p.ballot < ballot) {
             self.step_down("another member leads under a higher ballot");

@@ -40,11 +40,12 @@ impl Evidence {
     }
 
     /// Records a message from the leader of `ballot`, which withdraws evidence against it and earlier
-    /// leaders.
-    pub(super) fn note_speaker(&mut self, ballot: Ballot) {
+    /// leaders. A leader with a quorum withdraws any evidence: a later one may have failed before this member
+    /// promised it anything.
+    pub(super) fn note_speaker(&mut self, ballot: Ballot, has_quorum: bool) {
         self.speaker = self.speaker.max(ballot);
         if !planted!(EvidenceOutlives) {
-            self.gone = self.gone.filter(|gone| ballot < gone.ballot);
+            self.gone = self.gone.filter(|gone| ballot < gone.ballot && !has_quorum);
         }
     }
 

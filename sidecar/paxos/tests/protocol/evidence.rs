@@ -2,7 +2,7 @@
 
 use crate::common::lab::{Lab, ballot, m, tell};
 use std::time::Duration;
-use synod_paxos::messages::{Canvass, CanvassReply};
+use synod_paxos::messages::{Canvass, CanvassReply, Heartbeat};
 use synod_paxos::status::Role;
 use synod_paxos::{Input, Message};
 
@@ -114,6 +114,22 @@ fn a_leader_that_speaks_is_not_gone() {
     assert!(is_willing(&mut lab), "it does not any more");
     beat(&mut lab);
     assert!(!is_willing(&mut lab), "it hears the leader again");
+}
+
+/// Evidence against a later leader, to which this member promised nothing, does not count against one that it hears.
+#[test]
+fn a_leader_with_a_quorum_withdraws_evidence_against_a_later_one() {
+    let mut lab = led(false);
+    lab.now = lab.now.after(BEAT);
+    lab.input(1, Input::Tick);
+    let Some(Message::Heartbeat(sent)) = lab.mail.pop_front().map(|incoming| incoming.message) else {
+        panic!("the leader sends heartbeats");
+    };
+    tell(&mut lab, 3, 2, Heartbeat { ballot: ballot(2, 3), has_quorum: false, ..sent });
+    refuse(&mut lab, 2, 3);
+    assert!(is_willing(&mut lab));
+    beat(&mut lab);
+    assert!(!is_willing(&mut lab), "it hears member 1");
 }
 
 /// "Leases ... bind as without it".
