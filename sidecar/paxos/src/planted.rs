@@ -107,6 +107,7 @@ bugs! {
     UnconfirmedPeerRemembered = "counters-of-an-unconfirmed-peer-remembered",
     HeartbeatCountersIgnored = "counters-in-heartbeats-ignored",
     VoidByNewest = "batch-voided-by-the-newest-leader-start-only",
+    RemovedLeaderStays = "removed-leader-waits-for-its-successor-for-ever",
 }
 
 static PLANTED: AtomicUsize = AtomicUsize::new(usize::MAX);

@@ -51,18 +51,19 @@ impl Membership {
         }
     }
 
-    pub(super) fn beat(&mut self, shared: &mut Shared, now: Instant) {
+    /// Ends requests that have timed out. Returns whether a hand-over did.
+    fn beat(&mut self, shared: &mut Shared, now: Instant) -> bool {
         if self.wanted.as_ref().is_some_and(|(until, _)| now >= *until) {
             self.answer_wanted(shared, &Err(Refusal::NotTransferred));
         }
-        let Some(hand_over) = self.hand_over.as_mut() else { return };
+        let Some(hand_over) = self.hand_over.as_mut() else { return false };
         hand_over.told = false;
         hand_over.announced = false;
         if now >= hand_over.deadline {
-            // The target did not take over in time: this member continues to lead.
             self.hand_over = None;
             self.answer_transfer(shared, |_| Err(Refusal::NotTransferred));
         }
+        self.hand_over.is_none()
     }
 
     /// Answers every request for the hand-over; `outcome` gets whether the asker is stopping.
@@ -379,6 +380,18 @@ impl Node {
         } else if !knows && !hand_over.announced {
             hand_over.announced = true;
             self.send_heartbeats(now);
+        }
+    }
+
+    /// After a hand-over that timed out, a voter continues to lead. A removed leader steps down: it can propose
+    /// nothing, its heartbeats prevent an election, and its successor may be unable to campaign.
+    pub(super) fn beat_membership(&mut self, now: Instant) {
+        let timed_out = self.membership.beat(&mut self.shared, now);
+        let (me, next) = (self.shared.me, self.shared.chosen_through.next());
+        let is_removed =
+            || self.shared.system.as_ref().is_some_and(|s| !s.configurations.at(next).is_voter(me));
+        if timed_out && is_removed() && !planted!(RemovedLeaderStays) {
+            self.step_down("it is removed, and its successor did not take over");
         }
     }
 

@@ -290,7 +290,7 @@ impl Node {
         self.resend_hello(now);
         self.views.expire(&mut self.shared, now);
         self.beat_proposer(now);
-        self.membership.beat(&mut self.shared, now);
+        self.beat_membership(now);
         self.beat_retention(now);
         self.beat_catch_up(now);
         self.snapshots.beat(&mut self.shared, now);

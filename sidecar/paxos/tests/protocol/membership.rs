@@ -104,6 +104,28 @@ fn a_removed_leader_hands_over_without_their_promises() {
     assert!(leader == Some(m(2)) || leader == Some(m(3)), "{leader:?}");
 }
 
+/// A leader that recovers its own removal can propose nothing, so it must not keep the others from an election.
+#[test]
+fn a_removed_leader_steps_down_if_its_successor_cannot_campaign() {
+    for (stopping, other) in [(2, 3), (3, 2)] {
+        let old = ballot(1, 2);
+        let change = Change::Remove { member: m(1) };
+        let removal =
+            Value::Configuration(ConfigurationEntry { expected_version: 1, operation: [1; 16], change });
+        let mut lab = Lab::new(3, |_, disk| {
+            disk.genesis.as_mut().unwrap().alpha = 1;
+            disk.promised = old;
+            disk.rows.insert(Slot(1), accepted(1, old, &removal));
+        });
+        lab.campaign(1);
+        lab.admin(stopping, AdminCommand::PrepareStop);
+        lab.settle();
+        lab.quiet(Duration::from_secs(10));
+        let roles = [stopping, other].map(|n| lab.status(n).role);
+        assert!(roles.contains(&Role::Leader), "{roles:?} while member {stopping} is stopping");
+    }
+}
+
 /// Takes the answers to admin requests that a member has given.
 fn transferred(lab: &mut Lab, n: u64) -> Vec<Result<AdminOutcome, Refusal>> {
     let replies = std::mem::take(&mut lab.seat(n).other).into_iter();
