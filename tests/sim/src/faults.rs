@@ -19,6 +19,10 @@ kinds! {
         Stale = "stale_delivery",
         /// 20: a stream between two members stalled, and later delivered everything that was sent meanwhile.
         Held = "held_stream",
+        /// 20: for a while, some links dropped every message of some types.
+        Filter = "message_filter",
+        /// 20: message filters and a false suspicion hit a leader before its LeaderStart was chosen.
+        RecoveringLeader = "fault_in_leader_recovery",
         /// Values queued on a link that carries few bytes per second.
         NarrowLink = "narrow_link",
         /// A message was lost because a link's queue was full.

@@ -153,9 +153,11 @@ pub fn assertion(panic: &(dyn std::any::Any + Send)) -> Violation {
 fn live(director: &mut Director, effort: Effort) -> Result<(), Violation> {
     director.schedule(director.swarm.timeout * 3 / 2, Event::Trouble);
     director.hire_operator();
+    // Few operations succeed while every leader is hit, and elections among seven members are expensive.
+    let longest = if director.swarm.leader_faults > 0 { effort.longest / 2 } else { effort.longest };
     let enough = |world: &World| {
         world.oracle.checked >= effort.operations && world.coverage.faults() >= effort.faults
-            || Duration::from_nanos(world.now) > effort.longest
+            || Duration::from_nanos(world.now) > longest
     };
     while !enough(&director.world) {
         director.step()?;

@@ -103,7 +103,7 @@ impl Director {
     }
 
     /// Cuts all links of a member; its peers find at once that its address refuses connections.
-    fn cut_off(&mut self, victim: MemberId) -> Vec<Link> {
+    pub(super) fn cut_off(&mut self, victim: MemberId) -> Vec<Link> {
         let peers = self.world.running().into_iter().filter(|peer| *peer != victim);
         let links: Vec<Link> = peers.flat_map(|peer| [(victim, peer), (peer, victim)]).collect();
         links.iter().for_each(|link| self.network.cut(*link));

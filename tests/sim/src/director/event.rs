@@ -44,6 +44,8 @@ pub(crate) enum Event {
     Flap(Vec<Link>, u32),
     /// An operator's call.
     Tell(MemberId, Command),
+    /// The peers of this member take it for dead.
+    Suspect(MemberId),
     /// The next leader of a duel gets the change that the first one has.
     Rival,
     /// Both leaders of a duel have got their change, or had enough time for it.

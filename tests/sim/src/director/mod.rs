@@ -6,6 +6,7 @@
 mod disks;
 mod duels;
 mod event;
+mod filters;
 mod links;
 pub mod network;
 mod operator;
@@ -25,6 +26,7 @@ use crate::world::{Effect, World};
 use duels::Duels;
 pub(crate) use event::Event;
 use event::Scheduled;
+use filters::Filters;
 use network::Network;
 use operator::Operator;
 use recorder::Recorder;
@@ -78,6 +80,7 @@ pub struct Director {
     effects: Vec<Effect>,
     recorder: Option<Recorder>,
     duels: Duels,
+    filters: Filters,
     /// The only member with damaged files.
     rotten: Option<MemberId>,
 }
@@ -146,6 +149,7 @@ impl Director {
             effects: Vec::new(),
             recorder: record.then(Recorder::default),
             duels: Duels::default(),
+            filters: Filters::default(),
             rotten: None,
         };
         director.draw_identities();
@@ -309,6 +313,10 @@ impl Director {
             }
             Event::Tell(..) if self.settling => Ok(()),
             Event::Tell(member, command) => self.admin(member, command),
+            Event::Suspect(member) => {
+                self.suspect(member);
+                Ok(())
+            }
             Event::Rival => self.rival(),
             Event::Contested => {
                 self.end_contest();
@@ -372,7 +380,11 @@ impl Director {
     fn send(&mut self, incoming: Box<Incoming>) {
         let link = (incoming.from, incoming.to);
         let mut delays = [None, None];
-        if self.world.is_running(incoming.to) && !(self.swarm.duels > 0 && self.is_withheld(&incoming)) {
+        self.watch_leaders(&incoming);
+        if self.world.is_running(incoming.to)
+            && !self.is_filtered(&incoming)
+            && !(self.swarm.duels > 0 && self.is_withheld(&incoming))
+        {
             delays = self.network.route(link, &self.swarm, &mut self.random, &mut self.world.coverage);
             let queued = self.network.queue(self.world.now, &incoming, &mut self.world.coverage);
             delays = delays.map(|delay| delay.zip(queued).map(|(delay, queued)| delay + queued));

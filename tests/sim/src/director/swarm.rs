@@ -38,6 +38,7 @@ kinds! {
         Jump = "jump",
         Drain = "drain",
         Hold = "hold",
+        Filter = "filter",
         Flap = "flap",
         Transfer = "transfer",
         Diverge = "diverge",
@@ -135,6 +136,9 @@ pub struct Swarm {
     /// Permille of faults that are a duel of two leaders. Not with leases, since the first leader's would
     /// have to expire.
     pub duels: u64,
+    /// Permille of new leaders that get a fault during or right after their recovery, and of faults that are
+    /// aimed at the serving leader. Not with leases, which would delay the next election.
+    pub leader_faults: u64,
     /// The weight of each fault, by its number; 0 if it never occurs in this run.
     pub weights: [u64; Trouble::ALL.len()],
 }
@@ -185,7 +189,7 @@ impl Swarm {
         // Every burst of faults ends eventually, and none is shorter than about a heartbeat interval.
         let pace = one_of(random, &[(1, 10), (1, 15), (5, 40)]);
         let format_level = one_of(random, &[Settings::FORMAT_LEVEL, Settings::FORMAT_LEVEL, 1]);
-        Swarm {
+        let swarm = Swarm {
             mode: if random.chance(700) { Mode::Bounded } else { Mode::Unbounded },
             founders: one_of(random, &[3, 3, 3, 3, 4, 5, 5, 7]),
             clients: one_of(random, &[3, 4, 6]),
@@ -223,7 +227,22 @@ impl Swarm {
             drift: random.chance(500),
             refusals: one_of(random, &[0, 0, 100, 400]),
             duels: if leases { 0 } else { one_of(random, &[0, 0, 200]) },
+            leader_faults: 0,
             weights,
+        };
+        if !leases && random.chance(300) { swarm.with_leader_faults(random) } else { swarm }
+    }
+
+    /// Makes this a run of overlapping leaderships. Most have five or seven members: only then can a stale
+    /// leader keep a follower while a quorum elects another.
+    fn with_leader_faults(self, random: &mut Random) -> Swarm {
+        Swarm {
+            leader_faults: one_of(random, &[600, 800, 900]),
+            founders: one_of(random, &[3, 5, 5, 5, 7, 7]),
+            // With more heartbeats per election timeout, a stale leader does more before it steps down.
+            heartbeat: self.heartbeat.min(self.timeout / one_of(random, &[10, 25])).max(ms(20)),
+            duels: 0,
+            ..self
         }
     }
 
@@ -268,6 +287,7 @@ impl Swarm {
             drift: false,
             refusals: 0,
             duels: 0,
+            leader_faults: 0,
             weights: [0; Trouble::ALL.len()],
         }
     }

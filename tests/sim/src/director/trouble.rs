@@ -25,6 +25,12 @@ impl Director {
         if self.swarm.refusals > 0 && self.random.chance(self.swarm.refusals) {
             self.refuse_alive(victim);
         }
+        if self.swarm.leader_faults > 0 && self.random.chance(self.swarm.leader_faults) {
+            if let Some(leader) = self.serving_leader() {
+                self.target_leader(leader);
+            }
+            return Ok(());
+        }
         if self.swarm.duels > 0 && self.random.chance(self.swarm.duels) {
             self.depose();
             return Ok(());
@@ -108,6 +114,10 @@ impl Director {
             Trouble::Drain => self.drain(victim),
             Trouble::Hold => {
                 self.hold(victim, &running);
+                Ok(())
+            }
+            Trouble::Filter => {
+                self.filter_links(victim, &running);
                 Ok(())
             }
             Trouble::Flap => {
