@@ -232,6 +232,7 @@ impl Member {
             limits: shares.admin,
         };
         let disk = starting.open().await?;
+        crate::checkpoints::sync_existing(&config.data_dir)?;
         let identity = identity(&config, &disk, peer_address);
         tracing::info!(
             member = %identity.member,

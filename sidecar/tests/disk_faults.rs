@@ -83,15 +83,18 @@ struct Acknowledged {
     failed: Option<StorageError>,
     /// The state that would have been acknowledged next.
     next: Option<DurableState>,
+    /// The number of disk operations before each start.
+    starts: Vec<usize>,
 }
 
 /// Carries out the commits on `disk` until the end or the first error. The background work runs after every
 /// commit whose number is divisible by `every`.
 fn live(disk: &Disk, before: Option<&DurableState>, every: usize) -> Acknowledged {
     let mut model = before.cloned();
-    let mut told = Acknowledged { states: Vec::new(), failed: None, next: None };
+    let mut told = Acknowledged { states: Vec::new(), failed: None, next: None, starts: Vec::new() };
     told.states.extend(model.clone().map(|state| (0, state)));
     for commits in life() {
+        told.starts.push(disk.medium().asked);
         let mut opened = match open(disk) {
             Ok(opened) => opened,
             Err(error) => {
@@ -256,6 +259,50 @@ fn every_error_is_told_and_nothing_acknowledged_is_lost() {
         }
         println!("{name}: {operations} operations, each failed once");
     }
+}
+
+/// Property: after a single failed sync, the process acknowledges no commit, even if the disk works again (docs:
+/// reliability.md, fault 8). A disk that keeps failing would hide an ignored error behind the next one.
+#[test]
+fn no_commit_succeeds_after_one_failed_sync() {
+    for every in [1, 2] {
+        let disk = Disk::default();
+        disk.medium().recorded = Some(Vec::new());
+        let whole = live(&disk, None, every);
+        let operations = disk.medium().recorded.take().unwrap();
+        // After its last commit, a process only ends.
+        let acknowledged = || whole.states.iter().map(|(by, _)| *by);
+        let ends = acknowledged().filter(|by| *by <= whole.starts[1]).max().unwrap()..whole.starts[1];
+        let syncs = (0..acknowledged().max().unwrap()).filter(|at| {
+            matches!(operations[*at], Operation::Sync { .. } | Operation::SyncDirectory) && !ends.contains(at)
+        });
+        let is_ignored = |at: &usize| {
+            let disk = Disk::default();
+            disk.medium().fails_once_at = Some(*at);
+            live(&disk, None, every).states.iter().any(|(by, _)| by > at)
+        };
+        let ignored: Vec<_> = syncs.filter(is_ignored).map(|at| (at, &operations[at])).collect();
+        assert!(ignored.is_empty(), "background work every {every} commits: {ignored:?}");
+    }
+}
+
+/// The same for a start that discards a prepared segment: redb closes it, and reports no error of that.
+#[test]
+fn no_start_succeeds_after_one_failed_operation() {
+    let options = Options { least_bytes: SMALL.most_bytes, ..SMALL };
+    let disk = Disk::default();
+    let mut opened = open_on(disk.files(), None, options).unwrap();
+    opened.storage.commit(WriteCounter(1), &mut [stored(1, 1, 10_000)].iter()).unwrap();
+    opened.storage.keep_house();
+    let killed = disk.medium().image.clone();
+    assert!(killed.names.contains_key("segment-0000000002.redb"), "{:?}", killed.names);
+    let start = |fails_once_at| {
+        let disk = Disk::with(killed.clone());
+        disk.medium().fails_once_at = fails_once_at;
+        open_on(disk.files(), None, options).ok().map(|_open| disk.medium().asked)
+    };
+    let ignored: Vec<usize> = (0..start(None).unwrap()).filter(|at| start(Some(*at)).is_some()).collect();
+    assert!(ignored.is_empty(), "{ignored:?}");
 }
 
 /// docs: reliability.md, fault 11: if there is no space for the next segment, the current one is continued,

@@ -30,6 +30,7 @@ mod sdk;
 mod slow_links;
 mod socket_api;
 mod stock;
+mod sync_errors;
 mod tls;
 mod torture;
 mod tracing;

@@ -261,7 +261,8 @@ impl Writing {
         self.file.write_all(bytes)?;
         self.note(bytes);
         if self.length - self.synced >= SYNC_EVERY {
-            self.file.sync_data()?;
+            // The part must not be resumed, for the reason given in `finish`.
+            self.file.sync_data().inspect_err(|_| self.temporary = true)?;
             self.synced = self.length;
         }
         Ok(())

@@ -23,6 +23,7 @@ pub use offline::{Standing, copy, copy_all, look};
 pub use peer::PeerCheckpointsService;
 pub use save::Saving;
 pub use store::FOLDER;
+pub(crate) use store::sync_existing;
 
 use crate::driver::{Application, Unanswered};
 use crate::pace::Pace;

@@ -2,6 +2,7 @@
 
 use super::Error;
 use super::file::{self, Bad, Claim, DAMAGED, Held, Name, PART, TEMPORARY, WHOLE, Writing, sync};
+use crate::storage::StorageError;
 use crate::{descriptors, space};
 use parking_lot::Mutex;
 use std::collections::{HashMap, HashSet};
@@ -39,6 +40,19 @@ pub(super) struct Store {
     named: Mutex<HashSet<Name>>,
 }
 
+/// Makes the checkpoints in `data_dir` durable. The last process may not have synced its last renames, and a running
+/// member counts every file that it sees as durable.
+///
+/// # Errors
+/// Returns an error if a directory cannot be synced. The member must not start then.
+pub(crate) fn sync_existing(data_dir: &Path) -> Result<(), StorageError> {
+    let dir = data_dir.join(FOLDER);
+    if !dir.is_dir() {
+        return Ok(());
+    }
+    sync(data_dir).and_then(|()| sync(&dir)).map_err(|error| StorageError::Unusable { dir, error })
+}
+
 impl Store {
     /// Opens the directory in `data_dir`, and removes unfinished files without a name
     /// that the last process left.
@@ -48,13 +62,6 @@ impl Store {
             if let Err(error) = file::remove(&path) {
                 tracing::warn!(%error, path = %path.display(), "a leftover file cannot be removed");
             }
-        }
-        // The last process may not have synced its last renames; from now on, every file that
-        // is seen counts as durable.
-        if dir.is_dir()
-            && let Err(error) = sync(data_dir).and_then(|()| sync(&dir))
-        {
-            tracing::error!(%error, dir = %dir.display(), "the folder of checkpoints cannot be synced");
         }
         let (claims, pending, named) = (Mutex::default(), Mutex::default(), Mutex::default());
         Store { dir, reserve, claims, next_temporary: AtomicU64::new(1), pending, named }
@@ -68,7 +75,8 @@ impl Store {
     fn folder(&self) -> io::Result<()> {
         if !self.dir.is_dir() {
             fs::create_dir_all(&self.dir)?;
-            self.dir.parent().map_or(Ok(()), sync)?;
+            // A directory that stayed would count as durable at the next call.
+            self.dir.parent().map_or(Ok(()), sync).inspect_err(|_| drop(fs::remove_dir(&self.dir)))?;
         }
         Ok(())
     }

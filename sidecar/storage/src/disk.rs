@@ -3,6 +3,7 @@
 use crate::contents::{left_of, lists, trimmed_files};
 use crate::draft::{Draft, carry_member, put};
 use crate::encoding::{self, Format, META, OLD_PEERS, PEERS, SNAPSHOTS, Summary, name, peer_checksum, seal};
+use crate::fail_stop::FailStop;
 use crate::files::{Directory, Files, LEGACY, explain_io};
 use crate::journal::{self, LogStorage, OnCorruption, Recent};
 use crate::keeper::{Job, Keeper};
@@ -95,6 +96,7 @@ pub(crate) fn open_store(
     options: Options,
     rows: Rows,
 ) -> Result<(DurableState, RedbStorage), StorageError> {
+    let files = FailStop::wrap(files);
     let segment = match find(&files, wanted)? {
         Some(segment) => {
             bring_in(&files, segment, OnCorruption::Fail).map_err(|error| explain(&*files, error))?

@@ -32,6 +32,7 @@ pub mod descriptors;
 mod disk;
 mod draft;
 mod encoding;
+mod fail_stop;
 mod fetched;
 mod files;
 pub mod inodes;

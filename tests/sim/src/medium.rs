@@ -126,6 +126,8 @@ pub struct Medium {
     pub asked: usize,
     /// This operation and all later ones fail.
     pub fails_at: Option<usize>,
+    /// Only this operation fails.
+    pub fails_once_at: Option<usize>,
     /// A byte, by file and offset, whose sector cannot be read.
     pub unreadable: Option<(usize, usize)>,
     /// Whether files cannot grow for lack of space.
@@ -187,7 +189,7 @@ impl Disk {
         let mut medium = self.medium();
         let number = medium.asked;
         medium.asked += 1;
-        if medium.fails_at.is_some_and(|at| number >= at) {
+        if medium.fails_at.is_some_and(|at| number >= at) || medium.fails_once_at == Some(number) {
             return Err(io::Error::other("the disk fails"));
         }
         if medium.full
