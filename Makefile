@@ -66,7 +66,8 @@ test-process: rust $(NEXTEST) ## Suite: the other tests of real processes; needs
 test-simulation: rust $(NEXTEST) ## Suite: the full fixed seed ranges of both simulators, and exhaustive storage faults
 	@$(call suite,simulation)
 
-test-torture: rust $(NEXTEST) ## Suite: short torture and power-cut runs; needs root
+test-torture: rust $(NEXTEST) ## Suite: short torture, power-cut and fault-pair runs; needs root and Go
+	@tests/history/build > /dev/null
 	@$(call suite,torture)
 
 # These tests mostly wait for faults to pass, so more of them run at once than there are cores.
@@ -134,6 +135,7 @@ lint: rust
 	@cargo clippy --workspace --all-targets --locked -- --deny warnings
 
 chaos: rust ## Faults by chance on a local Kubernetes, under load: make chaos FOR=1h, or SEED=7 again
+	@tests/history/build > /dev/null
 	@$(call test_cluster); $(call run,chaos) $(FOR) $(SEED)
 
 figures: rust ## How fast the operator is on a local Kubernetes: make figures, or FIGURES_ARGS='--many 500'
@@ -197,12 +199,14 @@ TORTURE := cargo test --release --locked --package synod-sidecar --test process 
 RUNS ?= 200
 
 torture: rust ## Kill, pause, stall and fill real members under load: make torture FOR=20m
+	@tests/history/build > /dev/null
 	@SYNOD_TORTURE='$(FOR)' $(TORTURE) torture::nothing_acknowledged
 
 volumes: rust ## Wipe, roll back and swap the volumes of real members: make volumes RUNS=200
 	@SYNOD_VOLUMES='$(RUNS)' $(TORTURE) torture::volumes
 
 powercut: rust ## Cut the power of all real members at once under load: make powercut RUNS=200
+	@tests/history/build > /dev/null
 	@SYNOD_POWERCUT='$(RUNS)' $(TORTURE) torture::power_cut torture::a_power_cut
 
 evidence: rust ## sim, torture, powercut, volumes; the table of it to docs/reliability.md: FOR=30m RUNS=200

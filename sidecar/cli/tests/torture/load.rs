@@ -2,7 +2,6 @@
 
 use super::readers::{Known, Seen};
 use crate::common::{Member, until};
-use bytes::Bytes;
 use futures::TryStreamExt;
 use serde::Serialize;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -10,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use synod_client::{AppendError, AppendOptions, Client, Consistency, ReadOptions, Reason};
+use synod_history::History;
 use tokio::task::JoinHandle;
 
 /// Time limit of an append, in which the cluster must recover.
@@ -66,6 +66,7 @@ pub(crate) struct Load {
     acknowledged: Arc<AtomicU64>,
     refused: Arc<AtomicU64>,
     pub(crate) known: Arc<Known>,
+    pub(crate) history: History,
 }
 
 /// The text of a call: the writer, the number of the call, and padding.
@@ -86,6 +87,7 @@ async fn write(
     stop: Arc<AtomicBool>,
     counts: [Arc<AtomicU64>; 2],
     known: Arc<Known>,
+    history: History,
 ) -> Vec<Told> {
     let options = || AppendOptions { timeout: APPEND_PATIENCE, ..AppendOptions::default() };
     let [acknowledged, refused] = counts;
@@ -93,8 +95,8 @@ async fn write(
     while !stop.load(Ordering::Relaxed) {
         // Sizes that fill pages in different ways, and occasionally one that needs several.
         let padding = if told.len() % 64 == 63 { 9_000 } else { told.len() * 37 % 400 };
-        let entry = Bytes::from(text(writer, told.len(), padding));
-        told.push(match client.append_with(vec![entry], options()).await {
+        let entry = text(writer, told.len(), padding);
+        told.push(match history.append(&client, entry, options()).await {
             Ok(appended) => {
                 acknowledged.fetch_add(1, Ordering::Relaxed);
                 known.cover(appended.first_index);
@@ -121,13 +123,14 @@ impl Load {
     pub(crate) fn start(members: &[Member], writers: usize) -> Load {
         let stop = Arc::new(AtomicBool::new(false));
         let (acknowledged, refused) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
-        let known = Arc::new(Known::default());
+        let (known, history) = (Arc::new(Known::default()), History::default());
         let start = |writer: usize| {
             let client = members[writer % members.len()].client();
             let counts = [acknowledged.clone(), refused.clone()];
-            tokio::spawn(write(client, writer, stop.clone(), counts, known.clone()))
+            tokio::spawn(write(client, writer, stop.clone(), counts, known.clone(), history.clone()))
         };
-        Load { writers: (0..writers).map(start).collect(), stop, acknowledged, refused, known: known.clone() }
+        let writers = (0..writers).map(start).collect();
+        Load { writers, stop, acknowledged, refused, known, history }
     }
 
     /// Number of acknowledged entries so far.
@@ -253,7 +256,7 @@ impl OneLog<'_> {
 
     fn entry(&mut self, payload: &[u8]) {
         payload.hash(&mut self.digest);
-        if payload == BESIDE {
+        if payload == BESIDE || payload.starts_with(synod_history::PREFIX.as_bytes()) {
             return;
         }
         let (writer, call) = parse(payload);

@@ -7,6 +7,7 @@
 //! a number of cuts.
 
 mod faults;
+mod history;
 pub(crate) mod load;
 mod powercut;
 pub(crate) mod readers;
@@ -15,6 +16,7 @@ mod volumes;
 
 use crate::common::until;
 use faults::Torture;
+use history::Recorder;
 use load::Load;
 use powercut::PowerCut;
 use readers::Readers;
@@ -50,7 +52,8 @@ fn save(name: &str, report: &impl Serialize) {
 
 /// Property: an acknowledged append is in every member's log, once, at its index and in its writer's order,
 /// and a certainly refused one is in none, whatever happened to processes and disks (docs: protocol.md, first
-/// paragraph). No reader sees less than it was promised, and no member exceeds its memory limit.
+/// paragraph). No reader sees less than it was promised, the history is linearizable, and no member exceeds its
+/// memory limit.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "suite: torture"]
 async fn nothing_acknowledged_is_lost_when_processes_die() {
@@ -60,6 +63,7 @@ async fn nothing_acknowledged_is_lost_when_processes_die() {
     let mut torture = Torture::start(seed).await;
     let load = Load::start(&torture.cluster.members, WRITERS);
     let readers = Readers::start(&torture.cluster.members, &load.known);
+    let recorder = Recorder::start(&torture.cluster.members, &load);
     if wanted.is_none() {
         // One of each kind, whatever the seed selects.
         load.advance().await;
@@ -113,6 +117,7 @@ async fn nothing_acknowledged_is_lost_when_processes_die() {
     torture.weigh();
     let mut report = torture.report(&load);
     let ended = load.end().await;
+    let linearizable = recorder.check(&torture.cluster.members, "torture").await;
     readers.end().await;
     ended.judge(&torture.cluster.members, &mut report).await;
     report.seconds = began.elapsed().as_secs();
@@ -120,6 +125,7 @@ async fn nothing_acknowledged_is_lost_when_processes_die() {
     if wanted.is_some() {
         save("torture/report.json", &report);
     }
+    println!("{}", linearizable.unwrap());
     assert_eq!((report.lost, report.duplicated, report.reordered), (0, 0, 0));
     assert_eq!(report.found, report.acknowledged * faults::MEMBERS as u64);
     let readers = report.readers;
@@ -171,6 +177,7 @@ async fn power_cuts_take_nothing_acknowledged() {
     let mut power = PowerCut::start(&[]).await;
     let load = Load::start(&power.cluster.members, WRITERS);
     let readers = Readers::start(&power.cluster.members, &load.known);
+    let recorder = Recorder::start(&power.cluster.members, &load);
     let mut told = Instant::now();
     while power.report.cuts < runs {
         power.round(&load).await;
@@ -182,6 +189,7 @@ async fn power_cuts_take_nothing_acknowledged() {
     }
     load.advance().await;
     let ended = load.end().await;
+    let linearizable = recorder.check(&power.cluster.members, "powercut").await;
     readers.end().await;
     let mut report = power.judge(&ended).await;
     report.load.seconds = began.elapsed().as_secs();
@@ -189,6 +197,7 @@ async fn power_cuts_take_nothing_acknowledged() {
     if wanted.is_some() {
         save("powercut/report.json", &report);
     }
+    println!("{}", linearizable.unwrap());
     assert!(report.forgotten > 0, "no cut took what was not synced");
     let (readers, load) = (report.load.readers, report.load);
     assert!(load.memory <= MEMORY, "a member had {} MiB resident", load.memory >> 20);

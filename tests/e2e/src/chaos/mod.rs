@@ -5,6 +5,7 @@
 //! a time, and compared with what was acknowledged. After each fault the log must be Ready within the fault's bound.
 
 mod faults;
+mod history;
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -14,7 +15,7 @@ pub use faults::{Fault, Ongoing, Wanted};
 
 use crate::Test;
 use crate::load::{Load, now_ms};
-use crate::synod::{PODS, condition};
+use crate::synod::condition;
 
 /// Length of a round: the log remembers the writers' keys for as long.
 const ROUND: Duration = Duration::from_secs(600);
@@ -70,7 +71,8 @@ pub struct Report {
 /// Runs rounds for a time.
 ///
 /// # Panics
-/// If the log is not Ready in time after a fault, or an acknowledged entry is lost, appended twice or out of order.
+/// If the log is not Ready in time after a fault, or an acknowledged entry is lost, appended twice or out of order,
+/// or a round's history is not linearizable.
 pub fn run(span: Duration, seed: u64) -> Report {
     let (began, mut report) = (Instant::now(), Report::default());
     let mut dice = Dice::new(seed);
@@ -79,15 +81,14 @@ pub fn run(span: Duration, seed: u64) -> Report {
         println!("round {}", report.rounds);
         let test = Test::new("chaos");
         let load = Load::on_three(&test, "");
+        let recorder = history::Recorder::start(&test);
         let mut round = Round { test: &test, load: &load, wanted: Wanted::at_first(&test), began };
         let until = span.min(began.elapsed() + ROUND);
         while began.elapsed() < until {
             round.trouble(&mut dice, &mut report);
         }
         load.goes_on(&test);
-        let judged = load.judge(&test, &PODS);
-        judged.nothing_was_lost();
-        report.acknowledged += judged.acknowledged;
+        report.acknowledged += recorder.finish(&test, load, report.rounds);
     }
     report
 }

@@ -159,6 +159,16 @@ impl Load {
     /// # Panics
     /// If a writer's output could not be parsed, or a log cannot be read.
     pub fn judge(self, test: &Test, pods: &[&str]) -> Judged {
+        self.judge_with(test, pods, |_, _| {})
+    }
+
+    /// As [`Load::judge`], and passes the writers' outcomes and the digests of each pod's log to `inspect`.
+    pub(crate) fn judge_with(
+        self,
+        test: &Test,
+        pods: &[&str],
+        inspect: impl FnOnce(&Outcomes, &[Vec<String>]),
+    ) -> Judged {
         let ended_ms = now_ms();
         self.writers.into_iter().for_each(Writer::stop);
         let outcomes = self.ledger.outcomes();
@@ -171,6 +181,7 @@ impl Load {
             duplicated: 0,
             longest_gap_ms: self.ledger.longest_gap(self.began_ms, ended_ms),
         };
+        let mut logs = Vec::new();
         for pod in pods {
             // An application that failed while there was no log waits for its kubelet to restart it, and a pod may just
             // be replaced.
@@ -184,7 +195,9 @@ impl Load {
             judged.lost += outcomes.acknowledged.len() - outcomes.acknowledged.iter().filter(stands).count();
             let mut seen = HashSet::new();
             judged.duplicated += log.iter().filter(|line| !seen.insert(line.sha256.as_str())).count();
+            logs.push(log.iter().map(|line| line.sha256.clone()).collect());
         }
+        inspect(&outcomes, &logs);
         test.note(&judged);
         println!("{judged:?}");
         judged

@@ -1,0 +1,5 @@
+module synod.dev/tests/history/checker
+
+go 1.26.0
+
+require github.com/anishathalye/porcupine v1.3.1
