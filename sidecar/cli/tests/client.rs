@@ -151,3 +151,23 @@ async fn subscriptions_begin_and_end_where_they_are_told() {
     let rest = live.take(usize::try_from(appended - first).unwrap()).map_ok(|entry| entry.index);
     assert_eq!(rest.try_collect::<Vec<u64>>().await.unwrap(), (first + 1..=appended).collect::<Vec<_>>());
 }
+
+/// docs: reliability.md, faults 38 and 42: a subscription that starts beyond the tail waits, also across a crash of the
+/// only member, which loses nothing.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn a_subscription_beyond_the_tail_waits_across_a_crash() {
+    let mut cluster = Cluster::of(1).await;
+    let client = cluster.members[0].client();
+    let future =
+        tokio::spawn(client.subscribe(4).take(2).map_ok(|entry| entry.payload).try_collect::<Vec<_>>());
+    for index in 1..=5 {
+        assert_eq!(client.append(index.to_string()).await.unwrap().first_index, index);
+        if index == 2 {
+            cluster.members[0].kill();
+            cluster.members[0].start();
+            cluster.members[0].ready().await;
+        }
+    }
+    assert_eq!(future.await.unwrap().unwrap(), ["4", "5"]);
+}

@@ -304,3 +304,22 @@ async fn reads_that_wait() {
     let last = other.clone().read(last).await.unwrap().into_inner();
     assert_eq!(last.entries.iter().map(|entry| entry.index).collect::<Vec<_>>(), [1]);
 }
+
+/// docs: reliability.md, fault 55: a listener accepts connections again after an error.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn a_listener_outlives_a_failed_accept() {
+    let (cluster, said) = telling().await;
+    let member = &cluster.members[0];
+    let process = Pid::from_raw(i32::try_from(member.process()).unwrap()).unwrap();
+    let none = Rlimit { current: Some(0), maximum: getrlimit(Resource::Nofile).maximum };
+    let before = prlimit(Some(process), Resource::Nofile, none).unwrap();
+    let _waiting = std::os::unix::net::UnixStream::connect(&member.socket).unwrap();
+    until("an accept fails", || async {
+        let text = std::fs::read_to_string(said.path()).unwrap();
+        if text.contains("could not be accepted") { Ok(()) } else { Err(text) }
+    })
+    .await;
+    prlimit(Some(process), Resource::Nofile, before).unwrap();
+    member.client().append_with(vec!["entry".into()], patient()).await.unwrap();
+}

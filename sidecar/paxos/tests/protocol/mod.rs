@@ -5,6 +5,7 @@ mod chains;
 mod copies;
 mod damaged_snapshots;
 mod evidence;
+mod faults;
 mod forwarding;
 mod leaderless;
 mod leases;
