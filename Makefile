@@ -6,6 +6,7 @@ SHELL := /bin/bash
 SUITES := test-process test-simulation test-torture test-sdk test-kubernetes test-e2e test-mutants test-search test-interop test-upgrade
 .PHONY: help try demo demo-down cluster cluster-down test $(SUITES) test-all suites lint verify advisories fix tools rust
 .PHONY: sdks chaos figures dashboard bench sim sim-explain opsim opsim-explain mutants search fuzz torture volumes powercut
+.PHONY: fault-pairs
 .PHONY: evidence cover sbom
 # Targets share target/ and the local Kubernetes.
 .NOTPARALLEL:
@@ -208,6 +209,9 @@ volumes: rust ## Wipe, roll back and swap the volumes of real members: make volu
 powercut: rust ## Cut the power of all real members at once under load: make powercut RUNS=200
 	@tests/history/build > /dev/null
 	@SYNOD_POWERCUT='$(RUNS)' $(TORTURE) torture::power_cut torture::a_power_cut
+
+fault-pairs: rust ## Damage each file of a member while another is away; ONLY='journal-0 zero' selects cells
+	@SYNOD_FAULT_PAIRS='$(ONLY)' cargo test --locked --workspace --test process -- --nocapture --ignored torture::pairs
 
 evidence: rust ## sim, torture, powercut, volumes; the table of it to docs/reliability.md: FOR=30m RUNS=200
 	@$(call run,synod-evidence) --for $(FOR) --runs $(RUNS) $(EVIDENCE_ARGS)

@@ -30,6 +30,7 @@ jobs:
           - fuzz FOR=10m
           - torture FOR=30m
           - powercut volumes
+          - fault-pairs
           - chaos FOR=1h
     steps:
       - uses: actions/checkout@v4

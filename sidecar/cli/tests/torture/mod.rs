@@ -9,6 +9,7 @@
 mod faults;
 mod history;
 pub(crate) mod load;
+mod pairs;
 mod powercut;
 pub(crate) mod readers;
 mod syncs;
