@@ -264,6 +264,45 @@ fn a_segment_that_is_older_than_the_journal_is_detected() {
     assert_eq!(after_a_kill(image(&disk)).unwrap().genesis, None);
 }
 
+/// A large commit bypasses the journal. One flipped bit can make the database fall back to the transaction before.
+#[test]
+fn a_lost_commit_of_the_database_is_detected() {
+    let disk = Disk::default();
+    let (mut opened, mut state) = member(&disk);
+    commit(&mut opened, &mut state, &[row(1, 1, 700)]);
+    let before = image(&disk);
+    let with_older_database = || {
+        let mut damaged = before.clone();
+        for name in ["journal-0", "journal-1", "journal-witness"] {
+            damaged.named(name).clone_from(image(&disk).named(name));
+        }
+        damaged
+    };
+    commit(&mut opened, &mut state, &[row(2, 1, 5_000)]);
+    let error = corruption(with_older_database());
+    assert!(error.contains("records 2 to 2 were synced"), "{error}");
+    // A later record has a higher write counter, and must not hide the hole.
+    commit(&mut opened, &mut state, &[row(3, 1, 700)]);
+    let error = corruption(with_older_database());
+    assert!(error.contains("record 2 is missing in front of 3"), "{error}");
+}
+
+#[test]
+fn a_running_member_changes_the_layout_when_the_level_is_raised() {
+    let disk = Disk::default();
+    let (mut opened, mut state) = member_at(&disk, 5);
+    for slot in 1..=8 {
+        commit(&mut opened, &mut state, &[row(slot, 1, 700)]);
+        let mut expected = state.clone();
+        expected.boot();
+        assert_eq!(after_a_kill(image(&disk)).unwrap(), expected, "slot {slot}");
+        opened.storage.note_level(6);
+        opened.storage.keep_house();
+    }
+    let file = image(&disk).named("journal-0").clone();
+    assert!(file.starts_with(b"synodwal") && file[BLOCK..].starts_with(b"synodjnl"));
+}
+
 /// A log below format level 6 keeps the layout that the previous version reads, so only the witness protects it.
 #[test]
 fn the_previous_format_fails_for_a_lost_record() {

@@ -2,12 +2,11 @@
 
 use super::record::{self, Entry};
 use super::sector::{self, BLOCK};
-use super::witness::{self, Witness};
+use super::witness;
 use crate::StorageError;
 use crate::files::{Files, explain_io};
 use crate::wal_position::{WalLayout, WalPosition};
 use redb::StorageBackend;
-use synod_paxos::WriteCounter;
 
 pub(super) const NAMES: [&str; 2] = ["journal-0", "journal-1"];
 /// Number of blocks per write when a file is created.
@@ -35,7 +34,6 @@ struct File {
 #[derive(Debug)]
 pub(crate) struct Journal {
     files: [File; 2],
-    witness: Box<dyn StorageBackend>,
     layout: WalLayout,
     /// The length of each file, in bytes.
     length: u64,
@@ -57,12 +55,11 @@ impl Journal {
         files: &dyn Files,
         length: u64,
         WalPosition { key, layout, .. }: WalPosition,
-        written: WriteCounter,
     ) -> Result<Journal, StorageError> {
         let explain = |error| explain_io(files.place(), error);
         let there = files.list().map_err(explain)?;
         let exists = |name: &str| there.iter().any(|found| found == name);
-        let mut made = !exists(witness::NAME);
+        let mut made = false;
         let mut open = |number: usize| -> std::io::Result<File> {
             let found = exists(NAMES[number]).then(|| files.open(NAMES[number], true)).transpose()?;
             let file = match found.filter(|file| is_reusable(&**file, number, length, layout)) {
@@ -80,20 +77,12 @@ impl Journal {
             Ok(File { file, last: 0 })
         };
         let opened = [open(0).map_err(explain)?, open(1).map_err(explain)?];
-        let open_witness = || {
-            let name = witness::NAME;
-            let file = if exists(name) { files.open(name, true) } else { files.create(name) }?;
-            Witness { sequence: 0, written }.write(&*file, key)?;
-            file.sync_data().map(|()| file)
-        };
-        let witness = open_witness().map_err(explain)?;
         if made {
             files.sync().map_err(explain)?;
         }
         NAMES.iter().for_each(|name| files.drop_cached(name));
         Ok(Journal {
             files: opened,
-            witness,
             layout,
             length,
             current: 0,
@@ -116,6 +105,22 @@ impl Journal {
     pub(crate) fn give_up(files: &dyn Files) {
         // A file that cannot be removed now is used or replaced at the next start.
         NAMES.iter().for_each(|name| drop(files.remove(name)));
+    }
+
+    /// The key in the journal's records.
+    pub(crate) fn key(&self) -> u64 {
+        self.key
+    }
+
+    pub(crate) fn layout(&self) -> WalLayout {
+        self.layout
+    }
+
+    /// Uses up a sequence number for a commit that goes directly to the database, so that a replay sees a gap if
+    /// the database loses that commit.
+    pub(crate) fn skip(&mut self) -> u64 {
+        self.sequence += 1;
+        self.sequence
     }
 
     /// The number of the last record.
@@ -148,7 +153,6 @@ impl Journal {
         self.sequence += 1;
         file.last = self.sequence;
         self.at += size;
-        Witness { sequence: self.sequence, written: entry.written }.write(&*self.witness, self.key)?;
         Ok(true)
     }
 }

@@ -21,7 +21,7 @@ mod witness;
 use crate::contents::Mark;
 use crate::files::{Files, explain_io};
 use crate::layout::layout;
-use crate::wal_position::WalPosition;
+use crate::wal_position::{WalLayout, WalPosition};
 use crate::write::RedbStorage;
 use crate::{Options, StorageError};
 use file::Journal;
@@ -29,6 +29,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 use synod_paxos::{Index, Slot, Storage, Write, WriteCounter};
+use witness::{Witness, WitnessFile};
 
 pub(crate) use file::{is_name, remove_orphans};
 pub(crate) use recent::{Recent, Rows};
@@ -74,6 +75,8 @@ struct Queue {
     marked: Slot,
     /// The log's format level.
     level: u32,
+    /// The layout for a journal at the last transaction of the database.
+    layout: Option<WalLayout>,
     /// Whether a journal should be created.
     wants_journal: bool,
     /// A journal that was created and is not used yet.
@@ -141,7 +144,8 @@ impl Shared {
             // Readers prefer recent rows to those of the database, so the database must not get newer ones
             // first.
             if !entries.is_empty() && self.recent.meets(&last) {
-                self.commit(store, std::mem::take(&mut entries), through)?;
+                // The sequence number `through` is that of `last`.
+                self.commit(store, std::mem::take(&mut entries), through - 1)?;
             }
             let at = if planted!(MovedOutOfOrder) { 0 } else { entries.len() };
             entries.insert(at, last);
@@ -168,6 +172,7 @@ impl Shared {
         self.recent.forget(through);
         let mut queue = self.queue();
         (queue.moved, queue.marked) = (through, store.marked());
+        queue.layout = Some(store.journal_layout());
         Ok(())
     }
 
@@ -188,11 +193,11 @@ impl Shared {
             return Ok(());
         }
         let length = length(&self.options);
-        let (layout, written) = self.store().map(|store| (store.journal_layout(), store.written))?;
+        let layout = self.store()?.journal_layout();
         let position = WalPosition { key: draw_key()?, moved: 0, layout };
         let made = match self.files.room() / PARTS < 2 * length && !Journal::is_there(&*self.files, length) {
             true => Err(StorageError::Full { dir: self.files.place().to_owned() }),
-            false => Journal::open(&*self.files, length, position, written),
+            false => Journal::open(&*self.files, length, position),
         };
         let journal = match made {
             Err(StorageError::Full { .. }) => {
@@ -267,6 +272,7 @@ fn dead() -> StorageError {
 pub struct LogStorage {
     shared: Arc<Shared>,
     journal: Option<Journal>,
+    witness: Option<WitnessFile>,
     /// Whether a journal was requested.
     asked: bool,
     marks: Vec<Mark>,
@@ -290,8 +296,15 @@ impl LogStorage {
             let started = thread::Builder::new().name("synod-mover".to_owned()).spawn(move || mover.run());
             thread = Some(started.map_err(|error| StorageError::Database(redb::Error::Io(error)))?);
         }
-        let mut storage =
-            LogStorage { shared, journal: None, asked: false, marks: Vec::new(), noted, thread };
+        let mut storage = LogStorage {
+            shared,
+            journal: None,
+            witness: None,
+            asked: false,
+            marks: Vec::new(),
+            noted,
+            thread,
+        };
         storage.ask()?;
         Ok(storage)
     }
@@ -332,17 +345,62 @@ impl LogStorage {
     fn ask(&mut self) -> Result<(), StorageError> {
         if !self.asked && self.journal.is_none() && self.shared.store()?.has_journal() {
             self.asked = true;
+            self.witness = WitnessFile::open(&*self.shared.files)?;
             self.shared.queue().wants_journal = true;
             self.shared.wake.notify_all();
         }
         Ok(())
     }
 
-    /// Makes an entry durable in the journal. Returns false if the entry must go to the database.
-    fn record(&mut self, new: &Entry) -> Result<bool, StorageError> {
+    /// Takes over a journal that the mover has created.
+    fn take_journal(&mut self) {
         if let Some(made) = self.shared.queue().journal.take() {
             self.journal = Some(made);
         }
+    }
+
+    /// Ends a journal of an older layout once the format level allows the newer one. The next commit goes to the
+    /// database, and requests another journal.
+    fn end_outdated_journal(&mut self) -> Result<(), StorageError> {
+        let wanted = self.shared.queue().layout;
+        if self.journal.take_if(|journal| wanted.is_some_and(|wanted| wanted != journal.layout())).is_some() {
+            let mut store = self.shared.store()?;
+            self.shared.bring_in(&mut store, None)?;
+            store.begin_journal(None)?;
+            let mut queue = self.shared.queue();
+            (queue.sequence, queue.moved, self.asked) = (0, 0, false);
+        }
+        Ok(())
+    }
+
+    /// Commits an entry directly to the database, after all waiting records.
+    fn commit_directly(&mut self, entry: Entry) -> Result<(), StorageError> {
+        let (shared, written) = (self.shared.clone(), entry.written);
+        let mut store = shared.store()?;
+        // The mover begins a journal under the same lock, so no commit after its beginning lacks a number.
+        self.take_journal();
+        if let Some(journal) = &mut self.journal {
+            shared.queue().sequence = journal.skip();
+        }
+        shared.bring_in(&mut store, Some(entry))?;
+        drop(store);
+        self.ask()?;
+        self.update_witness(written, false)
+    }
+
+    /// Notes in the witness that a commit is durable.
+    fn update_witness(&self, written: WriteCounter, is_record: bool) -> Result<(), StorageError> {
+        let Some(file) = &self.witness else { return Ok(()) };
+        let (key, sequence) =
+            self.journal.as_ref().map_or((0, 0), |journal| (journal.key(), journal.sequence()));
+        let witness = Witness { key, sequence, written, is_record };
+        file.write(witness).map_err(|error| explain_io(self.shared.files.place(), error))
+    }
+
+    /// Makes an entry durable in the journal. Returns false if the entry must go to the database.
+    fn record(&mut self, new: &Entry) -> Result<bool, StorageError> {
+        self.take_journal();
+        self.end_outdated_journal()?;
         let Some(journal) = &mut self.journal else { return Ok(false) };
         // A healed row is next read from the database.
         let heals = |write: &Write| matches!(write, Write::Row(row) if row.slot <= new.noted);
@@ -397,13 +455,11 @@ impl Storage for LogStorage {
         let entry = Entry { written, noted: self.noted, marks, writes: writes.cloned().collect() };
         let done = (|| {
             self.shared.check()?;
-            if self.record(&entry)? {
-                return self.enqueue(entry);
+            if !self.record(&entry)? {
+                return self.commit_directly(entry);
             }
-            let mut store = self.shared.store()?;
-            self.shared.bring_in(&mut store, Some(entry))?;
-            drop(store);
-            self.ask()
+            self.update_witness(written, true)?;
+            self.enqueue(entry)
         })();
         self.shared.note(done)
     }

@@ -125,19 +125,25 @@ fn scan(files: &dyn Files, position: WalPosition) -> Result<Scan, StorageError> 
     if planted!(WalDamageIgnored) {
         return Ok(scan);
     }
-    let end = match found.get(&last) {
-        Some(located) => Some((located.file, located.next_block)),
-        None => (last == 0).then_some((0, layout.start() as usize / BLOCK)),
-    };
+    // Commits that went directly to the database have a sequence number and no record.
+    let newest = found.range(..=last).next_back();
+    let end =
+        newest.map_or((0, layout.start() as usize / BLOCK), |(_, found)| (found.file, found.next_block));
     scan.undecided = is_tail_damaged(&contents, end, position, last + 1);
-    match Witness::read(files).filter(|(found, _)| *found == key).map(|(_, witness)| witness) {
-        Some(witness) if witness.sequence <= last => {}
-        Some(witness) if witness.sequence == last + 1 && layout == WalLayout::Sectors => {
+    match Witness::read(files) {
+        Some(witness) if witness.key != key || witness.sequence <= last => {}
+        Some(witness)
+            if witness.sequence == last + 1 && witness.is_record && layout == WalLayout::Sectors =>
+        {
             (scan.undecided, scan.written) = (true, Some(witness.written));
         }
         Some(witness) => scan.corrupt(
-            end.map_or(0, |(file, _)| file),
-            format!("records {} to {} were synced and are missing", last + 1, witness.sequence),
+            end.0,
+            format!(
+                "records {} to {} were synced, and neither the WAL nor the newest segment has them",
+                last + 1,
+                witness.sequence
+            ),
         ),
         // The previous version writes no witness.
         None if layout == WalLayout::Plain => {}
@@ -195,18 +201,15 @@ fn find_records(contents: &[Content; 2], position: WalPosition) -> BTreeMap<u64,
     found
 }
 
-/// Whether an invalid sector may hide record `sequence`. That record begins at `end`, the file and block after
-/// its predecessor, or else at the start of the other file. Valid sectors there that are not a whole record are
+/// Whether an invalid sector may hide record `sequence`. That record begins in this file and block, after
+/// the last intact one, or else at the start of the other file. Valid sectors there that are not a whole record are
 /// stale or a torn write, which was never acknowledged.
 fn is_tail_damaged(
     contents: &[Content; 2],
-    end: Option<(usize, usize)>,
+    (file, block): (usize, usize),
     position: WalPosition,
     sequence: u64,
 ) -> bool {
-    let Some((file, block)) = end else {
-        return contents.iter().any(|content| !content.invalid.is_empty());
-    };
     let size = position.layout.block_content();
     [(file, block), (1 - file, position.layout.start() as usize / BLOCK)].into_iter().any(|(file, block)| {
         let Content { bytes, invalid } = &contents[file];

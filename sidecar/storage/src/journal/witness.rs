@@ -1,51 +1,84 @@
-//! The witness: a small file that names the last WAL record that was synced (docs: decisions/0103).
+//! The witness: a small file that names the last commit that was synced (docs: decisions/0103).
 //!
-//! It is written after each record's sync and is not synced itself. So it is exact after a process was killed,
-//! and a lower bound after a power cut. It reveals a WAL that lacks acknowledged records although nothing in it
-//! is invalid, such as an older copy of a file, and a database that is older than its WAL.
+//! It is written after each commit's sync and is not synced itself. So it is exact after a process was killed,
+//! and a lower bound after a power cut. It reveals files that lack acknowledged commits although nothing in them
+//! is invalid: an older copy of a file, or a database that fell back to its previous transaction.
 
 use crate::StorageError;
-use crate::files::Files;
+use crate::files::{Files, explain_io};
 use crate::segment::file_name;
 use redb::StorageBackend;
 use synod_paxos::WriteCounter;
 use xxhash_rust::xxh3::xxh3_64;
 
 pub(super) const NAME: &str = "journal-witness";
-const LENGTH: usize = 32;
+const LENGTH: usize = 40;
 
-/// The last record that is known to have been synced.
-#[derive(Clone, Copy, Debug)]
+/// The last commit that is known to have been synced.
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Witness {
-    /// The record's sequence number; 0 before the first.
+    /// The key of the WAL; 0 without one.
+    pub(super) key: u64,
+    /// The commit's sequence number under that key.
     pub(super) sequence: u64,
-    /// The write counter in the record; before the first, that of the database.
+    /// The write counter after the commit.
     pub(super) written: WriteCounter,
+    /// Whether the commit is a WAL record. Otherwise it went directly to the database.
+    pub(super) is_record: bool,
+}
+
+/// The witness file, open for writing.
+#[derive(Debug)]
+pub(super) struct WitnessFile(Box<dyn StorageBackend>);
+
+impl WitnessFile {
+    /// Opens the file, or creates it durably if it is missing or damaged. Returns `None` if there is no space.
+    pub(super) fn open(files: &dyn Files) -> Result<Option<WitnessFile>, StorageError> {
+        let open = || {
+            if Witness::read(files).is_some() {
+                return files.open(NAME, true);
+            }
+            let file = files.create(NAME)?;
+            file.write(0, &Witness::default().encode())?;
+            file.sync_data()?;
+            files.sync().map(|()| file)
+        };
+        match open().map_err(|error| explain_io(files.place(), error)) {
+            Ok(file) => Ok(Some(WitnessFile(file))),
+            Err(StorageError::Full { .. }) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Overwrites the file, without a sync.
+    pub(super) fn write(&self, witness: Witness) -> std::io::Result<()> {
+        self.0.write(0, &witness.encode())
+    }
 }
 
 impl Witness {
-    /// Overwrites `file`, without a sync.
-    pub(super) fn write(self, file: &dyn StorageBackend, key: u64) -> std::io::Result<()> {
-        file.write(0, &self.encode(key))
-    }
-
-    /// Returns the key of the last WAL, and its witness; `None` if the file is missing or damaged.
-    pub(super) fn read(files: &dyn Files) -> Option<(u64, Witness)> {
+    /// Returns the stored witness; `None` if the file is missing or damaged.
+    pub(super) fn read(files: &dyn Files) -> Option<Witness> {
         let mut bytes = [0; LENGTH];
         files.open(NAME, false).ok()?.read(0, &mut bytes).ok()?;
         let number = |from: usize| bytes[from..].first_chunk().copied().map(u64::from_le_bytes);
-        let (key, witness) =
-            (number(0)?, Witness { sequence: number(8)?, written: WriteCounter(number(16)?) });
-        (witness.encode(key) == bytes).then_some((key, witness))
+        let witness = Witness {
+            key: number(0)?,
+            sequence: number(8)?,
+            written: WriteCounter(number(16)?),
+            is_record: number(24)? == 1,
+        };
+        (witness.encode() == bytes).then_some(witness)
     }
 
-    fn encode(self, key: u64) -> [u8; LENGTH] {
+    fn encode(self) -> [u8; LENGTH] {
         let mut bytes = [0; LENGTH];
-        for (field, number) in bytes.chunks_exact_mut(8).zip([key, self.sequence, self.written.0]) {
+        let numbers = [self.key, self.sequence, self.written.0, u64::from(self.is_record)];
+        for (field, number) in bytes.chunks_exact_mut(8).zip(numbers) {
             field.copy_from_slice(&number.to_le_bytes());
         }
-        let checksum = xxh3_64(&bytes[..24]);
-        bytes[24..].copy_from_slice(&checksum.to_le_bytes());
+        let checksum = xxh3_64(&bytes[..32]);
+        bytes[32..].copy_from_slice(&checksum.to_le_bytes());
         bytes
     }
 }
@@ -54,17 +87,17 @@ impl Witness {
 /// witness has seen.
 ///
 /// # Errors
-/// Returns an error if it does: a newer segment was deleted, or this one was replaced by an older copy.
+/// Returns an error if it does.
 pub(crate) fn check_segment(
     files: &dyn Files,
     number: u64,
     written: WriteCounter,
 ) -> Result<(), StorageError> {
     match Witness::read(files) {
-        Some((_, witness)) if witness.written > written && !planted!(WalDamageIgnored) => {
+        Some(witness) if witness.written > written && !planted!(WalDamageIgnored) => {
             let why = format!(
-                "it ends at write {written}, but the WAL has reached write {}: it was replaced by an older copy, \
-                 or a newer segment is missing",
+                "it ends at write {written}, but write {} was synced: it is damaged or an older copy, or a newer \
+                 segment is missing",
                 witness.written
             );
             Err(StorageError::file(files, &file_name(number), why))
