@@ -69,6 +69,8 @@ struct Recovered {
     must_be_destroyed: Vec<String>,
     /// Disks that were taken although they are fenced.
     fenced: Vec<String>,
+    /// Disks whose last WAL record is unreadable, while a voter that may hold its entries is missing.
+    undecided: Vec<String>,
     /// What `--confirm` takes.
     confirm: String,
     new_cluster_id: Option<String>,
@@ -123,6 +125,7 @@ pub(super) fn recover(options: &RecoverOptions) -> anyhow::Result<()> {
     };
     let plan = recovery::plan_with(&survivors, &choices).map_err(|error| explain(error, &survivors))?;
     let sources = sources(&plan.checkpoints, &options.from)?;
+    let undecided = survivors.iter().filter(|disk| disk.undecided && !plan.missing.is_empty());
     let mut told = Recovered {
         done: false,
         base: plan.base.to_string(),
@@ -145,6 +148,7 @@ pub(super) fn recover(options: &RecoverOptions) -> anyhow::Result<()> {
         checkpoints: kept(&sources),
         must_be_destroyed: plan.missing.iter().map(MemberId::to_string).collect(),
         fenced,
+        undecided: undecided.map(|disk| disk.member.to_string()).collect(),
         confirm: format!("{:016x}", plan.fingerprint()),
         new_cluster_id: None,
         new_member: None,
@@ -312,12 +316,16 @@ fn tell(told: &Recovered, output: Format) -> anyhow::Result<()> {
             format!("begin behind the gap, and lose what is before: --begin-after {}", later.join(" or "))
         }
     };
+    let undecided = told.undecided.iter().map(|member| {
+        format!("acknowledged entries in the unreadable last WAL record of {member}; a missing voter may have them")
+    });
     let mut rows = vec![
         ("Log of", told.base.clone()),
         ("Kept", entries),
         ("Kept, unsure", format!("{unsure} slots that may never have been acknowledged")),
         ("Given up", given_up),
         ("Lost", lost),
+        ("Possibly lost", undecided.collect::<Vec<_>>().join("\n")),
         ("You could", later),
         ("Left out", skipped.join("\n")),
         ("Checkpoints", checkpoints),

@@ -66,7 +66,8 @@ fn undecided(status: &Status) -> String {
     match awaited.is_empty() {
         true => format!("{}; it is learning what the other voters hold", MemberState::UNDECIDED),
         false => format!(
-            "{}; waits for {}: start every voter, or recover the log if one is lost and there is no quorum",
+            "{}; waits for {}: start every voter; a recovery of the log without one of them may lose the \
+             acknowledged entries of that record",
             MemberState::UNDECIDED,
             awaited.join(", ")
         ),
