@@ -201,8 +201,12 @@ impl ConfigurationHistory {
 
     /// Every configuration that governs a slot from `from` on: conf(from) and all later ones.
     pub fn from(&self, from: Slot) -> impl Iterator<Item = &Configuration> {
-        let version = self.at(from).version;
-        self.all.iter().filter(move |c| c.version >= version)
+        self.since(self.at(from).version).iter()
+    }
+
+    /// The configurations from `version` on, oldest first.
+    pub fn since(&self, version: u64) -> &[Configuration] {
+        &self.all[self.all.partition_point(|c| c.version < version)..]
     }
 
     /// All configurations, oldest first.

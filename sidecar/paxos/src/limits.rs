@@ -68,6 +68,11 @@ pub const PROPOSED_BYTES: usize = 16 << 20;
 /// Maximum size of the values from a leader's Accepts that wait for a follower's disk, in bytes. The follower
 /// drops further Accepts as if they had been lost, and learns their slots later.
 pub const ACCEPT_BACKLOG_BYTES: usize = 32 << 20;
+/// Memory of an entry beside its payload, in bytes. Bounds count the overhead of other small things as multiples of it, so
+/// that they hold for many small items as for few large ones.
+pub const ITEM_BYTES: usize = 64;
+/// Memory of a waiting request beside its entries, in units of [`ITEM_BYTES`].
+pub const REQUEST_ITEMS: usize = 8;
 
 /// The byte limits of one member. Members need not agree on them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! The tests of the consensus core. None needs a clock, a file or a thread.
+//! The tests of the consensus core. None needs a clock, a file or a thread; `scale` runs some under callgrind.
 
 mod bounds;
 mod codec;
@@ -7,5 +7,6 @@ mod configurations;
 mod gate;
 mod papers;
 mod protocol;
+mod scale;
 mod scripts;
 mod sessions;

@@ -66,13 +66,15 @@ struct UnderWay {
 #[derive(Debug, Default)]
 pub(super) struct Appends {
     calls: BTreeMap<RequestId, OwnCall>,
-    /// Requests in stage Queued, oldest first.
+    /// Requests in stage Queued, oldest first. Cancelled ones are skipped when their turn comes.
     queued: VecDeque<RequestId>,
     /// The ballot under which calls are forwarded, and how many were.
     forwarded: Option<(Ballot, u64)>,
     /// Calls forwarded under that ballot that their clients gave up, by sequence number. They are repeated
     /// until the leader is known to have taken them, since it takes none after a gap.
     abandoned: BTreeMap<u64, (RequestId, Bytes)>,
+    /// Their sequence numbers.
+    abandoned_sequences: BTreeMap<RequestId, u64>,
     abandoned_bytes: usize,
     /// Calls forwarded under that ballot that the leader is not known to have taken, oldest first.
     under_way: VecDeque<UnderWay>,
@@ -100,6 +102,7 @@ impl Appends {
             let call = own.call.encode();
             self.abandoned_bytes += call.len();
             self.abandoned.insert(sequence, (request, call));
+            self.abandoned_sequences.insert(request, sequence);
         }
     }
 
@@ -108,9 +111,10 @@ impl Appends {
         while let Some(taken) = self.under_way.pop_front_if(|call| call.sequence <= sequence) {
             self.under_way_bytes -= taken.bytes;
         }
-        if !self.abandoned.is_empty() {
-            self.abandoned = self.abandoned.split_off(&(sequence + 1));
-            self.abandoned_bytes = self.abandoned.values().map(|(_, call)| call.len()).sum();
+        while let Some(first) = self.abandoned.first_entry().filter(|first| *first.key() <= sequence) {
+            let (request, call) = first.remove();
+            self.abandoned_sequences.remove(&request);
+            self.abandoned_bytes -= call.len();
         }
     }
 
@@ -119,7 +123,7 @@ impl Appends {
         if self.under_way.is_empty() && self.abandoned.is_empty() {
             return;
         }
-        let place = self.abandoned.iter().find(|(_, (abandoned, _))| *abandoned == request).map(|(s, _)| *s);
+        let place = self.abandoned_sequences.get(&request).copied();
         let own = self.calls.get(&request).and_then(|own| match own.stage {
             Stage::Forwarded { ballot, sequence } => Some((ballot, sequence)),
             _ => None,
@@ -187,6 +191,13 @@ impl Appends {
         if let Some(own) = self.calls.get_mut(&request) {
             own.stage = Stage::Queued;
             self.queued.push_back(request);
+        }
+    }
+
+    /// Removes cancelled requests from the queue once they are the majority, which is amortized constant work for each.
+    fn compact_queue(&mut self) {
+        if self.queued.len() > 2 * self.calls.len() {
+            self.queued.retain(|request| self.calls.contains_key(request));
         }
     }
 
@@ -376,12 +387,12 @@ impl Node {
         let Some(own) = self.appends.calls.remove(&request) else { return };
         let outcome = match own.stage {
             Stage::Queued => {
-                self.appends.queued.retain(|queued| *queued != request);
+                self.appends.compact_queue();
                 Refusal::NoLeader
             }
             Stage::Waiting(_) => {
                 if let Some(proposer) = self.proposer.as_mut() {
-                    proposer.queue.cancel(request);
+                    proposer.queue.cancel(&own.call);
                 }
                 Refusal::NoLeader
             }

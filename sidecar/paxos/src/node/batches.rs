@@ -6,12 +6,12 @@ use crate::limits;
 use crate::settings::Settings;
 use crate::types::{Ballot, Instant, RequestId, Slot, Time};
 use crate::value::{Call, Fields, Operation, Origin, Value};
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
 
-/// Maximum size of the payloads in a leader's queue, in bytes.
+/// Maximum size of the calls in a leader's queue, in bytes as [`memory`] counts them.
 const QUEUE_BYTES: usize = 64 << 20;
 
 /// A call that waits to be proposed.
@@ -22,12 +22,22 @@ pub(super) struct QueuedCall {
     pub(super) forwarded: bool,
 }
 
+/// Approximate memory of a waiting call, in bytes. A call without a payload counts, too.
+fn memory(call: &Call) -> usize {
+    call.payload_bytes() + (limits::REQUEST_ITEMS + call.entry_count()) * limits::ITEM_BYTES
+}
+
 /// The calls that wait to be proposed, oldest first.
+///
+/// Cancelled calls are deleted lazily, since many may time out together and a search for each would be quadratic.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     calls: VecDeque<QueuedCall>,
-    /// Total size of their payloads.
+    /// Total size of those that are not cancelled.
     bytes: usize,
+    /// The cancelled ones among `calls`, and their total size. It is at most `bytes`.
+    cancelled: BTreeSet<RequestId>,
+    cancelled_bytes: usize,
 }
 
 impl Queue {
@@ -37,7 +47,7 @@ impl Queue {
 
     /// Adds a call. Returns false if the queue is full.
     pub(super) fn add(&mut self, queued: QueuedCall) -> bool {
-        let bytes = queued.call.payload_bytes();
+        let bytes = memory(&queued.call);
         if self.bytes + bytes > QUEUE_BYTES {
             return false;
         }
@@ -46,31 +56,49 @@ impl Queue {
         true
     }
 
-    /// Removes a call of this member's own client.
-    pub(super) fn cancel(&mut self, request: RequestId) {
-        let own = |q: &QueuedCall| !q.forwarded && q.call.origin.request == request;
-        if let Some(queued) = self.calls.iter().position(own).and_then(|at| self.calls.remove(at)) {
-            self.bytes -= queued.call.payload_bytes();
+    /// Cancels a call of this member's own client, which must be in the queue.
+    pub(super) fn cancel(&mut self, call: &Call) {
+        self.cancelled.insert(call.origin.request);
+        self.bytes -= memory(call);
+        self.cancelled_bytes += memory(call);
+        if self.cancelled_bytes > self.bytes {
+            self.delete_cancelled();
         }
+    }
+
+    fn delete_cancelled(&mut self) {
+        let cancelled = core::mem::take(&mut self.cancelled);
+        self.calls.retain(|queued| queued.forwarded || !cancelled.contains(&queued.call.origin.request));
+        self.cancelled_bytes = 0;
     }
 
     /// Removes the calls that fit into one slot.
     fn take_batch(&mut self) -> Vec<Call> {
         let (mut calls, mut bytes, mut entries) = (Vec::new(), 0, 0);
         while let Some(queued) = self.calls.front() {
-            bytes += queued.call.payload_bytes();
+            if !queued.forwarded && self.cancelled.remove(&queued.call.origin.request) {
+                self.cancelled_bytes -= memory(&queued.call);
+                self.calls.pop_front();
+                continue;
+            }
+            let (payload, size) = (queued.call.payload_bytes(), memory(&queued.call));
+            bytes += payload;
             entries += queued.call.entry_count().max(1);
             if !calls.is_empty() && (bytes > limits::BATCH_BYTES || entries > limits::BATCH_ENTRIES) {
                 break;
             }
             let Some(queued) = self.calls.pop_front() else { break };
-            self.bytes -= queued.call.payload_bytes();
+            self.bytes -= size;
             calls.push(queued.call);
+        }
+        if self.cancelled_bytes > self.bytes {
+            self.delete_cancelled();
         }
         calls
     }
 
-    pub(super) fn into_calls(self) -> VecDeque<QueuedCall> {
+    pub(super) fn into_calls(mut self) -> VecDeque<QueuedCall> {
+        self.delete_cancelled();
         self.calls
     }
 }

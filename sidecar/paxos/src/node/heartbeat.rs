@@ -111,7 +111,7 @@ impl Node {
         let configurations = &self.shared.state().configurations;
         let mut all: BTreeSet<MemberId> = configurations.latest().members.keys().copied().collect();
         all.extend(configurations.at(self.shared.chosen_through.next()).members.keys());
-        all.extend(configurations.removed().keys().filter(|m| self.shared.connected.contains(m)));
+        all.extend(self.shared.connected.iter().filter(|m| configurations.removed().contains_key(m)));
         all.remove(&self.shared.me);
         all.into_iter().collect()
     }
@@ -128,7 +128,10 @@ impl Node {
         let (ballot, sequence) = (proposer.ballot, proposer.sequence);
         let lease = self.leases.wanted(&self.shared, ballot);
         proposer.sent.insert(sequence, (now, lease));
-        proposer.sent.retain(|_, (sent, _)| now.since(*sent) <= timeout);
+        // Reads start thousands of rounds a second, so only the expired ones are visited.
+        while proposer.sent.first_key_value().is_some_and(|(_, (sent, _))| now.since(*sent) > timeout) {
+            proposer.sent.pop_first();
+        }
         for to in targets {
             let source = self.source_for(now, to);
             let taken = self.forwards_taken(to);

@@ -232,9 +232,9 @@ impl Node {
         let next = self.shared.chosen_through.next();
         let holding: BTreeSet<MemberId> =
             proposer.progress.iter().filter(|(_, p)| p.durable_through >= needed).map(|(m, _)| *m).collect();
-        let since = |c: &&Configuration| c.version >= configuration.version && c.effective_from <= next;
-        let held =
-            self.shared.state().configurations.all().iter().filter(since).any(|c| c.has_quorum(&holding));
+        // The newest ones first: the members of old ones are gone, and the status asks this for every removal.
+        let since = self.shared.state().configurations.since(configuration.version);
+        let held = since.iter().rev().any(|c| c.effective_from <= next && c.has_quorum(&holding));
         self.shared.chosen_through >= needed && (held || planted!(RetiredEarly))
     }
 

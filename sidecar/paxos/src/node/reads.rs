@@ -20,13 +20,14 @@ use alloc::vec::Vec;
 #[derive(Debug, Default)]
 pub(super) struct Reads {
     /// Reads that wait for the next request to the leader.
-    fresh: Vec<RequestId>,
+    fresh: BTreeSet<RequestId>,
     /// The current request to the leader: its id, when it was sent, and under which ballot. `asking` are its
     /// reads.
     asked: Option<(RequestId, Instant, Ballot)>,
-    asking: Vec<RequestId>,
-    /// Reads that wait until a slot is applied.
-    ready_at: BTreeMap<Slot, Vec<RequestId>>,
+    asking: BTreeSet<RequestId>,
+    /// Reads that wait until their read point is applied, in the order of the points and by request.
+    ready_at: BTreeSet<(Slot, RequestId)>,
+    points: BTreeMap<RequestId, Slot>,
     last_request: u64,
     /// Number of read points that were answered under a lease, without a heartbeat round.
     under_lease: u64,
@@ -54,10 +55,10 @@ impl Reads {
         {
             // The leader read this point after it was requested. Only this member's clock is needed to tell
             // how long ago that was.
-            self.ready_at.entry(point).or_default().push(request);
+            self.wait_for(point, request);
             return self.answer_ready(shared);
         }
-        self.fresh.push(request);
+        self.fresh.insert(request);
     }
 
     /// Begins a request to the leader, for all reads that have arrived.
@@ -74,7 +75,7 @@ impl Reads {
         self.asked = None;
         self.last_request += 1;
         let mut reads = core::mem::take(&mut self.asking);
-        reads.append(&mut self.fresh);
+        reads.extend(core::mem::take(&mut self.fresh));
         self.fresh = reads;
     }
 
@@ -102,9 +103,15 @@ impl Reads {
         if let Some((_, asked, _)) = self.asked.take() {
             self.known = Some((point, asked));
         }
-        let reads = core::mem::take(&mut self.asking);
-        self.ready_at.entry(point).or_default().extend(reads);
+        for request in core::mem::take(&mut self.asking) {
+            self.wait_for(point, request);
+        }
         self.answer_ready(shared);
+    }
+
+    fn wait_for(&mut self, point: Slot, request: RequestId) {
+        self.ready_at.insert((point, request));
+        self.points.insert(request, point);
     }
 
     /// Answers the reads whose read point is applied.
@@ -113,27 +120,20 @@ impl Reads {
             return;
         }
         let index = shared.system.as_ref().map(|s| s.last_index).unwrap_or_default();
-        while let Some(entry) = self.ready_at.first_entry() {
-            if *entry.key() > shared.chosen_through {
-                break;
-            }
-            for request in entry.remove() {
-                shared.output(Output::ReadReady { request, outcome: Ok(index) });
-            }
+        while let Some(&(point, request)) = self.ready_at.first()
+            && point <= shared.chosen_through
+        {
+            self.ready_at.pop_first();
+            self.points.remove(&request);
+            shared.output(Output::ReadReady { request, outcome: Ok(index) });
         }
     }
 
     /// Drops a read that its client gave up.
     pub(super) fn cancel(&mut self, shared: &mut Shared, request: RequestId, leader: Option<Ballot>) {
-        let mut found = false;
-        let mut drop_from = |list: &mut Vec<RequestId>| {
-            let before = list.len();
-            list.retain(|r| *r != request);
-            found |= list.len() < before;
-        };
-        drop_from(&mut self.fresh);
-        drop_from(&mut self.asking);
-        self.ready_at.values_mut().for_each(&mut drop_from);
+        let found = self.fresh.remove(&request)
+            || self.asking.remove(&request)
+            || self.points.remove(&request).is_some_and(|point| self.ready_at.remove(&(point, request)));
         if found {
             let refusal = if leader.is_some() { Refusal::NotConfirmed } else { Refusal::NoLeader };
             shared.output(Output::ReadReady { request, outcome: Err(refusal) });
@@ -144,7 +144,8 @@ impl Reads {
     pub(super) fn refuse_all(&mut self, shared: &mut Shared, life: &MemberState) {
         let mut all = core::mem::take(&mut self.fresh);
         all.append(&mut self.asking);
-        all.extend(core::mem::take(&mut self.ready_at).into_values().flatten());
+        all.extend(core::mem::take(&mut self.points).into_keys());
+        self.ready_at.clear();
         self.asked = None;
         for request in all {
             let outcome = Err(Refusal::NotActive(life.clone()));

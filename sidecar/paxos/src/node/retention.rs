@@ -63,7 +63,8 @@ impl Holders<'_> {
     fn due_trim(&self, shared: &Shared) -> Option<Mark> {
         let system = shared.state();
         let beyond = |mark: &&Mark| is_beyond(system, mark, 1);
-        let uncursored = |mark: &&Mark| system.trim_limit() >= mark.index || planted!(TrimPastCursor);
+        let limit = system.trim_limit();
+        let uncursored = |mark: &&Mark| limit >= mark.index || planted!(TrimPastCursor);
         let mut marks = system.marks.iter().filter(beyond).filter(uncursored);
         marks
             .rfind(|mark| self.is_held_by_a_quorum(shared, mark.slot) && !self.is_pinned(shared, mark))

@@ -9,6 +9,8 @@ use alloc::collections::BTreeSet;
 
 /// Wanted rows are requested together if at most this number of other rows is between them.
 const GAP: u64 = 8;
+/// Maximum number of wanted rows in one request. A response holds no more, and each request visits them all.
+const MAX_RUN: usize = 16_384;
 /// Maximum number of times that a leader doubles its wait before it steps down because of a lost row.
 const MOST_DOUBLINGS: u32 = 8;
 
@@ -47,7 +49,7 @@ impl Wanted {
         let first = self.slots.range(self.turn..).next().or(self.slots.first());
         let first = first.copied().unwrap_or_default();
         let mut last = first;
-        for slot in self.slots.range(first..) {
+        for slot in self.slots.range(first..).take(MAX_RUN) {
             if slot.0 > last.0 + GAP {
                 break;
             }

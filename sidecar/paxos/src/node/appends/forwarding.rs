@@ -33,6 +33,7 @@ impl Appends {
         if self.forwarded.is_none_or(|(ballot, _)| ballot != leader) {
             // Calls that were forwarded under another ballot are settled by its successor's LeaderStart.
             (self.abandoned, self.abandoned_bytes) = (BTreeMap::new(), 0);
+            self.abandoned_sequences.clear();
             (self.under_way, self.under_way_bytes) = (VecDeque::new(), 0);
         }
         if self.abandoned_bytes > ABANDONED_BYTES {
@@ -74,6 +75,9 @@ impl Appends {
         for call in self.under_way.iter_mut().filter(|call| now.since(call.sent) >= patience) {
             call.sent = now;
             late.insert(call.sequence);
+        }
+        if late.is_empty() {
+            return;
         }
         let mut again: Vec<(u64, RequestId, Bytes)> = Vec::new();
         let abandoned = self.abandoned.iter().filter(|(sequence, _)| late.contains(sequence));
