@@ -339,6 +339,21 @@ fn entries_are_read_across_segments() {
     assert_eq!((rows.first().unwrap().slot, rows.len(), end), (Slot(13), 3, false));
 }
 
+/// A part becomes one message, whose size is bounded also if the values are tiny.
+#[test]
+fn a_part_of_small_rows_is_bounded() {
+    use synod_paxos::{Ballot, DurableState, MemberId, Row};
+    let dir = tempfile::tempdir().unwrap();
+    let mut state = DurableState::empty(MemberId(1));
+    let value = synod_paxos::value::Value::NoOp.encode();
+    let row = |slot| Row { slot, ballot: Ballot::ZERO, chosen: false, value: value.clone(), checksum: 0 };
+    state.rows = (1..=1_000).map(|slot| (Slot(slot), row(Slot(slot)))).collect();
+    synod_member::storage::create(dir.path(), &state).unwrap();
+    let opened = open_with(dir.path(), None, SMALL).unwrap();
+    let (rows, end) = opened.reader.view().unwrap().read(Slot(1), 6_400).unwrap();
+    assert!(!end && (1..=100).contains(&rows.len()), "{} rows", rows.len());
+}
+
 /// A listed file that is missing is reported by its name; one that was only prepared is not part of the log.
 #[test]
 fn a_lost_segment_is_named() {

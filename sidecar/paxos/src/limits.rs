@@ -51,7 +51,7 @@ pub const CHUNK_BYTES: usize = 1 << 20;
 /// The same for a member that catches up while appends go on. Smaller messages delay the appends for a
 /// shorter time.
 pub const SMALL_CHUNK_BYTES: usize = 64 << 10;
-/// When this many bytes of values wait for its disk, a member that catches up asks for no more.
+/// When the writes that wait for its disk take this much memory, in bytes, a member that catches up asks for no more.
 pub const LEARN_BACKLOG_BYTES: usize = 16 << 20;
 /// Rate at which a member serves rows to all members that catch up while appends go on, in bytes per second.
 /// Twice the rate of the appends is added, so that a member catches up whatever is appended.
@@ -65,7 +65,7 @@ pub const PIPELINE_BYTES: usize = 8 << 20;
 /// Maximum size of the values that a leader has proposed and that are not known to be chosen, in bytes. Above
 /// it the leader forms no new batch. It bounds what the next leader has to read and propose again.
 pub const PROPOSED_BYTES: usize = 16 << 20;
-/// Maximum size of the values from a leader's Accepts that wait for a follower's disk, in bytes. The follower
+/// Maximum memory of the writes that wait for a follower's disk, in bytes, with the overhead of each. The follower
 /// drops further Accepts as if they had been lost, and learns their slots later.
 pub const ACCEPT_BACKLOG_BYTES: usize = 32 << 20;
 /// Memory of an entry beside its payload, in bytes. Bounds count the overhead of other small things as multiples of it, so
@@ -93,6 +93,8 @@ pub struct Bounds {
     pub proposed: usize,
     /// [`ACCEPT_BACKLOG_BYTES`].
     pub accept_backlog: usize,
+    /// [`ITEM_BYTES`].
+    pub item: usize,
 }
 
 impl Default for Bounds {
@@ -106,6 +108,7 @@ impl Default for Bounds {
             pipeline: PIPELINE_BYTES,
             proposed: PROPOSED_BYTES,
             accept_backlog: ACCEPT_BACKLOG_BYTES,
+            item: ITEM_BYTES,
         }
     }
 }
@@ -126,6 +129,7 @@ impl Bounds {
             pipeline,
             proposed,
             accept_backlog,
+            item,
         } = Bounds::default();
         Bounds {
             chunk: part(chunk),
@@ -136,6 +140,7 @@ impl Bounds {
             pipeline: part(pipeline),
             proposed: part(proposed),
             accept_backlog: part(accept_backlog),
+            item: part(item),
         }
     }
 

@@ -93,10 +93,14 @@ impl Window {
         let mut index = self.position().index;
         {
             let mut kept = self.kept.lock();
-            for Applied { slot, first, time, entries, .. } in
+            for Applied { slot, first, time, mut entries, skipped } in
                 applied.drain(..).filter(|a| !a.entries.is_empty())
             {
                 assert!(first == index.next(), "applied {first:?} behind {index:?}");
+                if !skipped.is_empty() {
+                    // The entries share a buffer with those of rejected appends, which the bounds do not count.
+                    entries = entries.iter().map(Entry::copied).collect();
+                }
                 index = index.plus(entries.len() as u64);
                 kept.entries += entries.len();
                 kept.bytes += entries.iter().map(Entry::size).sum::<usize>();
@@ -189,6 +193,16 @@ mod tests {
         assert_eq!(window.entries(span(12, 13), 9, 99).unwrap().len(), 2);
         assert_eq!(window.entries(span(12, 15), 3, 99).unwrap().len(), 3);
         assert_eq!(window.entries(span(12, 15), 9, 2).unwrap().len(), 2);
+    }
+
+    #[test]
+    fn small_entry_does_not_keep_rejected_appends_in_memory() {
+        let window = Window::new(Position::default(), Index(1));
+        let batch = Bytes::from(vec![7; 1 << 20]);
+        let entries = vec![batch.slice(..1).into()];
+        window.extend(&mut vec![Applied { entries, skipped: vec![1], ..applied(1, 1, 0, 0) }]);
+        assert!(batch.is_unique());
+        assert_eq!(window.entries(span(1, 1), 1, 1).unwrap()[0].entry.payload, batch.slice(..1));
     }
 
     #[test]

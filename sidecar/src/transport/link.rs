@@ -11,7 +11,8 @@ use synod_paxos::messages::{Lane, Outgoing};
 use synod_proto::peer::v1::{Envelope, PeerFrame, peer_frame::Frame};
 use tokio::sync::mpsc;
 
-/// Largest size of one queue, in encoded bytes; further messages are dropped, and the core sends them again.
+/// Largest size of one queue, in bytes: each frame counts with its encoding and its own size. Further messages are dropped,
+/// and the core sends them again.
 const QUEUE_BYTES: usize = 16 << 20;
 
 /// What all links of this member count.
@@ -76,7 +77,7 @@ impl Queue {
 
     /// Returns `false` if the frame was dropped because the queue is full or its stream is gone.
     fn send(&self, frame: PeerFrame) -> bool {
-        let size = frame.encoded_len();
+        let size = frame.encoded_len() + size_of::<PeerFrame>();
         if self.waiting.fetch_add(size, Ordering::Relaxed) > QUEUE_BYTES {
             self.waiting.fetch_sub(size, Ordering::Relaxed);
             return false;
@@ -144,7 +145,7 @@ mod tests {
         let (other, _frames) = Queue::new(&outbox);
         let envelope = Envelope { from: 1, ..Envelope::default() };
         let frame = PeerFrame { frame: Some(Frame::Envelope(envelope)) };
-        let size = frame.encoded_len();
+        let size = frame.encoded_len() + size_of::<PeerFrame>();
         assert!(size > 0 && queue.send(frame.clone()) && queue.send(frame.clone()) && other.send(frame));
         assert_eq!(outbox.fullest(), (2 * size, QUEUE_BYTES));
         frames.next().await;

@@ -9,6 +9,7 @@ use crate::rows::{RowTable, RowsFrom};
 use crate::segment::{Db, in_file, trim_through};
 use std::iter::Peekable;
 use std::sync::Arc;
+use synod_paxos::limits::ITEM_BYTES;
 use synod_paxos::{Row, Slot};
 
 /// The rows that were durable when the view was opened.
@@ -98,7 +99,7 @@ impl View {
         Ok(View { rows: RowTable::open(&transaction)?, trim_through, recent, layout })
     }
 
-    /// Returns rows in ascending order from `from` on: about `bytes` of values, but at least one row if there
+    /// Returns rows in ascending order from `from` on: about `bytes` of them, but at least one row if there
     /// is one. Also returns whether the view has no rows after these.
     ///
     /// # Errors
@@ -107,7 +108,8 @@ impl View {
         let mut rows = Vec::new();
         let mut taken = 0;
         let end = self.walk(from, |row| {
-            let size = row.value.len();
+            // A row takes more than its value in a message, which has a maximum size.
+            let size = row.value.len() + ITEM_BYTES;
             if !rows.is_empty() && taken + size > bytes {
                 return Ok(false);
             }

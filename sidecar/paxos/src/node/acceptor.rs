@@ -124,14 +124,14 @@ impl Node {
             return self.shared.send(from, Nack { ballot, promised: self.promised });
         }
         self.hear(now, ballot, has_quorum);
+        if self.is_swamped(&row) {
+            return self.note_chosen_by_leader(ballot, chosen_through);
+        }
         if slot <= self.shared.chosen_through {
             return self.accept_again(now, from, &row);
         }
         if self.rows.get(slot).is_some_and(|held| held.chosen && held.value != row.value) {
             return self.send_chosen_position(from);
-        }
-        if self.is_swamped(&row) {
-            return self.note_chosen_by_leader(ballot, chosen_through);
         }
         if slot <= self.shared.chosen_through.plus(self.shared.window()) && self.can_read(from, &row) {
             if ballot > self.promised {
@@ -146,14 +146,13 @@ impl Node {
 
     /// Whether so many bytes wait for the disk that another vote must be dropped, as if it had been lost. The
     /// leader reaches a quorum without this member, or sends it again. This bounds memory however slow the
-    /// disk is.
+    /// disk is. A retry stores no value, but its response waits for the disk, too.
     fn is_swamped(&self, row: &Row) -> bool {
-        let held = self.rows.get(row.slot).is_some_and(|held| held.ballot == row.ballot);
-        let backlog = self.shared.disk.backlog();
-        !held
-            && backlog > 0
-            && backlog + row.value.len() > self.shared.bounds.accept_backlog
-            && !planted!(BacklogUnbounded)
+        let held = row.slot <= self.shared.chosen_through
+            || self.rows.get(row.slot).is_some_and(|held| held.ballot == row.ballot);
+        let more = if held { 0 } else { row.value.len() };
+        let backlog = self.shared.disk.memory(&self.shared.bounds);
+        backlog > 0 && backlog + more > self.shared.bounds.accept_backlog && !planted!(BacklogUnbounded)
     }
 
     /// Whether this member could apply the value. If not, it does not vote for it: once chosen, the value

@@ -20,6 +20,7 @@ use super::Node;
 use super::batches::{Queue, QueuedCall};
 use super::shared::Shared;
 use crate::io::{Notice, Output, Refusal};
+use crate::limits::{Bounds, REQUEST_ITEMS};
 use crate::messages::{ForwardOutcome, ForwardReply};
 use crate::settings::SettingsError;
 use crate::status::MemberState;
@@ -136,12 +137,13 @@ impl Appends {
     }
 
     /// Whether the link to the leader has room for another call now.
-    fn has_room(&self, request: RequestId, leader: Ballot, most: usize) -> bool {
+    fn has_room(&self, request: RequestId, leader: Ballot, bounds: &Bounds) -> bool {
         if self.forwarded.is_none_or(|(ballot, _)| ballot != leader) {
             return true;
         }
         let bytes = self.calls.get(&request).map_or(0, |own| own.call.payload_bytes());
-        self.under_way.is_empty() || self.under_way_bytes + bytes <= most
+        let overhead = self.under_way.len() * REQUEST_ITEMS * bounds.item;
+        self.under_way.is_empty() || self.under_way_bytes + overhead + bytes <= bounds.pipeline
     }
 
     /// Answers forwarded and proposed calls with `refusal`, because a snapshot replaced the slots that may
@@ -296,14 +298,14 @@ impl Node {
         if planted!(Reforwarded) {
             self.appends.requeue_forwarded(leader);
         }
-        let most = self.shared.bounds.pipeline;
+        let bounds = self.shared.bounds;
         let me = self.shared.me;
         while let Some(request) = self
             .appends
             .queued
             .front()
             .copied()
-            .filter(|r| leader.member == me || self.appends.has_room(*r, leader, most))
+            .filter(|r| leader.member == me || self.appends.has_room(*r, leader, &bounds))
         {
             self.appends.queued.pop_front();
             if leader.member != me {

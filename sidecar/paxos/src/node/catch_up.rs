@@ -101,7 +101,7 @@ impl CatchUp {
     /// Requests more from the member that answered last, unless too much is still waiting for the disk. This
     /// bounds memory however fast the others are.
     fn request_more(&mut self, shared: &mut Shared, now: Instant, leader: Option<Ballot>) {
-        if self.next.is_none() || shared.disk.backlog() > shared.bounds.learn_backlog {
+        if self.next.is_none() || shared.has_learn_backlog() {
             return;
         }
         let next = self.next.take();
@@ -120,7 +120,7 @@ impl CatchUp {
         leader: Option<Ballot>,
         preferred: Option<MemberId>,
     ) {
-        if shared.disk.backlog() > shared.bounds.learn_backlog {
+        if shared.has_learn_backlog() {
             return;
         }
         let from = shared.chosen_through.next();
@@ -251,6 +251,10 @@ impl Node {
                 self.shared.notice(Notice::Damaged { slot: row.slot, from: Some(from) });
                 // Let the next member be asked for it.
                 gained = false;
+                break;
+            }
+            if self.shared.disk.excess_states() > self.shared.bounds.learn_backlog {
+                // A small part can have many marks, each with a large snapshot. The rest is requested again.
                 break;
             }
             if self.wanted.remove(row.slot) {

@@ -1,6 +1,7 @@
 //! The core's side of the persist-before-send gate: pending writes, the messages that wait for them, and the
 //! state that is written along with them.
 
+use crate::limits::Bounds;
 use crate::messages::{Accepted, Counters};
 use crate::storage::{DurableState, Gated, Write, WriteBatch};
 use crate::system::SystemState;
@@ -14,6 +15,22 @@ use core::time::Duration;
 const SYSTEM_EVERY: u64 = 256;
 /// The system state is written at least once per this number of slots, however large it is.
 const SYSTEM_AT_LEAST_EVERY: u64 = 8_192;
+
+/// Memory of a waiting row beside its value, and of a waiting batch of writes, in units of
+/// [`crate::limits::ITEM_BYTES`]. Together they are the 2 KiB that were measured for a slot with one small entry.
+const ROW_ITEMS: usize = 8;
+const BATCH_ITEMS: usize = 24;
+
+/// What stays in memory until writes are durable.
+#[derive(Clone, Copy, Debug, Default)]
+struct Backlog {
+    /// Bytes of values.
+    values: usize,
+    /// Bytes of encoded system states and snapshots.
+    states: usize,
+    /// Overhead of batches, rows and applied entries, in units of [`crate::limits::ITEM_BYTES`].
+    items: usize,
+}
 
 /// The writes that were issued to the disk, and those that are known to be durable.
 #[derive(Debug)]
@@ -38,11 +55,12 @@ pub(super) struct Disk {
     /// Size of the system state when it was last written, and bytes of values written since.
     system_bytes: usize,
     value_bytes: usize,
-    /// Bytes of values that are not durable: in total, those not issued yet, and those of each unfinished
-    /// write.
-    backlog: usize,
-    gathered: usize,
-    under_way: VecDeque<(u64, usize)>,
+    /// What is not durable: in total, the part that is not issued yet, and that of each unfinished write.
+    backlog: Backlog,
+    gathered: Backlog,
+    under_way: VecDeque<(u64, Backlog)>,
+    /// Size of the last system state or snapshot that was written.
+    state_bytes: usize,
     /// Since when a write is unfinished without any other completing.
     waiting_since: Option<Instant>,
     /// Heartbeat intervals since the last write.
@@ -67,8 +85,9 @@ impl Disk {
             issued_watermarks: Vec::new(),
             system_issued: state.applied,
             system_changed: false,
-            backlog: 0,
-            gathered: 0,
+            backlog: Backlog::default(),
+            gathered: Backlog::default(),
+            state_bytes: 0,
             under_way: VecDeque::new(),
             waiting_since: None,
             system_bytes: state.system.len(),
@@ -100,7 +119,34 @@ impl Disk {
 
     /// Bytes of values that wait for the disk.
     pub(super) fn backlog(&self) -> usize {
-        self.backlog
+        self.backlog.values
+    }
+
+    /// Approximate memory that is held until the disk has finished its writes, in bytes.
+    pub(super) fn memory(&self, bounds: &Bounds) -> usize {
+        if self.is_settled() {
+            return 0;
+        }
+        self.backlog.values + self.backlog.items * bounds.item + self.excess_states()
+    }
+
+    /// Bytes of the system states and snapshots that wait for the disk, beyond two. A healthy disk has two in flight at
+    /// times, and they may be larger than any bound: counting them would make all followers drop Accepts at once.
+    pub(super) fn excess_states(&self) -> usize {
+        self.backlog.states.saturating_sub(2 * self.state_bytes)
+    }
+
+    /// Counts the entries of an applied slot. The driver keeps them in memory until the next write is durable.
+    pub(super) fn note_applied(&mut self, entries: usize) {
+        self.count(Backlog { items: entries, ..Backlog::default() });
+    }
+
+    fn count(&mut self, more: Backlog) {
+        for sum in [&mut self.backlog, &mut self.gathered] {
+            sum.values += more.values;
+            sum.states += more.states;
+            sum.items += more.items;
+        }
     }
 
     /// Whether the disk hangs: a write has been in progress for `span`, and none completed.
@@ -138,10 +184,16 @@ impl Disk {
     }
 
     pub(super) fn write(&mut self, write: Write) {
-        if let Write::Row(row) = &write {
-            self.value_bytes += row.value.len();
-            self.backlog += row.value.len();
-            self.gathered += row.value.len();
+        match &write {
+            Write::Row(row) => {
+                self.value_bytes += row.value.len();
+                self.count(Backlog { values: row.value.len(), states: 0, items: ROW_ITEMS });
+            }
+            Write::System { state, .. } | Write::Snapshot { state, .. } | Write::Install { state, .. } => {
+                self.state_bytes = state.len();
+                self.count(Backlog { states: state.len(), ..Backlog::default() });
+            }
+            _ => {}
         }
         self.writes.push(write);
     }
@@ -189,6 +241,7 @@ impl Disk {
         self.waiting_since.get_or_insert(now);
         let sequence = self.next_sequence;
         self.next_sequence += 1;
+        self.count(Backlog { items: BATCH_ITEMS, ..Backlog::default() });
         self.under_way.push_back((sequence, core::mem::take(&mut self.gathered)));
         if real {
             self.issued_watermarks.push((sequence, self.chosen_issued));
@@ -232,7 +285,7 @@ impl Disk {
             let write = Write::System { applied: system.applied, state };
             self.system_issued = system.applied;
             self.system_changed = false;
-            self.writes.push(write);
+            self.write(write);
         }
         for (member, counters) in core::mem::take(&mut self.dirty_peers) {
             self.writes.push(Write::Peer { member, counters });
@@ -248,8 +301,10 @@ impl Disk {
             self.next_sequence
         );
         self.completed_sequence = through;
-        while let Some((_, bytes)) = self.under_way.pop_front_if(|(sequence, _)| *sequence <= through) {
-            self.backlog -= bytes;
+        while let Some((_, done)) = self.under_way.pop_front_if(|(sequence, _)| *sequence <= through) {
+            self.backlog.values -= done.values;
+            self.backlog.states -= done.states;
+            self.backlog.items -= done.items;
         }
         self.durable_written = written;
         self.waiting_since = (!self.is_idle()).then_some(now);

@@ -61,6 +61,7 @@ impl Node {
             Effect::LeaderStart(ballot) => self.apply_leader_start(slot, ballot),
             Effect::Batch { first: index, time: at, entries: added, skipped: not_added, calls } => {
                 self.log_time_seen = Some(self.clock);
+                self.shared.disk.note_applied(added.len());
                 (first, time, entries, skipped) = (index, at, added, not_added);
                 for call in calls {
                     self.conclude_call(call);

@@ -95,6 +95,11 @@ impl Shared {
         2 * self.state().configurations.alpha() + 64
     }
 
+    /// Whether so much waits for the disk that no more rows may be fetched.
+    pub(super) fn has_learn_backlog(&self) -> bool {
+        self.disk.memory(&self.bounds) > self.bounds.learn_backlog
+    }
+
     /// The durable counters that every message carries.
     pub(super) fn counters(&self) -> Counters {
         Counters { incarnation: self.incarnation, written: self.disk.durable_written() }

@@ -73,7 +73,7 @@ impl Wanted {
 
     /// Requests more rows, unless too much is still waiting for the disk.
     pub(super) fn fetch_more(&mut self, shared: &mut Shared, now: Instant, catch_up: &mut CatchUp) {
-        if shared.disk.backlog() <= shared.bounds.learn_backlog
+        if !shared.has_learn_backlog()
             && let Some(from) = self.next.take()
         {
             self.fetch(shared, now, catch_up, Some(from));

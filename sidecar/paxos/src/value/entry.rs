@@ -117,6 +117,12 @@ impl Entry {
         self.payload.len() + self.fields.len()
     }
 
+    /// Returns a copy with buffers of its own. A clone keeps the whole batch in memory that the entry was decoded from.
+    #[must_use]
+    pub fn copied(&self) -> Entry {
+        Entry { payload: Bytes::copy_from_slice(&self.payload), fields: self.fields.copied() }
+    }
+
     /// Whether the entry has optional fields, such as headers.
     pub fn has_fields(&self) -> bool {
         !self.fields.is_empty()

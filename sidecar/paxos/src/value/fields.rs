@@ -24,6 +24,11 @@ impl Fields {
         Fields(w.finish())
     }
 
+    /// Returns a copy that shares no buffer with these fields.
+    pub(super) fn copied(&self) -> Fields {
+        Fields(Bytes::copy_from_slice(&self.0))
+    }
+
     /// Size of the encoded fields, in bytes.
     pub fn len(&self) -> usize {
         self.0.len()

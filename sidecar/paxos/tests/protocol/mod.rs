@@ -18,6 +18,7 @@ mod removed_reads;
 mod rules;
 mod slow_disks;
 mod slow_links;
+mod small_items;
 mod snapshots;
 mod timing;
 mod undecided;

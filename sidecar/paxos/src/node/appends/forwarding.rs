@@ -2,6 +2,7 @@
 
 use super::{ABANDONED_BYTES, Appends, Node, Stage, UnderWay};
 use crate::io::Refusal;
+use crate::limits::{ITEM_BYTES, REQUEST_ITEMS};
 use crate::messages::{Forward, ForwardOutcome, ForwardReply};
 use crate::node::batches::QueuedCall;
 use crate::node::shared::Shared;
@@ -36,7 +37,7 @@ impl Appends {
             self.abandoned_sequences.clear();
             (self.under_way, self.under_way_bytes) = (VecDeque::new(), 0);
         }
-        if self.abandoned_bytes > ABANDONED_BYTES {
+        if self.abandoned_bytes + self.abandoned.len() * REQUEST_ITEMS * ITEM_BYTES > ABANDONED_BYTES {
             return self.conclude(shared, request, Err(Refusal::Backpressure));
         }
         let Some(own) = self.calls.get_mut(&request) else { return };
