@@ -1,12 +1,6 @@
-//! Free space on the disk, and what is refused when little is left (docs: reliability.md, fault 11).
+//! Measures the free space on the disk (docs: reliability.md, fault 11). The core decides what follows from it: see
+//! [`synod_paxos::space`].
 //!
-//! ```text
-//!  free space    plenty   | low         | full                   | spent
-//!                         4 x reserve   reserve                  reserve / 2
-//!  logged                 a warning     an error                 an error
-//!  appends       accepted | accepted    | refused at every door  | refused at every door
-//!  peers' rows   accepted | accepted    | accepted               | refused while a quorum has space
-//! ```
 //! A part of the reserve is a file, the ballast. If something else has filled the volume to the last byte,
 //! the member removes it, so that a start, reads and a trim still work. If that is used up too, the member waits for
 //! space before it starts.
@@ -20,11 +14,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
-use synod_paxos::configuration::Configuration;
-use synod_paxos::messages::{Accept, Learned, Message};
-use synod_paxos::status::Status;
-use synod_paxos::value::Value;
-use synod_paxos::{MemberId, Row};
+use synod_paxos::MemberId;
+use synod_paxos::space::{LOW, Volume};
+pub use synod_paxos::space::{NoRoom, Room};
 use synod_storage::inodes;
 
 /// The default reserve in bytes, on all but small disks: 64 MiB.
@@ -33,8 +25,6 @@ const DISK_RESERVE: u64 = 64 << 20;
 const RESERVE_PARTS: u64 = 4;
 /// The smallest default reserve in bytes: it holds what peers send between two checks.
 const LEAST_RESERVE: u64 = 16 << 20;
-/// A warning is logged when less than this multiple of the reserve is free.
-const LOW: u64 = 4;
 /// The ballast file takes one part in this many of the reserve.
 const BALLAST_PARTS: u64 = 4;
 /// Free bytes that a member needs to start.
@@ -43,50 +33,6 @@ const TO_START: u64 = 1 << 20;
 const FEW_INODES: u64 = 16;
 /// Name of the ballast file in the data directory.
 const BALLAST: &str = "reserve";
-
-/// Levels of free space.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[repr(u8)]
-pub enum Room {
-    /// Enough.
-    Plenty,
-    /// Less than four times the reserve: time to make the volume larger or to trim.
-    Low,
-    /// Less than the reserve: appends are refused.
-    Full,
-    /// Less than half of the reserve: rows from peers are refused as well while they
-    /// can do without this member.
-    Spent,
-}
-
-impl Room {
-    const ALL: [Room; 4] = [Room::Plenty, Room::Low, Room::Full, Room::Spent];
-
-    /// The level for `free` bytes. Leaving a level takes an eighth more free space than entering it, so that
-    /// a disk close to a bound is reported once.
-    fn of(free: u64, reserve: u64, before: Room) -> Room {
-        let below = |bound: u64, room: Room| {
-            free < if before >= room { bound.saturating_add(bound / 8) } else { bound }
-        };
-        match () {
-            () if below(reserve / 2, Room::Spent) => Room::Spent,
-            () if below(reserve, Room::Full) => Room::Full,
-            () if below(reserve.saturating_mul(LOW), Room::Low) => Room::Low,
-            () => Room::Plenty,
-        }
-    }
-}
-
-/// Reasons why appends are refused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NoRoom {
-    /// This member's disk is full.
-    Own,
-    /// The leader's disk is full.
-    Leader,
-    /// The disks of so many voters are full that no quorum has space.
-    Quorum,
-}
 
 #[derive(Debug)]
 struct Inner {
@@ -196,50 +142,21 @@ impl Space {
         peers.iter().filter(|(_, full)| **full).map(|(peer, _)| *peer).collect()
     }
 
-    /// Whether a disk is full, or appends are still refused because one was when the disks were judged.
-    pub(crate) fn has_to_be_judged(&self) -> bool {
-        self.refuses().is_some() || self.0.peers.lock().values().any(|full| *full)
+    /// The last measurement, for the core.
+    pub(crate) fn volume(&self) -> Volume {
+        let (free, size) = self.bytes();
+        Volume { room: self.room(), free, size }
     }
 
-    /// Determines whether the cluster as a whole can accept appends. If this member leads and only its own
-    /// full disk blocks them, returns a voter that could lead instead.
-    pub(crate) fn judge(&self, status: &Status, configuration: Option<&Configuration>) -> Option<MemberId> {
-        let peers = self.0.peers.lock().clone();
-        let is_full = |member: MemberId| match member == status.member {
-            true => self.room() >= Room::Full,
-            false => peers.get(&member).copied().unwrap_or(false),
-        };
-        let leads = status.leader.map(|ballot| ballot.member);
-        let with_room: Vec<MemberId> = configuration
-            .into_iter()
-            .flat_map(|configuration| configuration.voters())
-            .filter(|voter| !is_full(*voter))
-            .collect();
-        let others = match configuration {
-            Some(configuration) if with_room.len() < configuration.quorum() => 2,
-            _ if leads.is_some_and(is_full) => 1,
-            _ => 0,
+    /// Records the core's decision on whether appends are refused.
+    pub(crate) fn note_decision(&self, why: Option<NoRoom>) {
+        let others = match why {
+            // This disk's own level is newer than the core's copy of it.
+            None | Some(NoRoom::Own) => 0,
+            Some(NoRoom::Leader) => 1,
+            Some(NoRoom::Quorum) => 2,
         };
         self.0.others.store(others, Ordering::Relaxed);
-        let stuck = others == 1 && leads == Some(status.member);
-        let can_lead = |voter: &MemberId| {
-            let peer = status.peers.iter().find(|peer| peer.member == *voter);
-            peer.is_some_and(|peer| peer.connected && peer.caught_up)
-        };
-        with_room.into_iter().find(can_lead).filter(|_| stuck)
-    }
-
-    /// Whether to drop a peer's message as if the network had lost it: it would store entries here, half of
-    /// the reserve is used up, and a quorum of other members has space to keep them.
-    pub(crate) fn sheds(&self, message: &Message) -> bool {
-        if self.room() < Room::Spent || self.0.others.load(Ordering::Relaxed) == 2 {
-            return false;
-        }
-        match message {
-            Message::Accept(Accept { value, .. }) => has_entries(value),
-            Message::Learned(Learned { rows, .. }) => rows.iter().any(|Row { value, .. }| has_entries(value)),
-            _ => false,
-        }
     }
 
     fn ballast(&self) -> (PathBuf, u64) {
@@ -341,16 +258,6 @@ fn allocate(path: &Path, size: u64) -> io::Result<()> {
     }
 }
 
-/// Whether a value carries entries of clients. Trims, marks and configurations are needed
-/// on a full disk, too.
-fn has_entries(value: &bytes::Bytes) -> bool {
-    match Value::decode(value.clone()) {
-        Ok(Value::Batch { calls, .. }) => calls.iter().any(|call| call.operation.as_append().is_some()),
-        // The core decides about a value that cannot be decoded.
-        Ok(_) | Err(_) => false,
-    }
-}
-
 fn tell(before: Room, now: Room, free: u64, inner: &Inner) {
     let Inner { dir, reserve, .. } = inner;
     let dir = dir.display();
@@ -365,7 +272,7 @@ fn tell(before: Room, now: Room, free: u64, inner: &Inner) {
         }
         Room::Full => tracing::info!(%dir, free, "the disk has some space again: peers' entries are taken"),
         Room::Spent => tracing::error!(
-            %dir, free, reserve, "half of the reserve is used up: entries are not taken from peers either"
+            %dir, free, reserve, "half of the reserve is used up: entries from peers are stored only if the quorum needs this member"
         ),
     }
 }
@@ -407,21 +314,6 @@ mod tests {
             assert!(Room::of(size - reserve / BALLAST_PARTS, reserve, Room::Plenty) < Room::Full, "{size}");
         }
         assert_eq!(reserve_for(10 << 30), DISK_RESERVE);
-    }
-
-    /// What a peer said of its disk may change between the look at it and the judgement. That must not refuse appends
-    /// for good.
-    #[test]
-    fn disks_are_judged_until_appends_are_accepted_again() {
-        let space = Space::new(tempfile::tempdir().unwrap().path(), 0);
-        assert!(!space.has_to_be_judged());
-        space.heard(MemberId(2), true);
-        assert!(space.has_to_be_judged());
-        space.0.others.store(2, Ordering::Relaxed);
-        space.heard(MemberId(2), false);
-        assert!(space.has_to_be_judged(), "appends are refused");
-        space.0.others.store(0, Ordering::Relaxed);
-        assert!(!space.has_to_be_judged());
     }
 
     #[test]

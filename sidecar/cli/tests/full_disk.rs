@@ -2,7 +2,7 @@
 //! (docs: reliability.md, fault 11).
 
 use crate::common::mounts::{Filler, Mounts, free};
-use crate::common::{Cluster, Member, free_address, stderr, until};
+use crate::common::{Cluster, Member, free_address, id, stderr, until};
 use bytes::Bytes;
 use futures::TryStreamExt;
 use std::path::PathBuf;
@@ -184,18 +184,115 @@ async fn a_log_without_a_retention_makes_room() {
     let mounts = Mounts::new();
     let (cluster, _) = cluster(&mounts, 160).await;
     let last = fill(&cluster).await;
-    let (marked, kept) = ((64 * MIB).div_ceil(ENTRY as u64), (8 * MIB) / ENTRY as u64);
-    assert!(last > marked + kept, "{last} entries are more than stand before the first mark");
+    let kept = (8 * MIB) / ENTRY as u64;
     retain(&cluster, 8 * MIB).await;
     let more = until("appends are taken again", || append(&cluster.members[0], "more".into())).await;
     assert_eq!(more, last + 1);
     let (entries, first) = length(&cluster.members[1]).await;
     assert_eq!(entries as u64 + first - 1, more);
-    // A mark is set at the first heartbeat after 64 MiB.
+    // Marks are a third of the log apart, plus what is appended within a heartbeat interval.
     assert!(
-        (marked..=more - kept).contains(&first),
+        (last / 2..=more - kept).contains(&first),
         "trimmed to a mark that stood already: the log begins at {first} of {more}"
     );
+}
+
+/// A consumer stands still while the smallest volume fills, long after the retention has used up its snapshot points.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn removing_a_forgotten_consumer_frees_a_full_disk() {
+    let mounts = Mounts::new();
+    let cluster = Cluster::prepared(1, |member| {
+        member.extra = vec![format!("--disk-reserve={RESERVE}")];
+        member.data_dir = mounts.memory(&member.data_dir, 64);
+    })
+    .await;
+    cluster.form().await;
+    let (member, consumers) = (&cluster.members[0], cluster.members[0].client().consumers());
+    consumers.register("forgotten").await.unwrap();
+    let output = member.admin(&["settings", "--retain-entries", "8"]);
+    assert!(output.status.success(), "{}", stderr(&output));
+    while member.metric("synod_marks") < 32 {
+        append(member, "small".into()).await.unwrap();
+    }
+    let error = loop {
+        // The leader decides on marks once per heartbeat, so the disk must not fill within a few of them.
+        tokio::time::sleep(Duration::from_millis(10)).await;
+        if let Err(error) = append(member, vec![b'x'; ENTRY].into()).await {
+            break error;
+        }
+    };
+    assert_eq!(error.reason, Reason::DiskFull);
+    consumers.remove("forgotten").await.unwrap();
+    until("appends are accepted again", || append(member, "more".into())).await;
+}
+
+/// Fills a member's disk to less than half of its reserve, and waits until the member has noticed.
+async fn spend(member: &Member) -> Filler {
+    let filler = Filler::new(&member.data_dir, RESERVE * 3 / 8);
+    until("it notices", || async { if times(member, "half of the reserve") > 0 { Ok(()) } else { Err(()) } })
+        .await;
+    filler
+}
+
+/// One follower has no space and is far behind, the other is down. Appends are rejected with the reason, and resume when
+/// the member that is down has been replaced.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn one_member_without_space_and_one_down() {
+    let mounts = Mounts::new();
+    let (mut cluster, _) = cluster(&mounts, 96).await;
+    let leader = cluster.leader().await;
+    let (spent, down) = ((leader + 1) % 3, (leader + 2) % 3);
+    let filler = spend(&cluster.members[spent]).await;
+    for _ in 0..250 {
+        append(&cluster.members[leader], vec![b'x'; 20_000].into()).await.unwrap();
+    }
+    let lost = id(cluster.members[down].answers().await.member);
+    cluster.members[down].kill();
+    let member = &cluster.members[leader];
+    until("appends are rejected", || async {
+        // An append that was in flight is chosen: `append` fails the test if its outcome is unknown.
+        append(member, "x".into()).await.err().filter(|error| error.reason == Reason::DiskFull).ok_or(())
+    })
+    .await;
+    assert!(times(member, "are no quorum") > 0, "{:?}", member.last_words());
+    retain(&cluster, 200 * MIB).await;
+    let new = cluster.add().await;
+    cluster.let_join(new, leader).await;
+    let new = id(cluster.members[new].answers().await.member);
+    let add = ["add-learner", "--member", &new, "--name", "n3"];
+    for change in [&add[..], &["promote", "--member", &new], &["remove", "--member", &lost]] {
+        let output = cluster.members[leader].admin(change);
+        assert!(output.status.success(), "{change:?}: {}", stderr(&output));
+    }
+    let last = until("appends are accepted again", || append(&cluster.members[leader], "y".into())).await;
+    assert!(!cluster.members[spent].has_ended());
+    drop(filler);
+    assert_eq!(length(&cluster.members[spent]).await, (last as usize, 1));
+}
+
+/// A member that drops entries for lack of space still deletes what the others have trimmed.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn a_trim_frees_a_member_that_drops_entries() {
+    let mounts = Mounts::new();
+    let (cluster, _) = cluster(&mounts, 128).await;
+    let leader = cluster.leader().await;
+    let (member, spent) = (&cluster.members[leader], &cluster.members[(leader + 1) % 3]);
+    retain(&cluster, 64 * MIB).await;
+    for _ in 0..200 {
+        append(member, vec![b'x'; ENTRY].into()).await.unwrap();
+    }
+    length(spent).await;
+    let _filler = spend(spent).await;
+    let last = append(member, "dropped".into()).await.unwrap();
+    retain(&cluster, MIB).await;
+    until("it has space and catches up", || async {
+        let state = (spent.metric("synod_disk_full"), spent.metric("synod_last_index"));
+        if state == (0, last) { Ok(()) } else { Err(state) }
+    })
+    .await;
 }
 
 /// Someone else fills one of three disks to the last byte, the leader's or another: the other

@@ -6,6 +6,7 @@ use crate::messages::{Incoming, Outgoing, ViewId};
 use crate::row::Row;
 use crate::sessions::IdentityRefused;
 use crate::settings::SettingsError;
+use crate::space::{SpaceEvent, Volume};
 use crate::status::MemberState;
 use crate::storage::{Completed, WriteBatch};
 use crate::system::{CallRefused, Reply};
@@ -63,6 +64,8 @@ pub enum Input {
     /// The peers whose disks are too full for appends. Leadership is handed to them only if no other
     /// member can lead.
     FullDisks(BTreeSet<MemberId>),
+    /// This member's volume, at the start and whenever its level of free space or its size has changed.
+    Volume(Volume),
     /// A client's call, answered by [`Output::CallReply`].
     Call {
         /// Chosen by the driver, unique while this incarnation lives.
@@ -186,6 +189,12 @@ pub enum Refusal {
     /// Not appended: too many calls are waiting at this member.
     #[error("too many appends are waiting: slow down and try again")]
     Backpressure,
+    /// Not appended: the voters that are up and have disk space are no quorum.
+    #[error(
+        "too few members are up and have disk space: make the volume larger where it is full, trim the log, or start the \
+         members that are down"
+    )]
+    QuorumFull,
     /// Not appended: the call exceeds a limit.
     #[error(transparent)]
     Call(#[from] CallError),
@@ -398,6 +407,8 @@ pub enum Notice {
         /// The member that shall lead.
         to: MemberId,
     },
+    /// This leader has decided something because of full disks.
+    Space(SpaceEvent),
     /// A configuration was applied.
     Configured(Configuration),
     /// This member was removed, and its vote is no longer needed.

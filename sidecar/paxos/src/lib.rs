@@ -51,6 +51,7 @@ pub mod recovery;
 pub mod row;
 pub mod sessions;
 pub mod settings;
+pub mod space;
 pub mod status;
 pub mod storage;
 pub mod system;

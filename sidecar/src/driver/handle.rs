@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use synod_paxos::space::Volume;
 use synod_paxos::system::Reply;
 use synod_paxos::value::{Append, Checkpoint, Logged, Operation};
 use synod_paxos::{
@@ -68,7 +69,7 @@ pub(crate) enum Command {
     Cancel(RequestId),
     Damaged(Slot),
     DamagedSnapshot(Slot),
-    FullDisks(BTreeSet<MemberId>),
+    Space(Volume, BTreeSet<MemberId>),
     Status(oneshot::Sender<Report>),
     History(oneshot::Sender<History>),
     Application(oneshot::Sender<Application>),
@@ -399,9 +400,9 @@ impl Handle {
         self.tell(Command::DamagedSnapshot(slot));
     }
 
-    /// Reports which members' disks are too full for appends, so that leadership does not go there.
-    pub(crate) fn full_disks(&self, members: BTreeSet<MemberId>) {
-        self.tell(Command::FullDisks(members));
+    /// Reports this member's volume, and the peers whose disks are too full for appends.
+    pub(crate) fn space(&self, volume: Volume, full_peers: BTreeSet<MemberId>) {
+        self.tell(Command::Space(volume, full_peers));
     }
 
     /// Ends the driver; waiting requests are answered with [`Unanswered::Stopping`].

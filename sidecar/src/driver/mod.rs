@@ -339,7 +339,10 @@ impl Driver {
             }
             Command::Damaged(slot) => self.handle(Input::Damaged(slot)),
             Command::DamagedSnapshot(slot) => self.handle(Input::DamagedSnapshot(slot)),
-            Command::FullDisks(members) => self.handle(Input::FullDisks(members)),
+            Command::Space(volume, full_peers) => {
+                self.handle(Input::Volume(volume));
+                self.handle(Input::FullDisks(full_peers));
+            }
             Command::Status(reply) => drop(reply.send(self.report())),
             Command::History(reply) => drop(reply.send(self.history())),
             Command::RepeatOf(append, reply) => {

@@ -2,6 +2,7 @@
 
 use super::Fatal;
 use synod_paxos::Notice;
+use synod_paxos::space::SpaceEvent;
 
 /// Logs a notice. Returns an error if the member must not continue.
 pub(super) fn tell(notice: Notice) -> Result<(), Fatal> {
@@ -14,6 +15,14 @@ pub(super) fn tell(notice: Notice) -> Result<(), Fatal> {
             %to,
             "hands leadership over: appends wait for this member's disk, which is slower than those of the others"
         ),
+        Notice::Space(SpaceEvent::QuorumFull) => tracing::error!(
+            "appends are refused, because the voters that are up and have disk space are no quorum: make the full volumes \
+             larger, trim the log, or start or replace the members that are down"
+        ),
+        Notice::Space(SpaceEvent::QuorumHasSpace) => tracing::info!("a quorum has disk space again"),
+        Notice::Space(SpaceEvent::Transfer(to)) => {
+            tracing::warn!(%to, "this disk is full: handing leadership to a member with space");
+        }
         Notice::Configured(configuration) => tracing::info!(
             version = configuration.version,
             slot = configuration.slot.0,

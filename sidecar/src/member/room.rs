@@ -1,4 +1,4 @@
-//! What a member does about a full disk: it waits for space before it starts, and does not lead without it
+//! What a member does about a full disk: it waits for space before it starts, and reports its space to the core
 //! (docs: storage.md, "A full disk").
 
 use super::{Config, StartError, finish_recovery, open_disk, server};
@@ -11,16 +11,12 @@ use crate::shared::Shared;
 use crate::space::{self, Room, Space};
 use crate::storage::{Opened, StorageError, inodes};
 use crate::tls::Tls;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use synod_paxos::AdminCommand;
 use tokio::time::Instant;
 
 /// Pause between two checks of the free space: close to a bound, and otherwise.
 const SPACE_PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
-/// Longest time that a leadership transfer to a member with free space may take.
-const SPACE_PATIENCE: Duration = Duration::from_secs(5);
 /// Pause between two checks while a member waits for space.
 const WAITING_PAUSE: Duration = Duration::from_millis(250);
 /// Time after which a start is tried again although no more space is free: a quota does not show there.
@@ -115,35 +111,31 @@ async fn look(space: &Space) {
     }
 }
 
-/// Checks the disk's free space at intervals and follows what the peers report about theirs: if only the
-/// leader's disk is full, leadership moves to another member (docs: reliability.md, fault 11).
+/// Checks the disk's free space at intervals, passes it to the core with what the peers report about theirs, and
+/// publishes the core's decision on appends (docs: reliability.md, fault 11).
 pub(super) async fn watch(shared: Arc<Shared>) {
     let space = shared.space();
-    // A core that starts again knows nothing of it.
-    let mut told = (None, BTreeSet::new());
+    let mut reported = None;
     loop {
         look(space).await;
-        let is_far = space.keep_ballast() && space.is_far();
-        tokio::time::sleep(if is_far { SPACE_PAUSES.1 } else { SPACE_PAUSES.0 }).await;
-        let full = (Some(shared.identity().borrow().incarnation), space.full_peers());
-        if full != told {
-            shared.handle().full_disks(full.1.clone());
-            told = full;
-        }
-        if !space.has_to_be_judged() {
-            continue;
-        }
-        let Ok(report) = shared.handle().status().await else { continue };
-        let configuration = report.configuration.as_ref().map(|(configuration, _)| configuration);
-        let (Some(to), Some(cluster)) = (space.judge(&report.status, configuration), report.status.cluster)
-        else {
-            continue;
+        let (handle, volume, full_peers) = (shared.handle(), space.volume(), space.full_peers());
+        // A core that starts again knows nothing of it.
+        let core = {
+            let identity = shared.identity();
+            let identity = identity.borrow();
+            (identity.member, identity.incarnation)
         };
-        tracing::warn!(%to, "this disk is full: handing leadership to a member with space");
-        let command = AdminCommand::TransferLeader { cluster, to: Some(to) };
-        let deadline = Instant::now() + SPACE_PATIENCE;
-        if let Err(error) = shared.handle().admin(command, deadline).await {
-            tracing::info!(%error, "leadership was not handed over");
+        let current = Some((core, volume.room, volume.size, full_peers.clone()));
+        if current != reported {
+            handle.space(volume, full_peers);
+            reported = current;
+        }
+        let mut facts = handle.facts();
+        space.note_decision(facts.borrow_and_update().no_room);
+        let is_far = space.keep_ballast() && space.is_far();
+        tokio::select! {
+            () = tokio::time::sleep(if is_far { SPACE_PAUSES.1 } else { SPACE_PAUSES.0 }) => {}
+            Ok(()) = facts.changed() => {}
         }
     }
 }

@@ -58,11 +58,11 @@ pub fn not_active(state: &MemberState, why: &str) -> Failure {
 /// Too little disk space for appends.
 pub fn disk_full(why: NoRoom) -> Failure {
     let whose = match why {
-        NoRoom::Own => "the disk of this member is",
-        NoRoom::Leader => "the disk of the leader is",
-        NoRoom::Quorum => "the disks of too many members are",
+        NoRoom::Own => "this member",
+        NoRoom::Leader => "the leader",
+        NoRoom::Quorum => return refused(Reason::DiskFull, Refusal::QuorumFull),
     };
-    let message = format!("{whose} almost full: make the volume larger or trim the log");
+    let message = format!("the disk of {whose} is almost full: make the volume larger or trim the log");
     refused(Reason::DiskFull, message)
 }
 
@@ -122,6 +122,7 @@ pub fn refusal(refusal: &Refusal) -> Failure {
         Refusal::UnexpectedIndex { tail } => Failure { tail: Some(tail.0), ..plain(Reason::ExpectedIndex) },
         Refusal::Fenced { epoch } => Failure { fencing_epoch: Some(epoch.0), ..plain(Reason::Fenced) },
         Refusal::Backpressure => plain(Reason::Backpressure).retry_after(RETRY_BACKPRESSURE),
+        Refusal::QuorumFull => plain(Reason::DiskFull),
         Refusal::Call(error) => call(error),
         Refusal::Identity(error) => identity(error),
         Refusal::Settings(SettingsError::VersionMoved { .. }) => plain(Reason::VersionMoved),

@@ -118,11 +118,7 @@ async fn receive(
             tracing::debug!(%peer, to = %incoming.to, cluster = %incoming.cluster, "a message for somebody else is dropped");
             continue;
         }
-        let space = context.shared.space();
-        space.heard(peer, disk_full);
-        if space.sheds(&incoming.message) {
-            continue;
-        }
+        context.shared.space().heard(peer, disk_full);
         if !context.handle().deliver(incoming).await {
             return;
         }

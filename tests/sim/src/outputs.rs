@@ -334,7 +334,7 @@ impl World {
                 _ => Rule::SteppedDownOtherwise,
             },
             // Runs are too short to meet it by chance. `slow_disks` among the core's own tests has it.
-            Notice::DiskSlow { .. } => return,
+            Notice::DiskSlow { .. } | Notice::Space(_) => return,
             Notice::Configured(configuration) => {
                 let removed = configuration.removed.as_ref().map(|(member, _)| *member);
                 let leads = self.node(id).is_some_and(|n| n.role() == synod_paxos::status::Role::Leader);

@@ -64,6 +64,9 @@ pub struct Heartbeat {
     pub taken: Option<(Incarnation, u64)>,
     /// The highest counters that the leader has seen of each other member of the newest configuration.
     pub counters: Vec<(MemberId, Counters)>,
+    /// Whether the voters that are up and have disk space are no quorum. Then appends are rejected, and members with full
+    /// disks vote.
+    pub quorum_full: bool,
 }
 
 /// The answer to [`Heartbeat`]: the sender has promised no ballot above this one.

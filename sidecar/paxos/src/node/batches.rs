@@ -109,9 +109,9 @@ impl Node {
     pub(super) fn form_batch(&mut self, now: Instant, slot: Slot) -> Option<Bytes> {
         let (ballot, advance, mut calls) = self.take_calls(now)?;
         let fields = Fields::timed(self.next_entry_time());
-        // Calls may have waited since they were checked: a member may have been added, or the level may have
-        // changed.
-        for (origin, refusal) in self.above_the_level(now, &mut calls) {
+        // Calls may have waited since they were checked: a member may have been added, the level may have
+        // changed, or disks may have filled.
+        for (origin, refusal) in self.remove_rejected(now, &mut calls) {
             self.refuse_queued(origin, refusal);
         }
         let mut batch = Value::Batch { ballot, advance, fields, calls };
@@ -149,10 +149,16 @@ impl Node {
         Some(bytes)
     }
 
-    /// Removes the calls that may not be proposed at the log's format level.
-    fn above_the_level(&self, now: Instant, calls: &mut Vec<Call>) -> Vec<(Origin, Refusal)> {
+    /// Removes the calls that may not be proposed: those above the log's format level, and appends that no quorum has
+    /// space for.
+    fn remove_rejected(&self, now: Instant, calls: &mut Vec<Call>) -> Vec<(Origin, Refusal)> {
         let mut refused = Vec::new();
-        calls.retain(|call| match self.check_format_level(now, &call.operation) {
+        let check = |call: &Call| match self.shared.space.quorum_full && call.operation.as_append().is_some()
+        {
+            true => Some(Refusal::QuorumFull),
+            false => self.check_format_level(now, &call.operation),
+        };
+        calls.retain(|call| match check(call) {
             Some(refusal) => {
                 refused.push((call.origin, refusal));
                 false

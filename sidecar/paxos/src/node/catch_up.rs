@@ -253,6 +253,10 @@ impl Node {
                 gained = false;
                 break;
             }
+            if !self.has_room_to_learn(&row) {
+                gained = false;
+                break;
+            }
             if self.shared.disk.excess_states() > self.shared.bounds.learn_backlog {
                 // A small part can have many marks, each with a large snapshot. The rest is requested again.
                 break;
@@ -268,6 +272,7 @@ impl Node {
             }
             self.learn(row);
         }
+        self.note_peer_trimmed(trim_through);
         if healed {
             self.wanted.note_given(from);
             self.learn_more(now);

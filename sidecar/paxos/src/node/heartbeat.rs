@@ -99,6 +99,7 @@ impl Node {
                 return;
             }
             self.leave_slow_disk(now);
+            self.beat_space(now);
             self.send_heartbeats(now);
             self.send_retirements();
         }
@@ -123,6 +124,7 @@ impl Node {
         let timeout = self.shared.settings().timeout;
         let chain = self.chain_point_to_compare(now);
         let counters = self.member_counters();
+        let quorum_full = self.shared.space.quorum_full;
         let Some(proposer) = self.proposer.as_mut() else { return };
         proposer.sequence += 1;
         let (ballot, sequence) = (proposer.ballot, proposer.sequence);
@@ -146,6 +148,7 @@ impl Node {
                 source,
                 taken,
                 counters,
+                quorum_full,
             };
             self.shared.send(to, beat);
         }
@@ -168,6 +171,9 @@ impl Node {
         }
         self.catch_up.note_source(beat.source);
         self.hear(now, ballot, beat.has_quorum);
+        if self.election.leader == Some(ballot) {
+            self.shared.space.quorum_full = beat.quorum_full;
+        }
         self.appends.note_forwards_taken(&self.shared, ballot, beat.taken);
         self.note_chosen_by_leader(ballot, beat.chosen_through);
         if let Some(point) = beat.chain {

@@ -33,7 +33,8 @@ impl Node {
             Input::SnapshotRead { slot, state } => {
                 self.snapshots.handle_read(&mut self.shared, &mut self.pace, now, slot, state);
             }
-            Input::FullDisks(members) => self.shared.full_disks = members,
+            Input::FullDisks(members) => self.shared.space.full_peers = members,
+            Input::Volume(volume) => self.shared.space.note_volume(volume),
             Input::Call { request, operation } => self.handle_call(now, request, operation),
             Input::Cancel(request) => self.handle_cancel(request),
             Input::Read { request, consistency } => self.handle_read(now, request, consistency),
@@ -188,6 +189,7 @@ impl Node {
             | Input::Damaged(_)
             | Input::DamagedSnapshot(_)
             | Input::FullDisks(_)
+            | Input::Volume(_)
             | Input::SnapshotRead { .. }
             | Input::Cancel(_) => {}
         }

@@ -17,7 +17,7 @@ impl Node {
         if through <= self.shared.chosen_through {
             return;
         }
-        self.rows.note_chosen_through(ballot, through);
+        self.rows.note_chosen_through(ballot, through, self.shared.window());
         self.advance();
     }
 

@@ -350,7 +350,7 @@ impl Node {
             voters.filter(|m| which(*m) && self.can_take_over(*m) && self.shared.connected.contains(m));
         able.max_by_key(|m| {
             let progress = proposer.progress.get(m);
-            let has_space = !self.shared.full_disks.contains(m);
+            let has_space = !self.shared.space.full_peers.contains(m);
             (progress.is_some_and(|p| p.caught_up), has_space, progress.map(|p| p.chosen_through))
         })
     }

@@ -33,6 +33,7 @@
 //! | `divergence` | comparing chains |
 //! | `membership` | changes, retirement, hand-over |
 //! | `own_disk` | a leader that leaves its slow disk |
+//! | `space` | full disks: rejecting appends, and what a member without space stores |
 //! | `disk` | the persist-before-send gate |
 //! | `shared` | what all modules use: identity, applied state, outputs and writes |
 
@@ -66,6 +67,7 @@ mod retention;
 mod rows;
 mod shared;
 mod snapshots;
+mod space;
 mod successors;
 mod undecided;
 mod views;

@@ -82,7 +82,7 @@ impl Node {
             return;
         }
         let (ballot, mut faster) = (proposer.ballot, core::mem::take(&mut proposer.own_disk.faster));
-        faster.retain(|m| !proposer.own_disk.asked.contains(m) && !self.shared.full_disks.contains(m));
+        faster.retain(|m| !proposer.own_disk.asked.contains(m) && !self.shared.space.full_peers.contains(m));
         if let Some(to) = self.best_successor(|member| faster.contains(&member)) {
             if let Some(proposer) = self.proposer.as_mut() {
                 proposer.own_disk.asked.insert(to);

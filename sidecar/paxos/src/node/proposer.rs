@@ -224,6 +224,7 @@ impl Node {
         self.election.leader = Some(ballot);
         self.shared.output(crate::Output::LeaderChanged { leader: Some(ballot) });
         self.membership.note_leader(&mut self.shared, ballot.member);
+        self.beat_space(now);
         self.send_heartbeats(now);
     }
 

@@ -20,6 +20,10 @@ const PARTS: u64 = 8;
 const PARTS_OF_ALL: u64 = 3;
 /// Minimum distance between such marks, in bytes as [`weight`] counts them.
 const LEAST_APART: u64 = 64 << 20;
+/// On a small volume that distance is one part in this many of its size.
+const VOLUME_PARTS: u64 = 16;
+/// Approximate size that a slot adds to the log beside its entries, in bytes.
+const SLOT_BYTES: u64 = 128;
 /// Approximate size that an entry adds to the log beside its payload, in bytes.
 const ENTRY_BYTES: u64 = 32;
 /// Number of marks, and of empty batches in an idle log, over a retention by age. So an entry is deleted at
@@ -107,7 +111,8 @@ impl Holders<'_> {
 /// Approximate size of the log after a mark, in bytes.
 fn weight(system: &SystemState, mark: &Mark) -> u64 {
     let entries = system.last_index.0 - mark.index.0;
-    system.payload_bytes - mark.payload_bytes + entries * ENTRY_BYTES
+    let slots = system.applied.0 - mark.slot.0;
+    system.payload_bytes - mark.payload_bytes + entries * ENTRY_BYTES + slots * SLOT_BYTES
 }
 
 /// Whether the log after `mark` exceeds `times` its retention.
@@ -121,19 +126,28 @@ fn is_beyond(system: &SystemState, mark: &Mark, times: u64) -> bool {
         })
 }
 
-fn is_mark_due(system: &SystemState) -> bool {
-    if system.marks.len() >= crate::limits::MARKS / 2 {
+/// Whether a mark is due. `volume` is the size of the leader's volume in bytes, or 0 if that is unknown.
+///
+/// Marks by retention stop at half of the limit, if the trim is held back. The other half is for marks by size: each is half
+/// as far again from the start of the log as the one before, so they last until the log is far larger than its volume
+/// (docs: decisions/0108).
+fn is_mark_due(system: &SystemState, volume: u64) -> bool {
+    let many = system.marks.len() >= crate::limits::MARKS / 2;
+    if system.marks.len() >= crate::limits::MARKS || many && planted!(MarksUsedUp) {
         return false;
     }
     let last = system.marks.last().copied().unwrap_or(system.trim);
-    if system.last_index == last.index {
+    let least = if volume == 0 { LEAST_APART } else { LEAST_APART.min(volume / VOLUME_PARTS) };
+    if weight(system, &last) >= least.max(weight(system, &system.trim) / PARTS_OF_ALL) {
+        return true;
+    }
+    if many || system.last_index == last.index {
         return false;
     }
     let Retention { entries, bytes, age } = system.settings.retention;
     entries.is_some_and(|n| system.last_index.0 - last.index.0 >= (n / PARTS).max(1))
         || bytes.is_some_and(|n| system.payload_bytes - last.payload_bytes >= (n / PARTS).max(1))
         || age.is_some_and(|n| system.log_time.saturating_sub(last.log_time) >= n / AGE_PARTS)
-        || weight(system, &last) >= LEAST_APART.max(weight(system, &system.trim) / PARTS_OF_ALL)
 }
 
 impl Proposer {
@@ -176,7 +190,7 @@ impl Node {
         let holders =
             Holders { progress: &proposer.progress, own_snapshot: self.snapshots.durable_through() };
         let due = holders.due_trim(&self.shared).map(|mark| Value::Trim { through: mark.slot });
-        let due = due.or_else(|| is_mark_due(system).then_some(Value::Mark));
+        let due = due.or_else(|| is_mark_due(system, self.shared.space.size).then_some(Value::Mark));
         proposer.housekeeping.due = due.or_else(|| proposer.due_stamp(now, system));
     }
 }

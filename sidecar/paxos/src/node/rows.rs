@@ -106,9 +106,10 @@ impl Rows {
     }
 
     /// Records that the leader under `ballot` knows every slot up to `through` to be chosen. A value is known to
-    /// be the chosen one only if its row has *exactly* that ballot.
-    pub(super) fn note_chosen_through(&mut self, ballot: Ballot, through: Slot) {
-        for (_, row) in self.rows.range_mut(..=through) {
+    /// be the chosen one only if its row has *exactly* that ballot. Only the first `window` rows are visited: a member
+    /// without space may hold many more, far beyond those that it can apply.
+    pub(super) fn note_chosen_through(&mut self, ballot: Ballot, through: Slot, window: u64) {
+        for (_, row) in self.rows.range_mut(..=through).take(usize::try_from(window).unwrap_or(usize::MAX)) {
             if row.ballot == ballot || planted!(InferenceAtLeast) && row.ballot <= ballot {
                 row.chosen = true;
             }

@@ -4,6 +4,7 @@
 use super::chains::Chains;
 use super::disk::Disk;
 use super::random::Random;
+use super::space::Space;
 use crate::codec::DecodeError;
 use crate::io::{Notice, Output};
 use crate::limits::Bounds;
@@ -22,8 +23,7 @@ pub(super) struct Shared {
     /// The cluster that this member belongs to, or joins.
     pub(super) cluster: Option<ClusterId>,
     pub(super) connected: BTreeSet<MemberId>,
-    /// Members whose disks are too full for appends.
-    pub(super) full_disks: BTreeSet<MemberId>,
+    pub(super) space: Space,
 
     /// The replicated state; `None` before a genesis is known.
     pub(super) system: Option<SystemState>,
@@ -58,7 +58,7 @@ impl Shared {
             incarnation: disk.incarnation,
             cluster: founded.or(disk.joined.map(|(cluster, _)| cluster)),
             connected: BTreeSet::new(),
-            full_disks: BTreeSet::new(),
+            space: Space::default(),
             chosen_through: system.as_ref().map_or(Slot(0), |s| s.applied),
             trim_through: disk.trim_through,
             chains: Chains::default(),

@@ -194,6 +194,7 @@ mod tests {
             chosen_through: 7,
             has_quorum: true,
             taken: Some(peer::ForwardsTaken { incarnation: 3, through: 8 }),
+            quorum_full: true,
             ..Default::default()
         };
         let incoming = decode(envelope(Some(Wire::Heartbeat(beat)))).unwrap();
@@ -213,6 +214,7 @@ mod tests {
             source: None,
             taken: Some((Incarnation(3), 8)),
             counters: Vec::new(),
+            quorum_full: true,
         };
         assert_eq!(incoming.message, Message::Heartbeat(expected));
     }

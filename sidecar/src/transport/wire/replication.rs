@@ -81,6 +81,7 @@ impl OnWire for Heartbeat {
                 .iter()
                 .map(|(member, counters)| counters_out(*member, *counters))
                 .collect(),
+            quorum_full: self.quorum_full,
         }
     }
 
@@ -95,6 +96,7 @@ impl OnWire for Heartbeat {
             source: m.source.map(MemberId),
             taken: m.taken.map(taken).transpose()?,
             counters: m.counters.iter().map(gossip).collect::<Result<_, _>>()?,
+            quorum_full: m.quorum_full,
         })
     }
 }

@@ -134,6 +134,9 @@ impl Appends {
             ForwardOutcome::SessionOpened(session) => Ok(Reply::SessionOpened(session)),
             ForwardOutcome::UnexpectedIndex { tail } => Err(Refusal::UnexpectedIndex { tail }),
             ForwardOutcome::Refused(_) if ballot != under => return,
+            ForwardOutcome::Refused(_) if leader == Some(ballot) && shared.space.quorum_full => {
+                Err(Refusal::QuorumFull)
+            }
             // The leader's queue is full: the call was not proposed.
             ForwardOutcome::Refused(_) if leader == Some(ballot) => Err(Refusal::Backpressure),
             // The call was not proposed, so it waits for the next leader.

@@ -1,0 +1,182 @@
+//! A member without space drops entries only while the quorum can do without it (docs: storage.md, "A full disk").
+
+use super::append;
+use crate::common::lab::{CLUSTER, Lab, m};
+use std::time::Duration;
+use synod_paxos::configuration::Change;
+use synod_paxos::space::{NoRoom, Room, SpaceEvent, Volume};
+use synod_paxos::status::Role;
+use synod_paxos::value::Operation;
+use synod_paxos::{AdminCommand, Index, Input, Notice, Output, Refusal, Reply, RequestId};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn with_leader(members: u64) -> Lab {
+    let mut lab = Lab::new(members, |_, _| {});
+    lab.campaign(1);
+    lab.settle();
+    lab.quiet(2 * SECOND);
+    assert_eq!(lab.status(1).role, Role::Leader);
+    lab
+}
+
+/// Sets the free space of the members in `which`, and tells the others. All volumes have 64 KiB.
+fn set_space(lab: &mut Lab, which: &[u64], room: Room, free: u64) {
+    for n in lab.running() {
+        let (room, free) = if which.contains(&n) { (room, free) } else { (Room::Plenty, 1 << 16) };
+        lab.input(n, Input::Volume(Volume { room, free, size: 1 << 16 }));
+    }
+    for n in lab.running() {
+        let full = which.iter().filter(|other| **other != n && room >= Room::Full);
+        lab.input(n, Input::FullDisks(full.map(|other| m(*other)).collect()));
+    }
+}
+
+fn append_each(lab: &mut Lab, requests: std::ops::Range<u64>) {
+    for request in requests {
+        lab.input(1, append(request, None, "x"));
+        lab.settle();
+        lab.quiet(SECOND / 10);
+        lab.log.clear();
+    }
+}
+
+fn response(lab: &mut Lab, n: u64, to: u64) -> Option<Result<Reply, Refusal>> {
+    lab.seat(n).other.iter().find_map(|output| match output {
+        Output::CallReply { request, outcome } if request.0 == to => Some(outcome.clone()),
+        _ => None,
+    })
+}
+
+fn retain_one_entry(lab: &mut Lab) {
+    let mut settings = lab.status(1).settings.unwrap();
+    settings.retention.entries = Some(1);
+    let operation = Operation::ChangeSettings { expected_version: settings.version, settings };
+    lab.input(1, Input::Call { request: RequestId(9_000), operation });
+    lab.quiet(5 * SECOND);
+    assert!(matches!(response(lab, 1, 9_000), Some(Ok(_))), "the settings are changed");
+}
+
+#[test]
+fn spent_member_stores_no_entries_while_a_quorum_has_space() {
+    let mut lab = with_leader(3);
+    set_space(&mut lab, &[3], Room::Spent, 1 << 20);
+    append_each(&mut lab, 0..50);
+    assert_eq!([1, 2, 3].map(|n| lab.status(n).last_index.0), [50, 50, 0]);
+    assert!(lab.seat(3).disk.rows.len() < 10, "only marks are stored");
+    assert_eq!([1, 2, 3].map(|n| lab.seat(n).node.no_room()), [None, None, Some(NoRoom::Own)]);
+    set_space(&mut lab, &[], Room::Plenty, 0);
+    lab.quiet(SECOND);
+    assert_eq!(lab.status(3).last_index.0, 50);
+}
+
+/// The spent member is up to date, or further behind than its window.
+#[test]
+fn repair_is_possible_with_one_member_spent_and_one_down() {
+    for behind in [0, 300] {
+        let mut lab = with_leader(3);
+        set_space(&mut lab, &[3], Room::Spent, 0);
+        append_each(&mut lab, 0..behind);
+        lab.crash(2);
+        lab.input(1, append(1_000, None, "in flight"));
+        lab.quiet(SECOND);
+        assert!(matches!(response(&mut lab, 1, 1_000), Some(Ok(_))), "{behind} behind");
+        assert_eq!(lab.seat(1).node.no_room(), Some(NoRoom::Quorum));
+        let is_logged = |o: &Output| matches!(o, Output::Notice(Notice::Space(SpaceEvent::QuorumFull)));
+        assert_eq!(lab.seat(1).other.iter().filter(|o| is_logged(o)).count(), 1);
+        lab.input(1, append(1_001, None, "rejected"));
+        assert_eq!(response(&mut lab, 1, 1_001), Some(Err(Refusal::QuorumFull)));
+        retain_one_entry(&mut lab);
+        let change = Change::Remove { member: m(2) };
+        lab.admin(
+            1,
+            AdminCommand::Change { cluster: CLUSTER, expected_version: 1, operation: [1; 16], change },
+        );
+        lab.quiet(SECOND);
+        lab.crash(1);
+        lab.restart(1);
+        lab.quiet(10 * SECOND);
+        assert!([1, 3].iter().any(|n| lab.status(*n).role == Role::Leader), "{behind} behind");
+        let system = lab.seat(1).node.system().unwrap();
+        assert_eq!(system.configurations.at(system.applied).version, 2);
+        set_space(&mut lab, &[], Room::Plenty, 0);
+        lab.quiet(5 * SECOND);
+        assert_eq!(lab.seat(1).node.no_room(), None);
+        assert_eq!(lab.status(3).chain, lab.status(1).chain);
+    }
+}
+
+/// A voter with a hung disk responds to heartbeats, so nothing but the stalled proposal shows that it is missing.
+#[test]
+fn spent_member_votes_for_a_proposal_that_stalls() {
+    let mut lab = with_leader(3);
+    set_space(&mut lab, &[3], Room::Spent, 0);
+    lab.input(1, append(1, None, "x"));
+    for _ in 0..40 {
+        lab.pass(SECOND / 10);
+        while {
+            [1, 3].into_iter().for_each(|n| lab.sync(n));
+            lab.deliver(|_| true)
+        } {}
+    }
+    assert!(matches!(response(&mut lab, 1, 1), Some(Ok(_))));
+    assert_eq!(lab.seat(1).node.no_room(), Some(NoRoom::Quorum));
+}
+
+/// Followers exchange no messages, so each knows only of its own disk and the leader's.
+#[test]
+fn followers_learn_from_the_leader_that_no_quorum_has_space() {
+    let mut lab = with_leader(5);
+    set_space(&mut lab, &[3, 4, 5], Room::Spent, 0);
+    (2..=5).for_each(|n| lab.input(n, Input::FullDisks([].into())));
+    lab.quiet(SECOND / 2);
+    assert_eq!(lab.seat(2).node.no_room(), Some(NoRoom::Quorum));
+    lab.input(2, append(1, None, "x"));
+    lab.settle();
+    assert_eq!(response(&mut lab, 2, 1), Some(Err(Refusal::QuorumFull)));
+    set_space(&mut lab, &[4, 5], Room::Spent, 0);
+    lab.input(2, Input::FullDisks([m(3), m(4), m(5)].into()));
+    lab.quiet(SECOND / 2);
+    assert_eq!(lab.seat(2).node.no_room(), None, "an outdated report of a follower decides nothing");
+}
+
+/// The trim comes after an entry that the spent member has dropped.
+#[test]
+fn spent_member_trims_without_catching_up() {
+    let mut lab = with_leader(3);
+    set_space(&mut lab, &[], Room::Plenty, 0);
+    append_each(&mut lab, 0..60);
+    set_space(&mut lab, &[3], Room::Spent, 0);
+    append_each(&mut lab, 60..61);
+    retain_one_entry(&mut lab);
+    let first = lab.status(1).first_index;
+    assert!(first > Index(30), "{first:?}");
+    assert_eq!((lab.status(3).first_index, lab.status(3).last_index), (first, Index(60)));
+    assert_eq!(lab.status(1).trim_through, lab.seat(3).disk.trim_through);
+    lab.crash(3);
+    lab.restart(3);
+    lab.quiet(2 * SECOND);
+    assert_eq!(lab.status(3).chain, lab.status(1).chain);
+}
+
+#[test]
+fn needed_member_catches_up_within_a_quarter_of_its_free_space() {
+    for (free, expected) in [(1 << 20, 20..=20), (8 << 10, 1..=8)] {
+        let mut lab = with_leader(3);
+        set_space(&mut lab, &[3], Room::Spent, free);
+        append_each(&mut lab, 0..20);
+        lab.crash(2);
+        lab.quiet(5 * SECOND);
+        let applied = lab.status(3).last_index.0;
+        assert!(expected.contains(&applied), "{applied} entries with {free} bytes free");
+    }
+}
+
+#[test]
+fn full_leader_transfers_leadership_to_a_member_with_space() {
+    let mut lab = with_leader(5);
+    set_space(&mut lab, &[1, 5], Room::Full, 0);
+    lab.quiet(SECOND);
+    assert!((2..=4).any(|n| lab.status(n).role == Role::Leader));
+    assert_eq!(lab.seat(2).node.no_room(), None);
+}

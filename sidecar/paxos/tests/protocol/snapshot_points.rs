@@ -1,0 +1,61 @@
+//! However long the trim was held back, the log has a snapshot point to trim to (docs: storage.md, "A full disk").
+
+use super::snapshots::{beat, fill, trimming};
+use crate::common::lab::Lab;
+use bytes::Bytes;
+use synod_paxos::space::{Room, Volume};
+use synod_paxos::value::{Append, Operation};
+use synod_paxos::{Index, Input, RequestId, limits};
+
+fn submit(lab: &mut Lab, request: u64, operation: Operation) {
+    lab.input(1, Input::Call { request: RequestId(request), operation });
+    lab.settle();
+    beat(lab, None);
+    lab.log.clear();
+}
+
+/// Nothing is appended after the consumer is removed, as on a full disk.
+#[test]
+fn removing_a_forgotten_consumer_frees_the_log() {
+    let mut lab = trimming();
+    lab.input(1, Input::Volume(Volume { room: Room::Plenty, free: 1 << 20, size: 1 << 20 }));
+    submit(&mut lab, 0, Operation::SetCursor { name: "forgotten".into(), index: Index(0) });
+    fill(&mut lab, 1..100, None);
+    assert_eq!(lab.status(1).marks, limits::MARKS / 2);
+    let large = Bytes::from(vec![7; 2 << 10]);
+    (100..200).for_each(|n| submit(&mut lab, n, Operation::Append(Append::plain(vec![large.clone()]))));
+    assert_eq!(lab.status(1).first_index, Index(1));
+    submit(&mut lab, 200, Operation::RemoveCursor { name: "forgotten".into() });
+    (0..5).for_each(|_| beat(&mut lab, None));
+    for n in 1..=3 {
+        let status = lab.status(n);
+        let retained = status.last_index.0 + 1 - status.first_index.0;
+        assert!((4..=64).contains(&retained), "member {n} retains {retained} entries of 2 KiB");
+    }
+}
+
+/// Returns members without a retention, on volumes of `size` bytes.
+fn on_volumes_of(size: u64) -> Lab {
+    let mut lab = Lab::new(3, |_, _| {});
+    lab.campaign(1);
+    lab.settle();
+    lab.input(1, Input::Volume(Volume { room: Room::Plenty, free: size, size }));
+    lab
+}
+
+#[test]
+fn small_volume_has_snapshot_points() {
+    let mut lab = on_volumes_of(128 << 10);
+    let large = Bytes::from(vec![7; 2 << 10]);
+    (0..40).for_each(|n| submit(&mut lab, n, Operation::Append(Append::plain(vec![large.clone()]))));
+    let marks = &lab.seat(1).node.system().unwrap().marks;
+    assert!(marks.len() < 10 && marks.last().unwrap().index >= Index(26), "{marks:?}");
+}
+
+/// Consumers and sessions fill the log, too. A retention by age deletes their slots once it has a point to trim to.
+#[test]
+fn slots_without_entries_get_snapshot_points() {
+    let mut lab = on_volumes_of(64 << 10);
+    (0..100).for_each(|n| submit(&mut lab, n, Operation::SetCursor { name: "idle".into(), index: Index(0) }));
+    assert!(lab.status(1).marks > 0);
+}
