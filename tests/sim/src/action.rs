@@ -232,6 +232,13 @@ pub enum Action {
         /// The member.
         member: u64,
     },
+    /// Something happens to a member's free space.
+    Space {
+        /// The member.
+        member: u64,
+        /// What happens.
+        action: crate::world::space::SpaceAction,
+    },
     /// A clock jumps forward.
     Jump {
         /// The member.

@@ -313,6 +313,7 @@ impl World {
                 IdentityRefused::TooManySessions => Rule::SessionsFull,
                 _ => Rule::SessionGone,
             },
+            Outcome::Refused(Refusal::QuorumFull) => Rule::AppendDiskFull,
             Outcome::Refused(Refusal::Cursor(_)) => Rule::CursorRefused,
             Outcome::Refused(_) => Rule::AppendNoLeader,
             Outcome::Unknown => Rule::AppendUnknown,

@@ -162,6 +162,14 @@ kinds! {
         AppendUnknown = "append_outcome_unknown",
         /// An append was refused before it reached the core, because the member's disk was full.
         AppendDiskFull = "append_refused_disk_full",
+        /// Full disks: a leader found that the voters that are up and have space are no quorum.
+        QuorumFull = "no_quorum_with_space",
+        /// Full disks: a leader with a full disk began to transfer leadership.
+        FullLeaderLeaves = "full_leader_transfers",
+        /// Full disks: a member without space took a trim from a peer.
+        TrimFromPeer = "trim_taken_from_a_peer",
+        /// Full disks: progress was required while a voter was away.
+        RepairWithoutAVoter = "repair_without_a_voter",
         /// Snapshots: a snapshot was installed in place of the log up to it.
         Installed = "snapshot_installed",
         /// Snapshots: a snapshot was fetched in more than one part.

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use synod_sim::action::Step;
 use synod_sim::director::FILES;
+use synod_sim::director::space::SMALL_VOLUMES;
 use synod_sim::explain;
 use synod_sim::oracle::Violation;
 use synod_sim::progress::Progress;
@@ -91,6 +92,9 @@ struct Sweep {
     /// Run only seeds whose members use the real storage engine: one of twenty.
     #[arg(long)]
     files: bool,
+    /// Run only seeds whose volumes may fill: one of seven.
+    #[arg(long)]
+    small_volumes: bool,
     /// Minimum number of client operations per seed.
     #[arg(long, default_value_t = Effort::default().operations)]
     operations: u64,
@@ -117,6 +121,7 @@ pub(crate) fn main() -> anyhow::Result<()> {
 fn sweep_seeds(arguments: &Sweep) -> anyhow::Result<()> {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let step = if arguments.files { FILES } else { 1 };
+    let step = if arguments.small_volumes { step * SMALL_VOLUMES } else { step };
     let seeds = Seeds {
         first: arguments.first.next_multiple_of(step),
         step,

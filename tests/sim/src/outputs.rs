@@ -7,6 +7,7 @@ use crate::member::AskedRead;
 use crate::oracle::{Outcome, Violation, violation};
 use crate::world::{Effect, World};
 use synod_paxos::messages::{Learned, Message, Promise, SnapshotRequest, Welcome};
+use synod_paxos::space::SpaceEvent;
 use synod_paxos::status::MemberState;
 use synod_paxos::value::Value;
 use synod_paxos::{Applied, MemberId, Node, Notice, Output, Refusal, Reply, Slot, Write};
@@ -135,7 +136,7 @@ impl World {
                 self.trace.line(self.now, || format!("{id:?} trims to {slot:?}, {index:?}"));
                 self.coverage.rule(Rule::Trimmed);
                 let newest = self.node(id).and_then(|n| n.system()?.checkpoints.last().copied());
-                if newest.is_some_and(|checkpoint| checkpoint.index < index) {
+                if self.check_trim_source(id, slot)? && newest.is_some_and(|saved| saved.index < index) {
                     let evidence = format!("trimmed to {index:?}, saved is {newest:?}");
                     return violation("checkpoints hold back the trim", evidence);
                 }
@@ -241,6 +242,9 @@ impl World {
                 }
             }
         }
+        if !applied.entries.is_empty() {
+            self.volumes.note_entries(applied.slot);
+        }
         self.oracle.applied(id, applied)?;
         if self.chosen.value(applied.slot).is_none() {
             self.count_value(id, applied)?;
@@ -334,7 +338,9 @@ impl World {
                 _ => Rule::SteppedDownOtherwise,
             },
             // Runs are too short to meet it by chance. `slow_disks` among the core's own tests has it.
-            Notice::DiskSlow { .. } | Notice::Space(_) => return,
+            Notice::DiskSlow { .. } => return,
+            Notice::Space(SpaceEvent::QuorumFull | SpaceEvent::QuorumHasSpace) => Rule::QuorumFull,
+            Notice::Space(SpaceEvent::Transfer(_)) => Rule::FullLeaderLeaves,
             Notice::Configured(configuration) => {
                 let removed = configuration.removed.as_ref().map(|(member, _)| *member);
                 let leads = self.node(id).is_some_and(|n| n.role() == synod_paxos::status::Role::Leader);

@@ -117,6 +117,7 @@ fn perform(world: &mut World, pool: &mut Pool, action: &Action) -> Result<bool, 
         Action::DamageWal { member, damage, chance } => Ok(world.damage_wal(id(member), *damage, *chance)),
         Action::StartCopy { member, seed } => Ok(world.start_copy(id(member), *seed)),
         Action::Diverge { member } => Ok(world.diverge(id(member))),
+        Action::Space { member, action } => world.space(id(member), action),
         Action::Jump { member, by } => world.jump(id(member), *by),
         Action::Note { text, .. } => {
             world.trace.line(world.now, || format!("-- {text}"));

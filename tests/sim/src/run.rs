@@ -82,7 +82,7 @@ const LOOK: Duration = Duration::from_millis(20);
 /// Runs one seed. A failed assertion of the core counts as a violation.
 pub fn run(seed: u64, effort: Effort, keep: Keep) -> Outcome {
     let mut random = Random::new(seed);
-    let swarm = Swarm::draw(&mut random);
+    let swarm = Swarm::draw(&mut random).with_random_volumes(seed);
     run_kind(seed, swarm, random, effort, keep)
 }
 
@@ -174,6 +174,7 @@ fn live(director: &mut Director, effort: Effort) -> Result<(), Violation> {
 /// Heals everything, then requires that every operation is answered and all members agree.
 fn settle(director: &mut Director) -> Result<(), Violation> {
     director.heal()?;
+    director.check_space_liveness()?;
     let until = director.world.now + u64::try_from(REST.as_nanos()).unwrap_or(u64::MAX);
     while !director.is_at_rest() {
         if director.world.now > until {

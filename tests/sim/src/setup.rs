@@ -21,6 +21,9 @@ pub struct Setup {
     /// Number of bytes added to every entry.
     #[serde(default)]
     pub padding: usize,
+    /// Size of each volume in bytes; `None` if they never fill.
+    #[serde(default)]
+    pub volume: Option<u64>,
     /// Divisor of the members' byte limits.
     #[serde(default = "one")]
     pub divisor: usize,

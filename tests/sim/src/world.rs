@@ -5,6 +5,7 @@
 //! as [`Effect`]s.
 
 mod disks;
+pub mod space;
 
 use crate::action::{self, Command};
 use crate::client::Client;
@@ -92,6 +93,7 @@ pub struct World {
     pub(crate) bounds: Bounds,
     /// Whether disks use the real storage engine.
     files: bool,
+    pub(crate) volumes: space::Volumes,
     pub(crate) agreement: Agreement,
     pub(crate) chosen: Chosen,
     pub(crate) counters: Counters,
@@ -127,6 +129,7 @@ impl World {
             padding: setup.padding,
             bounds: Bounds::divided(setup.divisor),
             files: setup.files,
+            volumes: space::Volumes::new(setup.volume),
             agreement: Agreement::default(),
             chosen: Chosen::default(),
             counters: Counters::default(),
@@ -348,6 +351,7 @@ impl World {
         let (from, message) = (incoming.from, &incoming.message);
         self.hearing.delivered(incoming.to, message);
         self.trims.delivered(from, message);
+        self.volumes.delivered(from, incoming.to);
         self.proposals.delivered(from, incoming.to, message);
         let Some(node) = self.node(incoming.to).filter(|n| !n.is_stale(from, incoming.counters, message))
         else {

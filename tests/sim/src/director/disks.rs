@@ -61,6 +61,9 @@ impl Director {
     }
 
     pub(super) fn fill_disk(&mut self, victim: MemberId) -> Result<(), Violation> {
+        if let Some(options) = self.swarm.space {
+            return self.fill_volume(victim, options);
+        }
         let lasting = self.random.between(self.swarm.timeout / 5, self.swarm.lasting);
         self.condition(victim).full = true;
         self.world.coverage.fault(DiskFault::Full);

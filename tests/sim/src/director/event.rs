@@ -35,6 +35,7 @@ pub(crate) enum Event {
     Mend(Vec<Link>),
     Clear,
     DiskInOrder(MemberId),
+    Space(super::space::SpaceEvent),
     Operate,
     /// A fault for this member; chosen at random if `None`.
     Strike(MemberId, Option<Trouble>),

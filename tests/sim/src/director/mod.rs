@@ -11,6 +11,7 @@ mod links;
 pub mod network;
 mod operator;
 mod recorder;
+pub mod space;
 pub mod swarm;
 mod trouble;
 mod wal;
@@ -126,6 +127,7 @@ impl Director {
             },
             clients: swarm.clients + swarm.watchers,
             padding: swarm.padding,
+            volume: swarm.space.map(|space| space.size),
             divisor: if swarm.padding > 0 { DIVISOR } else { 1 },
             files: seed.is_multiple_of(FILES),
         };
@@ -153,6 +155,9 @@ impl Director {
             rotten: None,
         };
         director.draw_identities();
+        if director.swarm.space.is_some() {
+            director.schedule(Duration::ZERO, Event::Space(space::SpaceEvent::Measure));
+        }
         for id in director.setup.founders.clone() {
             director.add(MemberId(id))?;
             director.start(MemberId(id))?;
@@ -301,6 +306,7 @@ impl Director {
                 *self.condition(member) = Condition { paused_until, ..Condition::default() };
                 Ok(())
             }
+            Event::Space(event) => self.space_event(&event),
             Event::Operate => self.operate_and_go_on(),
             Event::Strike(victim, trouble) => self.strike_at(victim, trouble),
             Event::Release(links) => {

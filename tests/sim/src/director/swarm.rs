@@ -124,6 +124,8 @@ pub struct Swarm {
     /// Number of bytes added to every entry. If it is not 0, the members' byte limits are reduced in the same
     /// proportion as the entries.
     pub padding: usize,
+    /// Small volumes and what fills them; `None` if volumes never fill.
+    pub space: Option<super::space::SpaceOptions>,
     /// Bytes of values that a link carries per second, until everything is repaired; `None` for no limit.
     pub rate: Option<u64>,
     /// The initial format level of the log. With an older one, the founders run an older version until they
@@ -222,6 +224,7 @@ impl Swarm {
             checkpoints: one_of(random, &[0, 0, 20]),
             deletes: one_of(random, &[700, 700, 100]),
             padding,
+            space: None,
             rate,
             format_level,
             drift: random.chance(500),
@@ -282,6 +285,7 @@ impl Swarm {
             checkpoints: 0,
             deletes: 700,
             padding: 0,
+            space: None,
             rate: None,
             format_level: Settings::FORMAT_LEVEL,
             drift: false,

@@ -1,0 +1,247 @@
+//! Full disks and forgotten consumers, and the liveness properties that go with them (docs: reliability.md, fault 11).
+//!
+//! The properties are checked when all other faults have ended, on the disks as chance has left them:
+//!
+//! 1. While a quorum is up, requests other than appends are chosen, whichever disks are full. The same holds with one more
+//!    voter down, or with its disk hung.
+//! 2. Every member carries out a chosen trim, with or without space.
+//! 3. Once no consumer and no retention holds the log back, at least half of every volume is free of old entries, although
+//!    nothing more is appended.
+
+use super::swarm::{Swarm, Trouble};
+use super::{Director, Event};
+use crate::action::Action;
+use crate::coverage::Rule;
+use crate::disk_faults::DiskFault;
+use crate::oracle::{Violation, violation};
+use crate::random::{Random, nanos};
+use crate::world::space::SpaceAction;
+use std::time::Duration;
+use synod_paxos::status::MemberState;
+use synod_paxos::{MemberId, SystemState};
+
+/// One seed in this many has small volumes, unless its entries are padded.
+pub const SMALL_VOLUMES: u64 = 7;
+/// Simulated time within which each property must hold.
+const DEADLINE: Duration = Duration::from_secs(60);
+/// The name of the consumer that is never advanced.
+const FORGOTTEN: &str = "forgotten";
+
+/// The swarm options of a run whose volumes can fill.
+#[derive(Clone, Copy, Debug)]
+pub struct SpaceOptions {
+    /// Size of each volume, in bytes.
+    pub size: u64,
+    /// Whether a consumer is registered and never advanced.
+    pub forgotten_consumer: bool,
+    /// Permille of other programs' files that stay until the end of the run.
+    pub lasting_files: u64,
+}
+
+/// A scheduled event that concerns volumes.
+#[derive(Debug)]
+pub(crate) enum SpaceEvent {
+    /// All members measure their free space.
+    Measure,
+    /// Another program deletes its file from this member's volume.
+    Free(MemberId),
+}
+
+impl Swarm {
+    /// Gives the runs of some seeds small volumes.
+    #[must_use]
+    pub fn with_random_volumes(mut self, seed: u64) -> Swarm {
+        if self.padding > 0 || !seed.is_multiple_of(SMALL_VOLUMES) {
+            return self;
+        }
+        let mut random = Random::new(!seed);
+        let size = (32 + 16 * random.below(3)) << 10;
+        let (forgotten_consumer, lasting_files) = (random.chance(500), 250 * random.below(3));
+        self.space = Some(SpaceOptions { size, forgotten_consumer, lasting_files });
+        self.weights[Trouble::FullDisk as usize] = 2 * random.below(3);
+        // Snapshots would spread a state that differs.
+        self.weights[Trouble::Diverge as usize] = 0;
+        // The sidecar saves no checkpoint on a full disk, so an old one is a cause that cannot be removed.
+        self.checkpoints = 0;
+        // Marks are decided once per heartbeat interval. No real volume fills within a few of them.
+        self.think = self.think.max(self.heartbeat * 4);
+        self.reads = 100;
+        if forgotten_consumer {
+            // A consumer holds back only what a retention would delete.
+            self.retention = self.retention.or(Some(8));
+        }
+        self
+    }
+}
+
+impl Director {
+    fn space_action(&mut self, member: MemberId, action: SpaceAction) -> Result<(), Violation> {
+        self.record(|| Action::Space { member: member.0, action: action.clone() });
+        self.world.space(member, &action)?;
+        self.absorb();
+        Ok(())
+    }
+
+    /// Sends an administrator's request to the leader, if there is one.
+    fn request(&mut self, action: impl FnOnce(u64) -> SpaceAction) -> Result<(), Violation> {
+        let Some(leader) = self.serving_leader().filter(|id| !self.is_paused(*id)) else { return Ok(()) };
+        let request = self.new_request();
+        self.space_action(leader, action(request.0))
+    }
+
+    fn is_paused(&self, id: MemberId) -> bool {
+        self.conditions.get(&id).is_some_and(|condition| condition.paused_until > self.world.now)
+    }
+
+    fn leader_state(&self) -> Option<&SystemState> {
+        self.world.node(self.serving_leader()?)?.system()
+    }
+
+    pub(super) fn space_event(&mut self, event: &SpaceEvent) -> Result<(), Violation> {
+        let Some(options) = self.swarm.space else { return Ok(()) };
+        if let SpaceEvent::Free(member) = event {
+            return if self.settling { Ok(()) } else { self.space_action(*member, SpaceAction::Fill(0)) };
+        }
+        self.schedule(self.swarm.heartbeat, Event::Space(SpaceEvent::Measure));
+        for id in self.world.running() {
+            if !self.is_paused(id) {
+                self.space_action(id, SpaceAction::Measure)?;
+            }
+        }
+        let is_missing = self.leader_state().is_some_and(|system| !system.cursors.contains_key(FORGOTTEN));
+        if options.forgotten_consumer && is_missing && !self.settling {
+            self.request(|request| SpaceAction::AddConsumer { request, name: FORGOTTEN.into() })?;
+        }
+        Ok(())
+    }
+
+    /// Lets another program fill a member's volume, up to the last byte or to just above the reserve.
+    pub(super) fn fill_volume(&mut self, victim: MemberId, options: SpaceOptions) -> Result<(), Violation> {
+        let left = self.random.below(self.world.volumes.reserve() * 5 / 4);
+        let bytes = options.size.saturating_sub(self.world.log_bytes(victim) + left);
+        self.world.coverage.fault(DiskFault::Full);
+        if !self.random.chance(options.lasting_files) {
+            let lasting = self.random.between(self.swarm.timeout, self.swarm.lasting * 4);
+            self.schedule(lasting, Event::Space(SpaceEvent::Free(victim)));
+        }
+        self.space_action(victim, SpaceAction::Fill(bytes))
+    }
+
+    /// Checks the properties of this module after [`Director::heal`], then makes all volumes large.
+    ///
+    /// # Errors
+    /// Returns the first violation.
+    pub(crate) fn check_space_liveness(&mut self) -> Result<(), Violation> {
+        let Some(options) = self.swarm.space else { return Ok(()) };
+        self.require_progress("all up")?;
+        self.require_progress_without_a_voter()?;
+        self.remove_causes()?;
+        self.pass(self.swarm.timeout * 3)?;
+        self.require("every member carries out a trim", |director| {
+            let Some(trim) = director.leader_state().map(|system| system.trim.slot) else { return Ok(false) };
+            Ok(director.all_members(|id| director.world.members[&id].disk.state().trim_through >= trim))
+        })?;
+        self.on_all_volumes(&SpaceAction::Fill(0))?;
+        self.require("space is freed once the cause is removed", |director| {
+            Ok(director.all_members(|id| director.world.trimmable_bytes(id) <= options.size / 2))
+        })?;
+        self.on_all_volumes(&SpaceAction::Grow)
+    }
+
+    fn on_all_volumes(&mut self, action: &SpaceAction) -> Result<(), Violation> {
+        let members: Vec<MemberId> = self.world.members.keys().copied().collect();
+        members.into_iter().try_for_each(|id| self.space_action(id, action.clone()))
+    }
+
+    /// Whether there is a leader, and `holds` for every active member of its configuration.
+    fn all_members(&self, holds: impl Fn(MemberId) -> bool) -> bool {
+        let is_active =
+            |id: &MemberId| self.world.node(*id).is_some_and(|n| *n.member_state() == MemberState::Active);
+        self.leader_state().is_some_and(|system| {
+            system.configurations.latest().members.keys().copied().filter(is_active).all(holds)
+        })
+    }
+
+    /// Lets time pass until `attempt` returns true.
+    fn require(
+        &mut self,
+        property: &'static str,
+        mut attempt: impl FnMut(&mut Director) -> Result<bool, Violation>,
+    ) -> Result<(), Violation> {
+        let until = self.world.now + nanos(DEADLINE);
+        while !attempt(self)? {
+            if self.world.now > until {
+                let world = &self.world;
+                let disk = |id| format!("{id:?} {:?} {} bytes", world.volumes.room(id), world.log_bytes(id));
+                let disks: Vec<String> = world.running().into_iter().map(disk).collect();
+                let marks = self.leader_state().map(|system| system.marks.len());
+                return violation(property, format!("{disks:?}, marks {marks:?}; {}", self.describe()));
+            }
+            self.pass(self.swarm.timeout / 4)?;
+        }
+        Ok(())
+    }
+
+    /// Requires that a request which adds no entry is chosen: a new consumer `name`.
+    fn require_progress(&mut self, name: &str) -> Result<(), Violation> {
+        self.require("a quorum can repair its log, whichever disks are full", |director| {
+            if director.leader_state().is_some_and(|system| system.cursors.contains_key(name)) {
+                return Ok(true);
+            }
+            director
+                .request(|request| SpaceAction::AddConsumer { request, name: name.into() })
+                .map(|()| false)
+        })
+    }
+
+    /// The same while a random voter is down or its disk hangs, if the others are a quorum. Clients go on for a while.
+    fn require_progress_without_a_voter(&mut self) -> Result<(), Violation> {
+        self.pass(self.swarm.timeout * 2)?;
+        let voters = self.world.configurations().pop().unwrap_or_default();
+        let all_active = voters.iter().copied().filter(|id| !self.is_lost(*id)).all(|id| {
+            self.world.node(id).is_some_and(|node| *node.member_state() != MemberState::Recovering)
+        });
+        let victim = self.random.pick(&voters).copied();
+        let Some(victim) = victim.filter(|id| all_active && self.can_spare(*id)) else { return Ok(()) };
+        self.world.coverage.rule(Rule::RepairWithoutAVoter);
+        if self.random.chance(300) {
+            self.note(victim, || "disk: hangs".into());
+            self.condition(victim).stalled_until = u64::MAX;
+        } else {
+            self.crash(victim, false)?;
+        }
+        for client in (0..self.swarm.clients).cycle().take(12) {
+            self.settling = false;
+            let turn = self.client_turn(client);
+            self.settling = true;
+            turn?;
+            self.absorb();
+            self.pass(self.swarm.heartbeat)?;
+        }
+        self.require_progress("one down")?;
+        self.condition(victim).stalled_until = 0;
+        self.crash(victim, false)?;
+        self.absorb();
+        self.schedule(self.swarm.timeout, Event::Restart(victim));
+        self.pass(self.swarm.timeout * 2)
+    }
+
+    /// Does what the runbook says: removes all consumers, and lowers the retention.
+    fn remove_causes(&mut self) -> Result<(), Violation> {
+        // A client's last request may still register its consumer or change the retention.
+        self.pass(self.swarm.patience.1)?;
+        self.require("a quorum can repair its log, whichever disks are full", |director| {
+            let Some(system) = director.leader_state() else { return Ok(false) };
+            let names: Vec<String> = system.cursors.keys().cloned().collect();
+            let is_low = system.settings.retention.entries == Some(1);
+            let is_done = names.is_empty() && is_low;
+            for name in names {
+                director.request(|request| SpaceAction::RemoveConsumer { request, name })?;
+            }
+            if !is_low {
+                director.request(|request| SpaceAction::RetainOne { request })?;
+            }
+            Ok(is_done)
+        })
+    }
+}

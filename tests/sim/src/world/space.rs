@@ -1,0 +1,196 @@
+//! Volumes of a limited size: the log and other programs fill them, and the cores are told as the sidecar tells them.
+//!
+//! Only rows take space, and a write never fails for lack of it: that is [`crate::disk_faults::DiskFault::FullBeyondReserve`].
+
+use super::World;
+use crate::coverage::Rule;
+use crate::oracle::{Violation, violation};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use synod_paxos::space::{Room, Volume};
+use synod_paxos::value::Operation;
+use synod_paxos::{Index, Input, MemberId, RequestId, Slot};
+
+/// Space of a row beside its value, in bytes.
+const ROW_BYTES: u64 = 64;
+/// The reserve is one part in this many of a volume.
+const RESERVE_PARTS: u64 = 8;
+
+/// An event that concerns a member's volume.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SpaceAction {
+    /// The member measures its free space.
+    Measure,
+    /// From now on, another program takes this many bytes of the volume.
+    Fill(u64),
+    /// The volume grows so far that it never fills.
+    Grow,
+    /// An administrator registers a consumer at the end of the log.
+    AddConsumer {
+        /// The id of the request.
+        request: u64,
+        /// The consumer's name.
+        name: String,
+    },
+    /// An administrator removes a consumer.
+    RemoveConsumer {
+        /// The id of the request.
+        request: u64,
+        /// The consumer's name.
+        name: String,
+    },
+    /// An administrator lowers the retention to one entry.
+    RetainOne {
+        /// The id of the request.
+        request: u64,
+    },
+}
+
+#[derive(Debug, Default)]
+struct Disk {
+    /// Bytes that another program takes.
+    foreign: u64,
+    grown: bool,
+    room: Room,
+    /// The peers whose last message said that their disk is full.
+    full_peers: BTreeSet<MemberId>,
+    /// What the core was last told, with the number of its process.
+    reported: Option<(u64, Room, BTreeSet<MemberId>)>,
+}
+
+/// The volumes of all members.
+#[derive(Debug, Default)]
+pub struct Volumes {
+    /// Size of each volume in bytes; `None` if they never fill.
+    size: Option<u64>,
+    disks: BTreeMap<MemberId, Disk>,
+    /// The last slot that added entries.
+    last_entry: Slot,
+    /// The highest trim point that a member has applied from the log.
+    trimmed: Slot,
+}
+
+impl Volumes {
+    pub(crate) fn new(size: Option<u64>) -> Volumes {
+        Volumes { size, ..Volumes::default() }
+    }
+
+    /// Free bytes below which appends are rejected.
+    pub(crate) fn reserve(&self) -> u64 {
+        self.size.unwrap_or(0) / RESERVE_PARTS
+    }
+
+    pub(crate) fn room(&self, id: MemberId) -> Room {
+        self.disks.get(&id).map_or(Room::Plenty, |disk| disk.room)
+    }
+
+    /// Records a delivered message, whose envelope says whether the sender's disk is full.
+    pub(crate) fn delivered(&mut self, from: MemberId, to: MemberId) {
+        if self.size.is_some() {
+            let full = self.room(from) >= Room::Full;
+            let peers = &mut self.disks.entry(to).or_default().full_peers;
+            if full {
+                peers.insert(from)
+            } else {
+                peers.remove(&from)
+            };
+        }
+    }
+
+    pub(crate) fn note_entries(&mut self, slot: Slot) {
+        self.last_entry = self.last_entry.max(slot);
+    }
+}
+
+impl World {
+    /// Bytes of a member's rows up to `through`.
+    fn row_bytes(&self, id: MemberId, through: Slot) -> u64 {
+        let rows = self.members.get(&id).into_iter().flat_map(|m| m.disk.rows().range(..=through));
+        rows.map(|(_, row)| row.value.len() as u64 + ROW_BYTES).sum()
+    }
+
+    /// Bytes of a member's log.
+    pub(crate) fn log_bytes(&self, id: MemberId) -> u64 {
+        self.row_bytes(id, Slot(u64::MAX))
+    }
+
+    /// Bytes of a member's log before the last entry: all that a retention of one entry allows to delete.
+    pub(crate) fn trimmable_bytes(&self, id: MemberId) -> u64 {
+        self.row_bytes(id, self.volumes.last_entry.previous())
+    }
+
+    /// Performs an event. Returns whether it was possible.
+    ///
+    /// # Errors
+    /// Returns the first violation.
+    pub fn space(&mut self, id: MemberId, action: &SpaceAction) -> Result<bool, Violation> {
+        let system = self.node(id).and_then(|node| node.system());
+        let (index, settings) = (system.map_or(Index(0), |s| s.last_index), system.map(|s| s.settings));
+        let (request, operation) = match action.clone() {
+            SpaceAction::Measure => return self.measure(id),
+            SpaceAction::Fill(bytes) => {
+                self.trace.line(self.now, || format!("{id:?} disk: another program takes {bytes} bytes"));
+                self.volumes.disks.entry(id).or_default().foreign = bytes;
+                return Ok(true);
+            }
+            SpaceAction::Grow => {
+                self.volumes.disks.entry(id).or_default().grown = true;
+                return Ok(true);
+            }
+            SpaceAction::AddConsumer { request, name } => (request, Operation::SetCursor { name, index }),
+            SpaceAction::RemoveConsumer { request, name } => {
+                self.clients.iter_mut().for_each(|client| client.cursor = None);
+                (request, Operation::RemoveCursor { name })
+            }
+            SpaceAction::RetainOne { request } => {
+                let Some(mut settings) = settings else { return Ok(false) };
+                settings.retention.entries = Some(1);
+                (request, Operation::ChangeSettings { expected_version: settings.version, settings })
+            }
+        };
+        self.trace.line(self.now, || format!("{id:?} is told {action:?}"));
+        self.input(id, Input::Call { request: RequestId(request), operation })?;
+        Ok(self.is_running(id))
+    }
+
+    /// Tells a core its level of free space and its peers' reports, if they have changed.
+    fn measure(&mut self, id: MemberId) -> Result<bool, Violation> {
+        let boot = self.members.get(&id).filter(|m| m.node.is_some()).map(|m| m.boot);
+        let (Some(size), Some(boot)) = (self.volumes.size, boot) else { return Ok(false) };
+        let (used, reserve) = (self.log_bytes(id), self.volumes.reserve());
+        let disk = self.volumes.disks.entry(id).or_default();
+        let free = if disk.grown { size } else { size.saturating_sub(used + disk.foreign) };
+        let room = Room::of(free, reserve, disk.room);
+        disk.room = room;
+        let full_peers = disk.full_peers.clone();
+        let current = Some((boot, room, full_peers.clone()));
+        if disk.reported == current {
+            return Ok(false);
+        }
+        disk.reported = current;
+        self.trace.step(self.now, 40, id.0, room as u64);
+        self.trace
+            .line(self.now, || format!("{id:?} disk: {room:?}, {free} bytes free; full are {full_peers:?}"));
+        self.input(id, Input::Volume(Volume { room, free, size }))?;
+        self.input(id, Input::FullDisks(full_peers))?;
+        Ok(true)
+    }
+
+    /// Checks a member's trim to `slot`. Returns whether it has applied the trim from its log; a member without space
+    /// also takes one from a peer.
+    ///
+    /// # Errors
+    /// Returns a violation if no member has applied that trim.
+    pub(crate) fn check_trim_source(&mut self, id: MemberId, slot: Slot) -> Result<bool, Violation> {
+        if self.node(id).and_then(|node| node.system()).is_some_and(|system| system.trim.slot >= slot) {
+            self.volumes.trimmed = self.volumes.trimmed.max(slot);
+            return Ok(true);
+        }
+        if slot > self.volumes.trimmed {
+            return violation("a member trims only what the log has trimmed", format!("{id:?} to {slot:?}"));
+        }
+        self.coverage.rule(Rule::TrimFromPeer);
+        Ok(false)
+    }
+}
