@@ -342,3 +342,44 @@ proptest! {
         prop_assert_eq!(goes_through_if_accepted(Operation::SetCursor { name: name.clone(), index }), names::check(&name).is_ok());
     }
 }
+
+/// docs: reliability.md, "Bounds": each full table of the replicated state has a way out.
+#[test]
+fn full_tables_take_more_after_a_removal() {
+    fn apply(state: &mut SystemState, value: &Value) {
+        state.apply(state.applied.next(), &value.encode()).unwrap();
+    }
+    fn run(state: &mut SystemState, operation: Operation) {
+        let calls = vec![call(operation)];
+        apply(state, &Value::Batch { ballot: BALLOT, advance: Duration::ZERO, fields: Fields::NONE, calls });
+    }
+    fn change(state: &mut SystemState, change: Change) {
+        let expected_version = state.configurations.latest().version;
+        apply(
+            state,
+            &Value::Configuration(ConfigurationEntry { expected_version, operation: [1; 16], change }),
+        );
+        (0..state.configurations.alpha()).for_each(|_| apply(state, &Value::NoOp));
+    }
+    let state = &mut SystemState::new(&genesis());
+    let register = |n: usize| Operation::SetCursor { name: n.to_string(), index: Index(0) };
+    (0..=limits::CURSORS).for_each(|n| run(state, register(n)));
+    assert_eq!(state.cursors.len(), limits::CURSORS);
+    run(state, Operation::RemoveCursor { name: "0".into() });
+    run(state, register(limits::CURSORS));
+    assert!(state.cursors.contains_key(&limits::CURSORS.to_string()));
+
+    let add = |n: u64| Change::AddLearner { member: MemberId(n), name: "learner".into() };
+    (4..=40).for_each(|n| change(state, add(n)));
+    assert_eq!(state.configurations.latest().members.len(), limits::MEMBERS);
+    change(state, Change::Remove { member: MemberId(4) });
+    change(state, add(40));
+    assert!(state.configurations.latest().members.contains_key(&MemberId(40)));
+
+    for index in 1..=limits::CHECKPOINTS as u64 + 1 {
+        run(state, Operation::Append(Append::plain(vec![Bytes::new()])));
+        let checkpoint = Checkpoint { index: Index(index), length: 0, digest: Digest([0; 32]) };
+        run(state, Operation::SaveCheckpoint(checkpoint));
+    }
+    assert_eq!((state.checkpoints.len(), state.checkpoints[0].index), (limits::CHECKPOINTS, Index(2)));
+}
