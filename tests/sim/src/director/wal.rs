@@ -44,11 +44,13 @@ impl Director {
 
     /// Whether a power cut may leave every member undecided: all of them must be able to return.
     pub(super) fn may_tear_everywhere(&self) -> bool {
-        let systems = self.world.members.values().filter_map(|m| m.node.as_ref()?.system());
-        let mut members = systems.flat_map(|system| system.configurations.latest().members.keys());
-        self.swarm.weights[Trouble::DamageWal as usize] > 0
-            && self.others_are_well(MemberId::NONE)
-            && members.all(|id| !self.is_impaired(*id))
+        let running = || self.world.members.values().filter(|m| m.node.is_some());
+        let systems = running().filter_map(|m| m.node.as_ref()?.system());
+        let Some(system) = systems.max_by_key(|system| system.applied) else { return false };
+        // A member returns with the configurations that its disk knows to be in force.
+        let oldest = running().map(|m| m.disk.state().chosen_through).min().unwrap_or_default();
+        let mut members = system.configurations.from(oldest.next()).flat_map(|c| c.members.keys());
+        self.swarm.weights[Trouble::DamageWal as usize] > 0 && members.all(|id| !self.is_impaired(*id))
     }
 
     /// Sometimes tears the write of a stopped member within a sector.
