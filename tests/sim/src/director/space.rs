@@ -17,6 +17,7 @@ use crate::oracle::{Violation, violation};
 use crate::random::{Random, nanos};
 use crate::world::space::SpaceAction;
 use std::time::Duration;
+use synod_paxos::space::Room;
 use synod_paxos::status::MemberState;
 use synod_paxos::{MemberId, SystemState};
 
@@ -177,7 +178,23 @@ impl Director {
                 let marks = self.leader_state().map(|system| system.marks.len());
                 return violation(property, format!("{disks:?}, marks {marks:?}; {}", self.describe()));
             }
+            if self.world.now + nanos(DEADLINE / 2) > until {
+                self.grow_blocked_members()?;
+            }
             self.pass(self.swarm.timeout / 4)?;
+        }
+        Ok(())
+    }
+
+    /// Gives space to members that cannot finish their start without it. A member with an undecided WAL record must catch
+    /// up before it votes, and the log may have to wait for it: a limit that docs: decisions/0107 states.
+    fn grow_blocked_members(&mut self) -> Result<(), Violation> {
+        for id in self.world.running() {
+            let is_starting =
+                self.world.node(id).is_some_and(|n| *n.member_state() == MemberState::Recovering);
+            if is_starting && self.world.volumes.room(id) == Room::Spent {
+                self.space_action(id, SpaceAction::Grow)?;
+            }
         }
         Ok(())
     }
