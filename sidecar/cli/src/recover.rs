@@ -114,7 +114,13 @@ pub(super) fn recover(options: &RecoverOptions) -> anyhow::Result<()> {
         .from
         .iter()
         .map(|dir| {
-            let open = || Offline::open(dir, None)?.state(Rows::All);
+            let open = || {
+                let offline = Offline::open(dir, None)?;
+                if let Some(gap) = offline.wal_gap()? {
+                    eprintln!("warning: {}: {gap}", dir.display());
+                }
+                offline.state(Rows::All)
+            };
             open().with_context(|| format!("{} cannot be taken as it is", dir.display()))
         })
         .collect::<anyhow::Result<Vec<DurableState>>>()?;

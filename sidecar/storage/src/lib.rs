@@ -166,7 +166,7 @@ pub enum StorageError {
     /// A file of the log cannot be read.
     #[error(
         "{} cannot be read: {why}; `synod-sidecar verify {} --copy-to EMPTY_DIR` tells what else is damaged; remove \
-         this member and give it an empty volume, or restore the volume", file.display(), dir.display()
+         this member and give it an empty volume if the others are a quorum, or else run `synod-sidecar recover` on that copy", file.display(), dir.display()
     )]
     File {
         /// The data directory.

@@ -100,7 +100,19 @@ impl Offline {
     /// # Errors
     /// Returns an error if the disk cannot be read.
     pub fn wal_gap(&self) -> Result<Option<String>, StorageError> {
-        Ok(wal_gap(&self.state(Rows::None)?))
+        Ok(self.gap_in(&self.state(Rows::None)?))
+    }
+
+    fn gap_in(&self, state: &DurableState) -> Option<String> {
+        let undecided = "the last WAL record of this volume is unreadable and may have been acknowledged; start the \
+                         member, which settles it with the other voters";
+        let corrupt = state.fenced.clone().filter(|why| why.starts_with(journal::GAP));
+        let behind =
+            || match journal::check_segment(&*self.layout.files, self.layout.current.0, state.written) {
+                Err(StorageError::File { file, why, .. }) => Some(format!("{}: {why}", file.display())),
+                _ => None,
+            };
+        corrupt.or_else(behind).or_else(|| state.undecided.then(|| undecided.to_owned()))
     }
 
     /// Returns the files of the log, oldest first.
@@ -209,7 +221,7 @@ impl Offline {
             }
             Err(error) => return Err(error),
         };
-        checked.damaged.extend(wal_gap(&state));
+        checked.damaged.extend(self.gap_in(&state));
         if !state.system.is_empty()
             && let Err(error) = SystemState::decode(state.system.clone())
         {
@@ -295,13 +307,6 @@ impl Offline {
     pub fn view(&self) -> Result<View, StorageError> {
         View::open(self.layout.clone())
     }
-}
-
-fn wal_gap(state: &DurableState) -> Option<String> {
-    let undecided = "the last WAL record of this volume is unreadable and may have been acknowledged; start the \
-                     member, which settles it with the other voters";
-    let corrupt = state.fenced.clone().filter(|why| why.starts_with(journal::GAP));
-    corrupt.or_else(|| state.undecided.then(|| undecided.to_owned()))
 }
 
 /// Opens all segments of a directory for reading.

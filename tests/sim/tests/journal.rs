@@ -419,3 +419,21 @@ fn a_copy_of_a_corrupt_journal_has_what_is_intact_and_reports_the_gap() {
     assert!(gap.contains("journal-0") && found.fenced.as_ref() == Some(&gap), "{gap}");
     assert!(offline.check(|| ()).unwrap().damaged.contains(&gap));
 }
+
+#[test]
+fn offline_tools_report_a_segment_that_is_older_than_the_journal() {
+    let dir = tempfile::tempdir().unwrap();
+    let segment = dir.path().join("log/segment-0000000001.redb");
+    let run = |writes: &[Write]| {
+        let mut opened = open_with(dir.path(), None, SMALL).unwrap();
+        let mut state = opened.state.clone();
+        commit(&mut opened, &mut state, writes);
+    };
+    run(&[genesis(Settings::FORMAT_LEVEL)]);
+    let files = [segment.clone(), segment.with_extension("redb.sums")];
+    let older = files.clone().map(|file| std::fs::read(file).unwrap());
+    run(&[row(1, 1, 100)]);
+    files.iter().zip(older).for_each(|(file, bytes)| std::fs::write(file, bytes).unwrap());
+    let gap = Offline::open(dir.path(), None).unwrap().wal_gap().unwrap().unwrap();
+    assert!(gap.contains("older copy"), "{gap}");
+}

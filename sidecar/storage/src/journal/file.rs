@@ -19,7 +19,13 @@ pub(crate) fn is_name(name: &str) -> bool {
 
 /// Removes the files of a journal whose segments are all gone, so that a new member does not inherit them.
 pub(crate) fn remove_orphans(files: &dyn Files) -> std::io::Result<()> {
-    files.list()?.iter().filter(|name| is_name(name)).try_for_each(|name| files.remove(name))
+    let orphans: Vec<String> = files.list()?.into_iter().filter(|name| is_name(name)).collect();
+    if !orphans.is_empty() {
+        tracing::warn!(
+            "the data directory has a WAL but no segment: its log is lost, and it starts as a new member"
+        );
+    }
+    orphans.iter().try_for_each(|name| files.remove(name))
 }
 
 /// One of the files.

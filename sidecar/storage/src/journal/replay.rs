@@ -79,7 +79,7 @@ pub(crate) fn replay(store: &mut RedbStorage, on_corruption: OnCorruption) -> Re
         }
         Some((file, why)) => Some(Write::Fenced(format!(
             "{GAP} ({}: {why}); this copy has the database and the {} WAL records before the gap, and may lack \
-             later acknowledged entries; it can be exported and recovered from, but must not rejoin its cluster",
+             later acknowledged entries; it must not rejoin its cluster, but `export` and `recover --fenced` read it",
             NAMES[file],
             scan.entries.len()
         ))),
