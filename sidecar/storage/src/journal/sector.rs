@@ -3,13 +3,14 @@
 //! ```text
 //!  file     header block (4 KiB) | blocks of records
 //!  header   "synodwal", version (8), length of the file (8), number of the file (8), key (8)
-//!  sector   504 bytes of content, xxh3-64 of them, seeded with the file's number and the sector's offset
+//!  sector   504 bytes of content, then their xxh3-64 plus the file's number and the sector's offset
 //! ```
 //! Every sector of a file is valid at all times, also one that was never used. A disk writes a sector as a
 //! whole, so a torn write leaves a mix of valid old and new sectors. An invalid sector is damage.
 
 use crate::wal_position::WalLayout;
-use xxhash_rust::xxh3::xxh3_64_with_seed;
+use std::sync::LazyLock;
+use xxhash_rust::xxh3::xxh3_64;
 
 /// Alignment of records in a file, in bytes.
 pub(super) const BLOCK: usize = 4 << 10;
@@ -75,7 +76,10 @@ impl WalLayout {
 }
 
 fn checksum(content: &[u8], file: usize, at: u64) -> [u8; 8] {
-    xxh3_64_with_seed(content, at + file as u64).to_le_bytes()
+    // Most sectors of a small record's block are padding.
+    static OF_ZEROS: LazyLock<u64> = LazyLock::new(|| xxh3_64(&[0; CONTENT]));
+    let hash = if content == [0; CONTENT] { *OF_ZEROS } else { xxh3_64(content) };
+    hash.wrapping_add(at + file as u64).to_le_bytes()
 }
 
 /// Returns the content of the header block of file number `file`, which has `length` bytes.
