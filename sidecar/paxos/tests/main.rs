@@ -1,4 +1,5 @@
 //! The tests of the consensus core. None needs a clock, a file or a thread; `scale` runs some under callgrind.
+#![allow(clippy::unwrap_used)]
 
 mod bounds;
 mod codec;
