@@ -37,7 +37,7 @@ impl World {
         let (local, began_removed) = (member.clock.local(self.now), member.began_removed);
         let Some(node) = &member.node else { return Ok(()) };
         node.check_invariants();
-        memory::check(id, node, &self.bounds, (self.clients.len(), self.padding))?;
+        memory::check(id, node, &self.bounds, (self.clients.len(), self.padding, self.largest_value))?;
         if applied {
             if !self.diverged.contains(&id) {
                 self.agreement.check(id, node)?;
@@ -87,6 +87,7 @@ impl World {
                 if let Some(member) = self.members.get_mut(&id) {
                     for write in batch.writes() {
                         if let Write::Row(row) = write {
+                            self.largest_value = self.largest_value.max(row.value.len());
                             self.recovery.proposed(id, &member.disk, row)?;
                         }
                     }

@@ -89,6 +89,8 @@ pub struct World {
     pub diverged: BTreeSet<MemberId>,
     /// Number of bytes added to every entry.
     pub(crate) padding: usize,
+    /// Size of the largest value that a member has written, in bytes.
+    pub(crate) largest_value: usize,
     /// The members' byte limits.
     pub(crate) bounds: Bounds,
     /// Whether disks use the real storage engine.
@@ -127,6 +129,7 @@ impl World {
             rolled_back: BTreeSet::new(),
             diverged: BTreeSet::new(),
             padding: setup.padding,
+            largest_value: 0,
             bounds: Bounds::divided(setup.divisor),
             files: setup.files,
             volumes: space::Volumes::new(setup.volume),

@@ -13,7 +13,8 @@ fn batch(clients: usize, padding: usize) -> usize {
     clients * (3 * (padding + 32) + OVERHEAD)
 }
 
-/// Checks a member after its step.
+/// Checks a member after its step. `largest` is the size of the largest value so far: calls that clients gave up
+/// can fill a batch, whose limit is not reduced with the other bounds.
 ///
 /// # Errors
 /// Returns a violation if it holds more than the bound.
@@ -21,9 +22,9 @@ pub fn check(
     id: MemberId,
     node: &Node,
     bounds: &Bounds,
-    (clients, padding): (usize, usize),
+    (clients, padding, largest): (usize, usize, usize),
 ) -> Result<(), Violation> {
-    let batch = batch(clients, padding);
+    let batch = batch(clients, padding).max(largest);
     // The bound includes Accepts up to their limit, a part that was requested before them, a leader's own
     // proposals, and those of earlier leaders that it recovers.
     let accepted = bounds.accept_backlog + bounds.chunk + batch;
