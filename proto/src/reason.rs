@@ -35,6 +35,7 @@ impl Reason {
             R::CallTooLarge | R::Subscribers | R::Connections | R::SlowReader => Code::ResourceExhausted,
             R::Compacted | R::BeyondTail => Code::OutOfRange,
             R::UnknownConsumer | R::NoCheckpoint | R::UnknownMember => Code::NotFound,
+            R::Closed => Code::Cancelled,
             R::Mismatch | R::Offset => Code::Aborted,
             R::Disk | R::Unreadable | R::Internal => Code::Internal,
             R::EmptyCall | R::Invalid | R::Malformed | R::Index | R::Consistency => Code::InvalidArgument,
