@@ -319,7 +319,7 @@ impl Member {
             let log = LogService::server(self.shared.clone(), guard.clone());
             let consumers = ConsumersService::server(self.shared.clone(), guard.clone());
             let checkpoints = CheckpointsService::server(checkpoints.clone());
-            let cluster = ClusterService::server(self.shared.clone());
+            let cluster = ClusterService::server(self.shared.clone(), guard.clone());
             let routes = Routes::new(InterceptedService::new(log, callers.clone()))
                 .add_service(InterceptedService::new(consumers, callers.clone()))
                 .add_service(InterceptedService::new(checkpoints, callers.clone()))

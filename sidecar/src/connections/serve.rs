@@ -35,8 +35,9 @@ use tonic::transport::server::Connected;
 /// socket. The transport holds back small frames until half of the connection's window is used, and counts
 /// 256 bytes for each: this is exactly enough for [`STREAMS`] small calls at once.
 const WINDOWS: (u32, u32) = (64 << 10, 512 * STREAMS);
-/// Largest number of open calls of one connection.
-const STREAMS: u32 = 1_024;
+/// Largest number of open calls of one connection. gRPC libraries queue further ones without an error, so this exceeds the
+/// limit of subscriptions: a client reaches that limit and its error first, and has streams left for other requests.
+const STREAMS: u32 = 1_280;
 /// Largest size of a call's headers, in bytes.
 const HEADERS: u32 = 8 << 10;
 /// Largest size of a request's head over HTTP/1.1, in bytes, and largest number of headers: more

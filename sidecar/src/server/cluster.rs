@@ -2,7 +2,7 @@
 //! status and history, too.
 
 use super::explained::Explained;
-use super::{active, convert, failure};
+use super::{Guard, active, convert, failure};
 use crate::driver::Facts;
 use crate::shared::Shared;
 use futures::Stream;
@@ -41,18 +41,19 @@ const REPEAT: Duration = Duration::from_secs(10);
 #[derive(Clone)]
 pub struct ClusterService {
     shared: Arc<Shared>,
+    guard: Guard,
 }
 
 impl ClusterService {
     /// The service, for a router.
-    pub fn server(shared: Arc<Shared>) -> Explained<ClusterServer<ClusterService>> {
-        let service = ClusterServer::new(ClusterService::new(shared.clone()));
+    pub fn server(shared: Arc<Shared>, guard: Guard) -> Explained<ClusterServer<ClusterService>> {
+        let service = ClusterServer::new(ClusterService::new(shared.clone(), guard));
         Explained::new(service.max_decoding_message_size(LARGEST_MESSAGE), shared)
     }
 
     /// The service itself, for callers in this process.
-    pub(super) fn new(shared: Arc<Shared>) -> ClusterService {
-        ClusterService { shared }
+    pub(super) fn new(shared: Arc<Shared>, guard: Guard) -> ClusterService {
+        ClusterService { shared, guard }
     }
 }
 
@@ -171,17 +172,18 @@ impl Cluster for ClusterService {
             features: FEATURES.map(str::to_owned).into(),
             limits: Some(limits),
             reads_format_level: Settings::FORMAT_LEVEL,
-            log: super::identity::name(&self.shared).unwrap_or_default(),
+            log: super::identity::log_id(&self.shared).unwrap_or_default(),
             state: failure::state(&facts.state).into(),
         }))
     }
 
     async fn watch_role(&self, _: Request<WatchRoleRequest>) -> Result<Response<Roles>, Status> {
         active(&self.shared)?;
+        let permit = self.guard.subscriber().map_err(|failure| failure::status(*failure))?;
         let facts = self.shared.handle().facts();
         let watching = Watching { shared: self.shared.clone(), facts, last: None };
-        let roles = futures::stream::try_unfold(watching, |mut watching| async move {
-            Ok(Some((watching.next().await?, watching)))
+        let roles = futures::stream::try_unfold((watching, permit), |(mut watching, permit)| async move {
+            Ok(Some((watching.next().await?, (watching, permit))))
         });
         Ok(Response::new(Box::pin(roles)))
     }

@@ -4,7 +4,7 @@
 //! memory, and it ends a call whose deadline has passed. But its errors carry no reason that a program
 //! could tell from others.
 
-use super::identity::LogName;
+use super::identity::LogHeader;
 use super::{deadline, failure};
 use crate::shared::Shared;
 use std::convert::Infallible;
@@ -41,12 +41,12 @@ pub(super) fn explain(status: &Status) -> Option<Status> {
 pub struct Explained<S> {
     service: S,
     /// Named in every answer.
-    log: LogName,
+    log: LogHeader,
 }
 
 impl<S> Explained<S> {
     pub(super) fn new(service: S, shared: Arc<Shared>) -> Explained<S> {
-        Explained { service, log: LogName::new(shared) }
+        Explained { service, log: LogHeader::new(shared) }
     }
 }
 
@@ -63,7 +63,7 @@ pub struct Answering<F> {
     /// `None` if the call was refused before.
     answer: Option<Pin<Box<F>>>,
     refused: Option<Failure>,
-    log: LogName,
+    log: LogHeader,
     deadline: Option<Pin<Box<Sleep>>>,
     is_append: bool,
 }
@@ -88,7 +88,7 @@ impl<F: Future<Output = Answer>> Answering<F> {
     fn new(
         answer: Option<F>,
         refused: Option<Failure>,
-        log: LogName,
+        log: LogHeader,
         deadline: Option<Instant>,
         is_append: bool,
     ) -> Answering<F> {
@@ -147,7 +147,7 @@ where
     fn call(&mut self, request: http::Request<B>) -> Self::Future {
         let is_append = request.uri().path().ends_with("Log/Append");
         let deadline = deadline::last(request.headers());
-        let refused = self.log.refuses(request.headers());
+        let refused = self.log.rejection(request.headers());
         let answer = refused.is_none().then(|| self.service.call(request));
         Answering::new(answer, refused, self.log.clone(), deadline, is_append)
     }
@@ -163,7 +163,7 @@ mod tests {
         headers.insert("grpc-timeout", http::HeaderValue::from_static("1m"));
         let never = std::future::pending::<Answer>();
         let (last, is_append) = (deadline::last(&headers), path.ends_with("Log/Append"));
-        let response = Answering::new(Some(never), None, LogName::none(), last, is_append).await.unwrap();
+        let response = Answering::new(Some(never), None, LogHeader::none(), last, is_append).await.unwrap();
         Failure::from_status(&Status::from_header_map(response.headers()).unwrap()).unwrap()
     }
 

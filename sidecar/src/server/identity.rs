@@ -1,62 +1,70 @@
-//! The identity of the log: every answer names it, and a caller can demand it.
+//! The log id: every response names it, and a request can demand it (docs: socket.md, "Log id").
 //!
-//! After a recovery from the loss of a quorum, or if a cluster was deleted and created again, the same socket
-//! leads to a different history. A caller that depends on one history passes its name with each call, and is
-//! refused if the member has another.
+//! After a restore or a recovery, or if a cluster was deleted and created again, the same socket leads to a different
+//! history. Each of them creates a new cluster id, so that id identifies the log.
 
-use super::failure;
+use super::{excluded, failure};
 use crate::shared::Shared;
 use std::sync::Arc;
+use synod_paxos::ClusterId;
 use synod_proto::v1::{Failure, Reason};
 use tonic::codegen::http::{HeaderMap, HeaderValue};
 
-/// Header of requests and answers: the cluster's id in hexadecimal, a dot, and the number of recoveries.
-pub(crate) const HEADER: &str = "synod-log";
+/// Header of requests and responses.
+const HEADER: &str = "synod-log";
 
-/// Name of this member's log; `None` while it belongs to no cluster.
-pub(crate) fn name(shared: &Shared) -> Option<String> {
-    let cluster = shared.cluster()?;
-    let recoveries = shared.handle().current().recoveries;
-    Some(format!("{:032x}.{recoveries}", u128::from_be_bytes(cluster.0)))
+/// The id of this member's log; `None` while it belongs to no cluster.
+pub(crate) fn log_id(shared: &Shared) -> Option<String> {
+    shared.cluster().map(|cluster| cluster.to_string())
 }
 
-/// Names the log in every answer of a service, and refuses calls that demand another log.
-#[derive(Clone, Debug)]
-pub(super) struct LogName(Option<Arc<Shared>>);
+/// The error for a request that needs a log, at a member that has none yet.
+pub(super) fn no_log(shared: &Shared) -> Failure {
+    // The member may have joined a cluster just now.
+    excluded(shared)
+        .unwrap_or_else(|| failure::refused(Reason::NotActive, "this member is joining its cluster"))
+}
 
-impl LogName {
-    pub(super) fn new(shared: Arc<Shared>) -> LogName {
-        LogName(Some(shared))
+/// Checks that this member has the log `wanted`. A member without a log may be about to join that one, so it does not report
+/// `OTHER_LOG`, which is final for a client.
+pub(super) fn check(shared: &Shared, wanted: &str) -> Result<(), Box<Failure>> {
+    let actual = shared.cluster().ok_or_else(|| no_log(shared))?;
+    // Earlier versions added a dot and a counter, which applications may have stored.
+    let id = wanted.split_once('.').map_or(wanted, |(id, _)| id);
+    if id.parse::<ClusterId>().is_ok_and(|id| id == actual) {
+        return Ok(());
+    }
+    let message = format!(
+        "the request is for log {wanted}, but this member has log {actual}: the log was restored or created again, so \
+         indexes of the old one are invalid; discard them and create a new client"
+    );
+    Err(Box::new(failure::refused(Reason::OtherLog, message)))
+}
+
+/// Adds the log id to every response of a service, and rejects requests for another log.
+#[derive(Clone, Debug)]
+pub(super) struct LogHeader(Option<Arc<Shared>>);
+
+impl LogHeader {
+    pub(super) fn new(shared: Arc<Shared>) -> LogHeader {
+        LogHeader(Some(shared))
     }
 
     #[cfg(test)]
-    pub(super) fn none() -> LogName {
-        LogName(None)
+    pub(super) fn none() -> LogHeader {
+        LogHeader(None)
     }
 
-    fn name(&self) -> Option<String> {
-        name(self.0.as_ref()?)
+    /// The error for a request that demands another log.
+    pub(super) fn rejection(&self, request: &HeaderMap) -> Option<Failure> {
+        let wanted = String::from_utf8_lossy(request.get(HEADER)?.as_bytes());
+        check(self.0.as_ref()?, &wanted).err().map(|failure| *failure)
     }
 
-    /// The refusal of a call that demands another log.
-    pub(super) fn refuses(&self, request: &HeaderMap) -> Option<Failure> {
-        let wanted = request.get(HEADER)?;
-        let actual = self.name();
-        if actual.as_deref().is_some_and(|actual| wanted.as_bytes() == actual.as_bytes()) {
-            return None;
-        }
-        let actual = actual.unwrap_or_else(|| "none".to_owned());
-        let wanted = String::from_utf8_lossy(wanted.as_bytes()).into_owned();
-        let message = format!(
-            "the call wants the log {wanted}, and this member has {actual}: the log was recovered or made anew, what was \
-             read from the other does not hold here"
-        );
-        Some(failure::refused(Reason::OtherLog, message))
-    }
-
-    pub(super) fn put(&self, answer: &mut HeaderMap) {
-        if let Some(value) = self.name().and_then(|name| HeaderValue::from_str(&name).ok()) {
-            answer.insert(HEADER, value);
+    pub(super) fn put(&self, response: &mut HeaderMap) {
+        let id = self.0.as_deref().and_then(log_id);
+        if let Some(value) = id.and_then(|id| HeaderValue::try_from(id).ok()) {
+            response.insert(HEADER, value);
         }
     }
 }

@@ -130,6 +130,10 @@ impl Log for LogService {
         &self,
         request: Request<Streaming<AppendStreamRequest>>,
     ) -> Result<Response<append_stream::Answers>, Status> {
+        // The response's headers would name no log, and the stream's later appends would go to an unknown one.
+        if self.shared.cluster().is_none() {
+            return Err(failure::status(super::identity::no_log(&self.shared).of_append()));
+        }
         let answers = append_stream::serve(self.shared.clone(), self.guard.clone(), request.into_inner());
         Ok(Response::new(answers))
     }

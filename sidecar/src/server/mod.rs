@@ -43,7 +43,7 @@ use synod_proto::v1::{AppendResponse, Failure, Outcome, Reason};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::{Request, Status};
 
-/// Largest number of subscribers of one member (docs: reliability.md, "Bounds").
+/// Largest number of subscriptions and role watches of one member (docs: reliability.md, "Bounds").
 pub const SUBSCRIBERS: usize = 1_024;
 /// Largest number of simultaneous reads at one member. Each holds up to two pages that its caller has not
 /// taken, or waits for a read point.
@@ -85,7 +85,7 @@ impl Guard {
     fn subscriber(&self) -> Result<OwnedSemaphorePermit, Box<Failure>> {
         self.subscribers.clone().try_acquire_owned().map_err(|_| {
             let message =
-                format!("{SUBSCRIBERS} subscribers are connected already: end some, or use another member");
+                format!("{SUBSCRIBERS} subscriptions and role watches are open already: close some, or use another member");
             Box::new(failure::refused(Reason::Subscribers, message))
         })
     }

@@ -22,7 +22,7 @@ use tonic::codegen::tokio_stream::StreamExt;
 /// Largest amount of memory that a hostile client may cost a member, in bytes.
 const MOST_MEMORY: u64 = 64 << 20;
 /// Streams on each connection.
-const STREAMS: usize = 1_024;
+const STREAMS: usize = 1_280;
 
 /// A connection below the level of gRPC: data that the test does not read stays unread.
 pub(super) struct Raw {

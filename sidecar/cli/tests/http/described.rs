@@ -192,10 +192,11 @@ async fn the_documented_commands_work() {
             let line = tokio::time::timeout(PATIENCE, lines.next_line()).await.expect("an event comes");
             let begins = match command {
                 role if role.contains("/v1/role") => "event: role",
-                consumer if consumer.contains("consumer=billing") => "id: 5",
-                _ => "id: 1",
+                consumer if consumer.contains("consumer=billing") => "id: 5@",
+                _ => "id: 1@",
             };
-            assert_eq!(line.unwrap().as_deref(), Some(begins));
+            let line = line.unwrap().unwrap();
+            assert!(line.starts_with(begins), "{line}");
         } else {
             let output = shell.output().await.unwrap();
             let (told, said) =

@@ -173,7 +173,7 @@ async fn another_log_is_refused() {
         String::from_utf8(output.stdout).unwrap()
     };
     let log = named("/v1/tail").await;
-    assert!(log.ends_with(".0") && log.len() == 34, "{log:?}");
+    assert_eq!(log, cluster.cluster_id.to_string());
     assert_eq!(named("/v1/nothing").await, log);
     for spoken in SPOKEN {
         let wants = |log: &str| format!("synod-log: {log}");
@@ -184,6 +184,11 @@ async fn another_log_is_refused() {
         assert_eq!(other.reason().1, "OTHER_LOG", "{other:?}");
         let tail = done(socket, "/v1/tail", &[spoken, "-H", &wants(&log)]).await;
         assert_eq!(tail["last_index"], 0);
+        let stream = "/v1/entries/stream?until=tail";
+        let other = curl(socket, stream, &[spoken, "-H", "Last-Event-ID: 0@00"]).await;
+        assert_eq!(other.reason().1, "OTHER_LOG", "{other:?}");
+        let mut resumed = Events::open(socket, stream, &[spoken, "-H", &format!("Last-Event-ID: 0@{log}")]);
+        assert_eq!(resumed.next().await.unwrap().0, "end");
     }
 }
 
@@ -243,7 +248,7 @@ impl Events {
         Events { _curl: curl, lines }
     }
 
-    /// Id and data of the next event, or its name if it is not an entry; `None` at the end of the stream.
+    /// Index and data of the next event, or its name if it is not an entry; `None` at the end of the stream.
     async fn next(&mut self) -> Option<(String, Value)> {
         let mut id = None;
         loop {
@@ -256,7 +261,8 @@ impl Events {
                     id => return Some((id, serde_json::from_str(data).unwrap())),
                 }
             }
-            let named = line.strip_prefix("id: ").or(line.strip_prefix("event: "));
+            let index = line.strip_prefix("id: ").map(|id| id.split_once('@').unwrap().0);
+            let named = index.or(line.strip_prefix("event: "));
             id = id.or(named.map(str::to_owned));
         }
     }

@@ -3,8 +3,9 @@
 use super::input::Place;
 use super::problem::Problem;
 use super::{Answer, Api, Asked, events, input, json};
-use crate::server::failure;
+use crate::server::{failure, identity};
 use crate::shown::ShownEntry;
+use axum::http::HeaderValue;
 use bytes::Bytes;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -152,19 +153,29 @@ fn beginning(query: &input::Query) -> Result<Option<Start>, Problem> {
     }
 }
 
-/// Sends entries as server-sent events. Each event's id is the entry's index, so that a client that lost the
-/// connection continues after its last entry.
+/// Returns the index after the event `id`, which is `INDEX@LOG` or a bare index.
+fn resume_index(api: &Api, id: &HeaderValue) -> Result<u64, Problem> {
+    let invalid = || Problem::invalid("the header Last-Event-ID is neither INDEX@LOG nor an index");
+    let id = id.to_str().map_err(|_| invalid())?;
+    let (index, log) = id.split_once('@').map_or((id, None), |(index, log)| (index, Some(log)));
+    let index = Some(index).filter(|index| index.bytes().all(|byte| byte.is_ascii_digit()));
+    let next = index.and_then(|index| index.parse::<u64>().ok()?.checked_add(1)).ok_or_else(invalid)?;
+    if let Some(log) = log {
+        identity::check(&api.shared, log).map_err(|failure| failure::status(*failure))?;
+    }
+    Ok(next)
+}
+
+/// Sends entries as server-sent events. Each event's id is the entry's index and the log id, so that a client that lost the
+/// connection continues after its last entry, and not in a restored log.
 pub(super) async fn follow(api: &Api, asked: Asked) -> Answer {
     let beginning = beginning(&asked.query)?;
     let end = asked.query.place("until", "tail")?.map(|until| match until {
         Place::Index(index) => End::Until(index),
         Place::Word => End::Tail(AtTail {}),
     });
-    let seen = asked.headers.get("last-event-id").map(|id| {
-        let id = id.to_str().ok().filter(|id| id.bytes().all(|byte| byte.is_ascii_digit()));
-        let index = id.and_then(|id| id.parse::<u64>().ok()).and_then(|index| index.checked_add(1));
-        index.ok_or_else(|| Problem::invalid("the header Last-Event-ID is no index of an entry"))
-    });
+    let seen = asked.headers.get("last-event-id").map(|id| resume_index(api, id));
+    let log = identity::log_id(&api.shared).ok_or_else(|| failure::status(identity::no_log(&api.shared)))?;
     let first = api.first_index();
     let start = seen.transpose()?.map(Start::From).or(beginning).unwrap_or(Start::From(first));
     if matches!(start, Start::From(from) if from < first) {
@@ -175,25 +186,25 @@ pub(super) async fn follow(api: &Api, asked: Asked) -> Answer {
     let request = SubscribeRequest { start: Some(start), end };
     let request = super::in_trace(tonic::Request::new(request), asked.trace);
     let messages = api.log.subscribe(request).await?.into_inner();
-    Ok(events::answer(messages, text))
+    Ok(events::answer(messages, move |message| text(message, &log)))
 }
 
 /// As [`event_text`], for a stream that begins at the end of the log: where that was has an id, so that a client that loses the
 /// connection before the first entry does not begin at a later end.
-fn event_text_from_now(message: SubscribeResponse) -> Bytes {
+fn event_text_from_now(message: SubscribeResponse, log: &str) -> Bytes {
     let id = match &message.event {
-        Some(Event::CaughtUp(CaughtUp { last_index })) => format!("id: {last_index}\n"),
+        Some(Event::CaughtUp(CaughtUp { last_index })) => format!("id: {last_index}@{log}\n"),
         _ => String::new(),
     };
-    [id.into_bytes(), event_text(message).into()].concat().into()
+    [id.into_bytes(), event_text(message, log).into()].concat().into()
 }
 
-fn event_text(message: SubscribeResponse) -> Bytes {
+fn event_text(message: SubscribeResponse, log: &str) -> Bytes {
     let mut text = String::new();
     for entry in message.entries {
         let entry = ShownEntry::from(entry);
         let data = serde_json::to_string(&entry).unwrap_or_default();
-        text.push_str(&format!("id: {}\ndata: {data}\n\n", entry.index));
+        text.push_str(&format!("id: {}@{log}\ndata: {data}\n\n", entry.index));
     }
     match message.event {
         Some(Event::CaughtUp(CaughtUp { last_index })) => {

@@ -12,7 +12,7 @@ use tonic::Status;
 /// without either, the connection was cut.
 pub(super) fn answer<T: 'static>(
     messages: impl Stream<Item = Result<T, Status>> + Send + Unpin + 'static,
-    text: fn(T) -> Bytes,
+    text: impl Fn(T) -> Bytes + Send + 'static,
 ) -> Response<Body> {
     let mut response = Response::new(Body::from_stream(events(messages, text)));
     let headers = response.headers_mut();
@@ -23,12 +23,12 @@ pub(super) fn answer<T: 'static>(
 
 fn events<T: 'static>(
     messages: impl Stream<Item = Result<T, Status>> + Send + Unpin + 'static,
-    text: fn(T) -> Bytes,
+    text: impl Fn(T) -> Bytes + Send + 'static,
 ) -> impl Stream<Item = Result<Bytes, Infallible>> + Send {
-    futures::stream::unfold(Some(messages), move |messages| async move {
-        let mut messages = messages?;
+    futures::stream::unfold(Some((messages, text)), |state| async move {
+        let (mut messages, text) = state?;
         Some(match messages.next().await {
-            Some(Ok(message)) => (Ok(text(message)), Some(messages)),
+            Some(Ok(message)) => (Ok(text(message)), Some((messages, text))),
             None => (Ok(Bytes::from_static(b"event: end\ndata: {}\n\n")), None),
             Some(Err(status)) => {
                 let problem = Problem::from(status).line();

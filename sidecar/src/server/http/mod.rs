@@ -13,7 +13,7 @@ mod role;
 mod routes;
 
 use super::cluster::ClusterService;
-use super::identity::LogName;
+use super::identity::LogHeader;
 use super::{CheckpointsService, ConsumersService, Guard, LogService, cluster, failure};
 use crate::checkpoints::Checkpoints;
 use crate::connections::{Plain, Weight};
@@ -67,7 +67,7 @@ pub fn plain(shared: &Arc<Shared>, guard: &Guard, kept: &Checkpoints) -> Plain {
         log: LogService::new(shared.clone(), guard.clone()),
         consumers: ConsumersService::new(shared.clone(), guard.clone()),
         checkpoints: CheckpointsService::new(kept.clone()),
-        cluster: ClusterService::new(shared.clone()),
+        cluster: ClusterService::new(shared.clone(), guard.clone()),
         shared: shared.clone(),
     };
     let router = Router::new().fallback(serve).with_state(api);
@@ -85,17 +85,17 @@ fn flows(request: &Parts) -> bool {
 }
 
 async fn serve(State(api): State<Api>, request: Request) -> Response<Body> {
-    let log = LogName::new(api.shared.clone());
+    let log = LogHeader::new(api.shared.clone());
     let mut response = answer(&api, &log, request).await.unwrap_or_else(Problem::into_response);
     log.put(response.headers_mut());
     response
 }
 
-async fn answer(api: &Api, log: &LogName, request: Request) -> Answer {
+async fn answer(api: &Api, log: &LogHeader, request: Request) -> Answer {
     let (parts, body) = request.into_parts();
     let found = understood(&parts);
     let call = found.as_ref().ok().map(|(route, ..)| route.call);
-    let refused = log.refuses(&parts.headers);
+    let refused = log.rejection(&parts.headers);
     // A client that gets its answer while it still sends may take that for a broken connection.
     let body = match call {
         Some(Call::Append | Call::SaveCheckpoint) if refused.is_none() => body,

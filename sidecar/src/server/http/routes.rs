@@ -175,8 +175,8 @@ const SAVED: &[Parameter] = &[
 ];
 const LAST: &[Parameter] = &[(
     "Last-Event-ID",
-    INDEXES,
-    "The last received index. It takes precedence over `from`, `time` and `consumer`.",
+    Value::Text(64),
+    "The id of the last received event, `INDEX@LOG`, or an index. It takes precedence over `from`, `time` and `consumer`.",
 )];
 
 fn of<T: schemars::JsonSchema>(schemas: &mut SchemaGenerator) -> Schema {
