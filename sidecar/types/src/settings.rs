@@ -133,15 +133,18 @@ pub enum SettingsError {
          disk or link costs the leader, again and again; with more nobody leads for minutes after a failure"
     )]
     Election,
-    /// A limit that is zero, or above what this program supports.
-    #[error(
-        "entries may have 1 to {} bytes, calls at least as many and at most {}; the session table 16 to {} rows; \
-         sessions 1 s to 100 years of idle time",
-        ENTRY_BYTES,
-        BATCH_BYTES,
-        SESSION_ROWS
-    )]
-    Limits,
+    /// The size limit of an entry is out of range.
+    #[error("the size limit of an entry must be between 1 and {ENTRY_BYTES} bytes")]
+    EntryBytes,
+    /// The size limit of a request is out of range.
+    #[error("the size limit of a request must be between that of an entry and {BATCH_BYTES} bytes")]
+    CallBytes,
+    /// The size of the session table is out of range.
+    #[error("session rows must be between 16 and {SESSION_ROWS}")]
+    SessionRows,
+    /// The idle timeout of sessions is out of range.
+    #[error("the idle time of a session must be between 1 s and 100 years")]
+    SessionIdle,
     /// A retention whose value is reserved for "no bound", or too long.
     #[error(
         "a retention keeps fewer than 2^64 - 1 entries and bytes, and what is younger than 100 years at most"
@@ -204,7 +207,7 @@ impl Settings {
             return Err(SettingsError::Retention);
         }
         if self.limits.session_idle > LONGEST_SPAN {
-            return Err(SettingsError::Limits);
+            return Err(SettingsError::SessionIdle);
         }
         Ok(())
     }
@@ -218,12 +221,17 @@ impl Settings {
             return Err(SettingsError::Election);
         }
         let Limits { entry_bytes, call_bytes, session_rows, session_idle } = self.limits;
-        let fits = (1..=ENTRY_BYTES as u32).contains(&entry_bytes)
-            && (entry_bytes..=BATCH_BYTES as u32).contains(&call_bytes)
-            && (16..=SESSION_ROWS as u32).contains(&session_rows)
-            && session_idle >= Duration::from_secs(1);
-        if !fits {
-            return Err(SettingsError::Limits);
+        if !(1..=ENTRY_BYTES as u32).contains(&entry_bytes) {
+            return Err(SettingsError::EntryBytes);
+        }
+        if !(entry_bytes..=BATCH_BYTES as u32).contains(&call_bytes) {
+            return Err(SettingsError::CallBytes);
+        }
+        if !(16..=SESSION_ROWS as u32).contains(&session_rows) {
+            return Err(SettingsError::SessionRows);
+        }
+        if session_idle < Duration::from_secs(1) {
+            return Err(SettingsError::SessionIdle);
         }
         if self.clock_drift_percent > 20 {
             return Err(SettingsError::ClockDrift);
