@@ -33,7 +33,7 @@ struct Acknowledged {
 /// each call once whatever has to be tried again.
 pub(crate) async fn run(client: Client, options: Options) -> anyhow::Result<()> {
     let mut lines = BufReader::with_capacity(1 << 16, tokio::io::stdin());
-    let append = AppendOptions { timeout: Duration::from_secs(options.timeout), ..Default::default() };
+    let append = AppendOptions { timeout: Some(Duration::from_secs(options.timeout)), ..Default::default() };
     let mut done = 0_u64;
     loop {
         let entries = next_batch(&mut lines, usize::from(options.batch)).await?;

@@ -107,7 +107,7 @@ fn main() -> ExitCode {
 async fn dispatch(cli: Cli) -> anyhow::Result<()> {
     let client = Client::connect(&cli.socket)?;
     match cli.command {
-        Command::Run(options) => run::run(client, options).await,
+        Command::Run(options) => run::run(&cli.socket, options).await,
         Command::Append(options) => append::run(client, options).await,
         Command::Write(options) => write::run(client, options).await,
         Command::Cat(options) => read::cat(client, options).await,

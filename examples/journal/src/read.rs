@@ -8,7 +8,7 @@ use futures::{Stream, TryStreamExt};
 use serde::Serialize;
 use sha2::{Digest, Sha256};
 use std::io::{self, Write};
-use synod_client::{CallError, Client, Entry, ReadOptions};
+use synod_client::{Client, Entry, ReadOptions, RequestError};
 
 #[derive(Debug, Args)]
 pub(crate) struct CatOptions {
@@ -59,7 +59,7 @@ struct Summary {
 fn entries(
     client: &Client,
     span: Span,
-) -> anyhow::Result<impl Stream<Item = Result<Entry, CallError>> + Unpin> {
+) -> anyhow::Result<impl Stream<Item = Result<Entry, RequestError>> + Unpin> {
     if span.from == 0 {
         bail!("--from 0: the first entry has the index 1");
     }
@@ -121,7 +121,7 @@ pub(crate) async fn tail(client: Client, options: TailOptions) -> anyhow::Result
     let last = client.tail(options.consistency.into()).await?;
     let from = last.saturating_sub(options.count) + 1;
     if options.follow {
-        return print(client.subscribe(from)).await;
+        return print(client.subscribe(from).await?).await;
     }
     let count = last + 1 - from;
     if count == 0 {
@@ -131,7 +131,7 @@ pub(crate) async fn tail(client: Client, options: TailOptions) -> anyhow::Result
     print(client.read(from, ReadOptions { limit: Some(count), consistency, ..ReadOptions::default() })).await
 }
 
-async fn print(mut entries: impl Stream<Item = Result<Entry, CallError>> + Unpin) -> anyhow::Result<()> {
+async fn print(mut entries: impl Stream<Item = Result<Entry, RequestError>> + Unpin) -> anyhow::Result<()> {
     while let Some(entry) = entries.try_next().await? {
         let mut out = io::stdout().lock();
         write!(out, "{}\t", entry.index)?;

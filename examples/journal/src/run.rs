@@ -1,17 +1,18 @@
 //! `journal run`: state made from the log, which is what most applications do with one.
 //!
 //! The state and the index it stands at are written together, by renaming a new file over the old one:
-//! after a restart the log is followed from the index behind it, so that each entry counts exactly once.
+//! after a restart the log is followed from the index behind it, so that each entry counts exactly once. The log's id is
+//! written with them: after a restore the index would point into another log, so the state is rebuilt.
 
 use crate::output::{hex, stop_signal};
 use anyhow::Context;
 use clap::Args;
-use futures::TryStreamExt;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
+use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use synod_client::{Client, Entry};
+use synod_client::{Client, Entry, Reason, RequestError};
 use tokio::time::interval;
 
 #[derive(Debug, Args)]
@@ -27,6 +28,9 @@ pub(crate) struct Options {
 /// The state: what the journal holds up to `last_index`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Summary {
+    /// The log that `last_index` belongs to.
+    #[serde(default)]
+    log_id: String,
     last_index: u64,
     entries: u64,
     bytes: u64,
@@ -62,33 +66,48 @@ impl Summary {
     }
 }
 
-pub(crate) async fn run(client: Client, options: Options) -> anyhow::Result<()> {
+pub(crate) async fn run(socket: &Path, options: Options) -> anyhow::Result<()> {
     let mut summary = options.state.as_deref().map(Summary::load).transpose()?.unwrap_or_default();
-    let mut told = summary.clone();
-    let mut entries = client.subscribe(summary.last_index + 1);
-    let mut write = interval(Duration::from_secs(options.every));
     let mut stop = std::pin::pin!(stop_signal());
-    eprintln!("journal: following the log from index {}", summary.last_index + 1);
     loop {
-        let stopping = tokio::select! {
-            entry = entries.try_next() => {
-                let entry = entry?.context("the log ended, which it never does")?;
-                summary.apply(&entry);
-                continue;
-            }
-            _ = write.tick() => false,
-            result = &mut stop => {
-                result?;
-                true
-            }
+        // A client is bound to one log, so a restored one needs a new client. The member may take long to start.
+        let client = Client::connect(socket)?.timeout(Duration::MAX);
+        let stopped = tokio::select! {
+            Err(error) = follow(&client, &mut summary, &options) => Err(error),
+            stopped = &mut stop => stopped,
         };
-        if summary != told {
+        let is_restored = |error: &anyhow::Error| {
+            error.downcast_ref::<RequestError>().is_some_and(|error| error.reason == Reason::OtherLog)
+        };
+        if !stopped.as_ref().is_err_and(is_restored) {
+            stopped?;
             tell(&summary, options.state.as_deref())?;
-            told = summary.clone();
-        }
-        if stopping {
             eprintln!("journal: stopped at index {}", summary.last_index);
             return Ok(());
+        }
+    }
+}
+
+/// Applies the log to `summary` until a request fails.
+async fn follow(client: &Client, summary: &mut Summary, options: &Options) -> anyhow::Result<Infallible> {
+    let log_id = client.log_id().await?;
+    if summary.log_id != log_id {
+        if summary.last_index > 0 {
+            eprintln!("journal: the log was restored or created again: rebuilding the summary");
+        }
+        *summary = Summary { log_id, ..Summary::default() };
+    }
+    let mut written = summary.clone();
+    let mut entries = client.subscribe(summary.last_index + 1).await?;
+    let mut write = interval(Duration::from_secs(options.every));
+    eprintln!("journal: following the log from index {}", summary.last_index + 1);
+    loop {
+        tokio::select! {
+            entry = entries.recv() => summary.apply(&entry?.context("the log ended, which it never does")?),
+            _ = write.tick(), if *summary != written => {
+                tell(summary, options.state.as_deref())?;
+                written = summary.clone();
+            }
         }
     }
 }
@@ -97,7 +116,7 @@ fn tell(summary: &Summary, state: Option<&Path>) -> anyhow::Result<()> {
     if let Some(path) = state {
         summary.store(path)?;
     }
-    let Summary { last_index, entries, bytes, chain } = summary;
+    let Summary { last_index, entries, bytes, chain, .. } = summary;
     eprintln!("journal: index {last_index}, {entries} entries, {bytes} bytes, chain {chain:.12}");
     Ok(())
 }

@@ -56,7 +56,7 @@ impl Options {
         } else {
             Repeats::Session
         };
-        AppendOptions { timeout: Duration::from_secs(self.timeout), repeats, ..Default::default() }
+        AppendOptions { timeout: Some(Duration::from_secs(self.timeout)), repeats, ..Default::default() }
     }
 }
 
@@ -134,8 +134,8 @@ fn report(
     let (last, repeated) = outcome.as_ref().map_or((0, false), |a| (a.last_index, a.repeated));
     let (index, outcome, slot, reason) = match outcome {
         Ok(appended) => (Some(appended.first_index), "ok", 0, None),
-        Err(AppendError::Unknown(error)) => (None, "unknown", 1, Some(error.reason.word())),
-        Err(AppendError::Refused(error)) => (None, "refused", 2, Some(error.reason.word())),
+        Err(AppendError::OutcomeUnknown(error)) => (None, "unknown", 1, Some(error.reason.word())),
+        Err(AppendError::NotAppended(error)) => (None, "refused", 2, Some(error.reason.word())),
         Err(AppendError::UnexpectedIndex { .. }) => (None, "refused", 2, Some("EXPECTED_INDEX")),
     };
     tally[slot] += 1;

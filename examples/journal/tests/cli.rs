@@ -150,7 +150,12 @@ async fn a_run_follows_and_stops() {
     let dir = tempfile::tempdir().unwrap();
     let (member, socket) = member(dir.path()).await;
     let state = dir.path().join("state.json");
-    for round in 1..=2_u64 {
+    for round in 1..=3_u64 {
+        if round == 3 {
+            // As after a restore: the stored position belongs to another log.
+            let stale = r#"{"log_id": "old", "last_index": 5, "entries": 99, "bytes": 0, "chain": ""}"#;
+            std::fs::write(&state, stale).unwrap();
+        }
         journal(&socket, &["append"], "one\ntwo\n").await;
         let mut command = Command::new(env!("CARGO_BIN_EXE_journal"));
         command.arg("--socket").arg(&socket).args(["run", "--every", "1", "--state"]).arg(&state);

@@ -3,7 +3,7 @@ use axum::extract::{Path, State};
 use axum::{Router, http::StatusCode, routing::get, routing::put};
 use serde_json::{from_slice, json};
 use std::{collections::BTreeMap, error::Error};
-use synod_client::machine::{Machine, Replica};
+use synod_client::machine::{ApplyError, Machine, Replica};
 use synod_client::{Client, Entry};
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -12,9 +12,10 @@ struct Store(BTreeMap<String, String>);
 
 impl Machine for Store {
     type Output = ();
-    fn apply(&mut self, entry: &Entry) {
-        let values: Option<BTreeMap<String, String>> = from_slice(&entry.payload).ok();
-        self.0.extend(values.unwrap_or_default()); // every replica ignores what is no command
+    fn apply(&mut self, entry: &Entry) -> Result<(), ApplyError> {
+        // Every replica skips what is no command.
+        let values: BTreeMap<_, _> = from_slice(&entry.payload).map_err(ApplyError::invalid_entry)?;
+        Ok(self.0.extend(values))
     }
     fn snapshot(&self) -> Vec<u8> {
         json!(self.0).to_string().into_bytes()
@@ -40,8 +41,9 @@ async fn show(State(store): State<Replica<Store>>, Path(key): Path<String>) -> A
 async fn main() -> Result<(), Box<dyn Error>> {
     let address = std::env::args().nth(1).unwrap_or_else(|| "0.0.0.0:8080".into());
     let store = Replica::start(Client::connect_from_env()?, Store::default()).await?;
-    let pages = Router::new().route("/{key}/{value}", put(set)).route("/{key}", get(show)).with_state(store);
+    let pages = Router::new().route("/{key}/{value}", put(set)).route("/{key}", get(show));
     let mut end = signal(SignalKind::terminate())?;
-    let server = axum::serve(tokio::net::TcpListener::bind(address).await?, pages);
-    Ok(server.with_graceful_shutdown(async move { end.recv().await.unwrap_or_default() }).await?)
+    let server = axum::serve(tokio::net::TcpListener::bind(address).await?, pages.with_state(store.clone()));
+    let server = server.with_graceful_shutdown(async move { end.recv().await.unwrap_or_default() });
+    tokio::select! { served = server => Ok(served?), error = store.stopped() => Err(error.into()) }
 }

@@ -36,6 +36,7 @@ impl Store {
 #[tokio::test]
 async fn values_survive_a_killed_leader() {
     let cluster = Cluster::start(3).await.expect("a cluster");
+    cluster.client(0).expect("a client").append("no command").await.expect("an invalid entry");
     let stores: Vec<Store> = (0..3).map(|member| Store::start(&cluster, member)).collect();
     let leader = cluster.leader().await.expect("a leader");
     let (first, second) = ((leader + 1) % 3, (leader + 2) % 3);

@@ -7,7 +7,7 @@ use prost::Message;
 use std::time::Duration;
 use synod_client::wire::channel;
 use synod_client::{
-    AppendError, AppendOptions, CallError, Consistency, IdempotencyKey, Outcome, Reason, Repeats,
+    AppendError, AppendOptions, Consistency, IdempotencyKey, Outcome, Reason, Repeats, RequestError,
 };
 use synod_proto::v1::append_stream_response::Outcome as Answer;
 use synod_proto::v1::log_client::LogClient;
@@ -20,11 +20,11 @@ use tonic::Code;
 use tonic::codec::{BufferSettings, Codec, EncodeBuf, Encoder};
 use tonic_prost::ProstDecoder;
 
-async fn refused(cluster: &Cluster, entries: Vec<Bytes>) -> CallError {
+async fn refused(cluster: &Cluster, entries: Vec<Bytes>) -> RequestError {
     // Refusals that may be temporary are retried until the deadline.
-    let options = AppendOptions { timeout: Duration::from_secs(1), ..AppendOptions::default() };
+    let options = AppendOptions { timeout: Some(Duration::from_secs(1)), ..AppendOptions::default() };
     match cluster.members[0].client().append_with(entries, options).await {
-        Err(AppendError::Refused(error)) => error,
+        Err(AppendError::NotAppended(error)) => error,
         other => panic!("{other:?}"),
     }
 }
@@ -373,7 +373,7 @@ async fn a_full_disk_ends_the_process() {
     assert!(admin.status.success(), "{}", stderr(&admin));
     member.ready().await;
     let client = member.client();
-    let options = AppendOptions { timeout: Duration::from_secs(5), ..AppendOptions::default() };
+    let options = AppendOptions { timeout: Some(Duration::from_secs(5)), ..AppendOptions::default() };
     let mut appended = 0;
     while client.append_with(vec![Bytes::from(vec![b'x'; 300 << 10])], options.clone()).await.is_ok() {
         appended += 1;

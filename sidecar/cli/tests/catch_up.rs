@@ -5,7 +5,7 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use synod_client::{AppendOptions, CallError, Client, Consistency, Entry, ReadOptions};
+use synod_client::{AppendOptions, Client, Consistency, Entry, ReadOptions, RequestError};
 use tokio::task::JoinSet;
 
 /// Appends that continue until they are stopped.
@@ -23,7 +23,7 @@ impl Appends {
                 let entry = Bytes::from(vec![task; 10_000]);
                 while !stop.load(Ordering::Relaxed) {
                     let options =
-                        AppendOptions { timeout: crate::common::PATIENCE, ..AppendOptions::default() };
+                        AppendOptions { timeout: Some(crate::common::PATIENCE), ..AppendOptions::default() };
                     client.append_with(vec![entry.clone()], options).await.unwrap();
                 }
             });
@@ -65,7 +65,7 @@ async fn first_index(member: &Member) -> u64 {
 }
 
 /// The entries of a member's log.
-async fn entries(member: &Member, from: u64) -> Result<Vec<Entry>, CallError> {
+async fn entries(member: &Member, from: u64) -> Result<Vec<Entry>, RequestError> {
     let options = ReadOptions { consistency: Consistency::Linearizable, ..ReadOptions::default() };
     member.client().read(from, options).try_collect().await
 }

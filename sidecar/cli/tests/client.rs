@@ -7,7 +7,7 @@ use futures::{StreamExt, TryStreamExt};
 use rustix::process::{Pid, Signal};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
-use synod_client::{AppendOptions, Client, Consistency, End, ReadOptions, Reason, Start, Subscription};
+use synod_client::{AppendOptions, Client, Consistency, ReadOptions, Reason, Start, Subscription, Until};
 
 fn signal(member: &Member, signal: Signal) {
     let pid = Pid::from_raw(i32::try_from(member.process()).unwrap()).unwrap();
@@ -15,7 +15,7 @@ fn signal(member: &Member, signal: Signal) {
 }
 
 fn patient() -> AppendOptions {
-    AppendOptions { timeout: Duration::from_secs(60), ..AppendOptions::default() }
+    AppendOptions { timeout: Some(Duration::from_secs(60)), ..AppendOptions::default() }
 }
 
 /// Appends `count` entries in parallel, and returns their indexes in the order in which the
@@ -58,7 +58,7 @@ async fn appends_do_not_wait_for_readers() {
     }
     let mut unread: Vec<Subscription> = Vec::new();
     for _ in 0..16 {
-        let mut subscription = client.subscribe(1);
+        let mut subscription = client.subscribe(1).await.unwrap();
         assert_eq!(subscription.next().await.unwrap().unwrap().index, 1);
         unread.push(subscription);
     }
@@ -77,7 +77,7 @@ async fn appends_do_not_wait_for_readers() {
 async fn any_timeout_will_do() {
     let cluster = Cluster::of(1).await;
     let client = cluster.members[0].client().timeout(Duration::MAX);
-    let options = AppendOptions { timeout: Duration::MAX, ..AppendOptions::default() };
+    let options = AppendOptions { timeout: Some(Duration::MAX), ..AppendOptions::default() };
     client.append_with(vec!["entry".into()], options).await.unwrap();
     assert_eq!(client.tail(Consistency::StaleBounded(Duration::MAX)).await.unwrap(), 1);
     client.consumers().timeout(Duration::MAX).register("one").await.unwrap();
@@ -111,8 +111,8 @@ async fn calls_to_a_member_that_stands_still_end() {
 }
 
 /// A stream does not need the client that created it.
-fn subscribed(client: &Client) -> Subscription {
-    client.subscribe_until(Start::FirstRetained, End::Index(3))
+async fn subscribed(client: Client) -> Subscription {
+    client.subscribe_until(Start::First, Until::Index(3)).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -126,30 +126,21 @@ async fn subscriptions_begin_and_end_where_they_are_told() {
     async fn indexes(subscription: Subscription) -> Vec<u64> {
         subscription.map_ok(|entry| entry.index).try_collect().await.unwrap()
     }
-    assert_eq!(indexes(subscribed(&client)).await, [1, 2, 3]);
-    assert_eq!(indexes(client.subscribe_until(2, End::Tail)).await, [2, 3, 4, 5]);
+    assert_eq!(indexes(subscribed(cluster.members[0].client()).await).await, [1, 2, 3]);
+    assert_eq!(indexes(client.subscribe_until(2, Until::Tail).await.unwrap()).await, [2, 3, 4, 5]);
     let consumers = client.consumers();
     consumers.register_at("reader", 3).await.unwrap();
     assert_eq!(
-        indexes(client.subscribe_until(Start::Consumer("reader".to_owned()), End::Tail)).await,
+        indexes(client.subscribe_until(Start::Consumer("reader".to_owned()), Until::Tail).await.unwrap())
+            .await,
         [4, 5]
     );
-    let unknown = client.subscribe(Start::Consumer("nobody".to_owned())).try_next().await.unwrap_err();
+    let unknown = client.subscribe(Start::Consumer("nobody".to_owned())).await.unwrap_err();
     assert_eq!(unknown.reason, Reason::UnknownConsumer);
-    assert_eq!(indexes(client.subscribe_until(Start::Now, End::Tail)).await, [0_u64; 0]);
-    let mut live = client.subscribe(Start::Now);
-    // Only the first entry shows when the subscription has begun.
-    let mut appended = 5;
-    let first = loop {
-        tokio::select! {
-            entry = live.next() => break entry.unwrap().unwrap().index,
-            more = client.append("live") => appended = more.unwrap().first_index,
-        }
-    };
-    assert!(first > 5, "{first}");
-    appended = client.append("last").await.unwrap().first_index.max(appended);
-    let rest = live.take(usize::try_from(appended - first).unwrap()).map_ok(|entry| entry.index);
-    assert_eq!(rest.try_collect::<Vec<u64>>().await.unwrap(), (first + 1..=appended).collect::<Vec<_>>());
+    assert_eq!(indexes(client.subscribe_until(Start::Now, Until::Tail).await.unwrap()).await, [0_u64; 0]);
+    let mut live = client.subscribe(Start::Now).await.unwrap();
+    client.append("live").await.unwrap();
+    assert_eq!(live.recv().await.unwrap().unwrap().index, 6);
 }
 
 /// docs: reliability.md, faults 38 and 42: a subscription that starts beyond the tail waits, also across a crash of the
@@ -159,8 +150,9 @@ async fn subscriptions_begin_and_end_where_they_are_told() {
 async fn a_subscription_beyond_the_tail_waits_across_a_crash() {
     let mut cluster = Cluster::of(1).await;
     let client = cluster.members[0].client();
-    let future =
-        tokio::spawn(client.subscribe(4).take(2).map_ok(|entry| entry.payload).try_collect::<Vec<_>>());
+    let future = tokio::spawn(
+        client.subscribe(4).await.unwrap().take(2).map_ok(|entry| entry.payload).try_collect::<Vec<_>>(),
+    );
     for index in 1..=5 {
         assert_eq!(client.append(index.to_string()).await.unwrap().first_index, index);
         if index == 2 {

@@ -10,7 +10,7 @@ use synod_proto::v1::log_client::LogClient;
 use synod_proto::v1::{AppendRequest, MemberState, Role};
 
 fn patient() -> AppendOptions {
-    AppendOptions { timeout: Duration::from_secs(30), ..AppendOptions::default() }
+    AppendOptions { timeout: Some(Duration::from_secs(30)), ..AppendOptions::default() }
 }
 
 async fn append(client: &Client, text: impl Into<Bytes>) -> u64 {
@@ -99,7 +99,7 @@ async fn a_killed_leader_loses_nothing() {
 async fn a_subscription_resumes() {
     let mut cluster = Cluster::of(3).await;
     let writer = cluster.members[0].client();
-    let mut entries = cluster.members[1].client().subscribe(1);
+    let mut entries = cluster.members[1].client().subscribe(1).await.unwrap();
     for round in 0..3 {
         for n in 0..50 {
             append(&writer, format!("{round} {n}")).await;
@@ -229,9 +229,12 @@ async fn a_lone_member_still_reads() {
     cluster.members[2].kill();
     let client = cluster.members[0].client();
     assert_eq!(read_all(&client, Consistency::Sequential).await, ["kept"]);
-    let short = AppendOptions { timeout: Duration::from_secs(3), ..AppendOptions::default() };
+    let short = AppendOptions { timeout: Some(Duration::from_secs(3)), ..AppendOptions::default() };
     let outcome = client.append_with(vec!["lost?".into()], short).await;
-    assert!(matches!(outcome, Err(AppendError::Refused(_) | AppendError::Unknown(_))), "{outcome:?}");
+    assert!(
+        matches!(outcome, Err(AppendError::NotAppended(_) | AppendError::OutcomeUnknown(_))),
+        "{outcome:?}"
+    );
     cluster.members[1].start();
     cluster.members[2].start();
     cluster.members[1].ready().await;

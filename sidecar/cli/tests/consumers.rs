@@ -4,7 +4,7 @@ use crate::common::{Cluster, Member, binary, stderr, until};
 use bytes::Bytes;
 use futures::TryStreamExt;
 use serde_json::Value;
-use synod_client::{CallError, Client, Consistency, Consumer, ReadOptions, Reason};
+use synod_client::{Client, Consistency, Consumer, ReadOptions, Reason, RequestError};
 
 async fn append(client: &Client, count: usize) -> u64 {
     client.append_many((0..count).map(|n| Bytes::from(format!("{n}"))).collect()).await.unwrap().last_index
@@ -33,7 +33,7 @@ async fn trimmed_past(cluster: &Cluster, index: u64) {
     .await;
 }
 
-fn reason<T: std::fmt::Debug>(outcome: Result<T, CallError>) -> Reason {
+fn reason<T: std::fmt::Debug>(outcome: Result<T, RequestError>) -> Reason {
     outcome.unwrap_err().reason
 }
 

@@ -6,7 +6,7 @@ use synod_client::AppendOptions;
 use synod_proto::v1::MemberState;
 
 async fn append(member: &Member) {
-    let options = AppendOptions { timeout: PATIENCE, ..AppendOptions::default() };
+    let options = AppendOptions { timeout: Some(PATIENCE), ..AppendOptions::default() };
     member.client().append_with(vec!["entry".into()], options).await.unwrap();
 }
 

@@ -8,8 +8,8 @@ use serde_json::Value;
 use std::time::Duration;
 use synod_client::wire::channel;
 use synod_client::{
-    AppendError, AppendOptions, CallError, Client, Consistency, IdempotencyKey, Outcome, ReadOptions, Reason,
-    Repeats,
+    AppendError, AppendOptions, Client, Consistency, IdempotencyKey, Outcome, ReadOptions, Reason, Repeats,
+    RequestError,
 };
 use synod_proto::v1::append_request::Identity;
 use synod_proto::v1::log_client::LogClient;
@@ -33,16 +33,16 @@ fn keyed(key: &str, minted_at: Option<u64>, text: &str) -> AppendRequest {
     AppendRequest { entries, identity: Some(Identity::Key(identity)), ..AppendRequest::default() }
 }
 
-async fn append(member: &Member, request: AppendRequest) -> Result<AppendResponse, CallError> {
+async fn append(member: &Member, request: AppendRequest) -> Result<AppendResponse, RequestError> {
     Ok(log(member).append(request).await.map_err(|status| synod_client::wire::error(&status))?.into_inner())
 }
 
 /// Repeats a request until the log has decided it, as a client may do if its calls have an identity.
-async fn decided(member: &Member, request: AppendRequest) -> Result<AppendResponse, CallError> {
+async fn decided(member: &Member, request: AppendRequest) -> Result<AppendResponse, RequestError> {
     until("the log decides", || async {
         match append(member, request.clone()).await {
             Err(error) if matches!(error.reason, Reason::NoLeader | Reason::OutcomeUnknown) => Err(error),
-            decided => Ok::<_, CallError>(decided),
+            decided => Ok::<_, RequestError>(decided),
         }
     })
     .await
@@ -56,7 +56,7 @@ async fn open_session(member: &Member) -> u64 {
 }
 
 fn patient() -> AppendOptions {
-    AppendOptions { timeout: Duration::from_secs(60), ..AppendOptions::default() }
+    AppendOptions { timeout: Some(Duration::from_secs(60)), ..AppendOptions::default() }
 }
 
 async fn read_all(client: &Client) -> Vec<String> {
@@ -184,7 +184,7 @@ async fn a_retry_after_expiry_is_told_so() {
     let options = AppendOptions { repeats: Repeats::Key(key), ..patient() };
     let outcome = client.append_with(vec!["key 0".into()], options).await;
     assert!(
-        matches!(outcome, Err(AppendError::Unknown(ref e)) if e.reason == Reason::KeyExpired),
+        matches!(outcome, Err(AppendError::OutcomeUnknown(ref e)) if e.reason == Reason::KeyExpired),
         "{outcome:?}"
     );
     assert_eq!(client.tail(Consistency::Linearizable).await.unwrap(), seen, "nothing was appended");
@@ -220,8 +220,8 @@ async fn clients_without_keys_append_while_keys_fill_the_table() {
 async fn a_closed_client_is_forgotten() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
-    let client = member.client();
     for n in 1..=2 {
+        let client = member.client();
         let under_way = client.append_with(vec!["entry".into()], patient());
         let (appended, ()) = tokio::join!(under_way, async {
             tokio::task::yield_now().await;
@@ -408,7 +408,7 @@ async fn what_was_trimmed_is_told_so() {
         let kept: Vec<_> = client.read(begins, ReadOptions::default()).try_collect().await.unwrap();
         assert_eq!((kept[0].index, kept.len() as u64), (begins, last - begins + 1));
         assert!(kept.len() >= 100, "{}", kept.len());
-        let cut = client.subscribe(1).try_next().await.unwrap_err();
+        let cut = client.subscribe(1).await.unwrap_err();
         assert_eq!(cut.reason, Reason::Compacted);
     }
     assert!(begins > 1);

@@ -8,7 +8,7 @@ use futures::TryStreamExt;
 use std::path::PathBuf;
 use std::time::Duration;
 use synod_client::{
-    AppendError, AppendOptions, CallError, Client, Consistency, Outcome, ReadOptions, Reason,
+    AppendError, AppendOptions, Client, Consistency, Outcome, ReadOptions, Reason, RequestError,
 };
 use synod_proto::admin::v1::admin_client::AdminClient;
 use synod_proto::v1::{Failure, Room, StatusRequest};
@@ -46,11 +46,11 @@ fn times(member: &Member, words: &str) -> usize {
 }
 
 /// Appends one entry. Its outcome must be known, or the test fails.
-async fn append(member: &Member, entry: Bytes) -> Result<u64, CallError> {
-    let options = AppendOptions { timeout: Duration::from_secs(30), ..AppendOptions::default() };
+async fn append(member: &Member, entry: Bytes) -> Result<u64, RequestError> {
+    let options = AppendOptions { timeout: Some(Duration::from_secs(30)), ..AppendOptions::default() };
     match member.client().append_with(vec![entry], options).await {
         Ok(appended) => Ok(appended.first_index),
-        Err(AppendError::Refused(error)) => Err(error),
+        Err(AppendError::NotAppended(error)) => Err(error),
         Err(other) => panic!("{}: {other}", member.name),
     }
 }
@@ -59,7 +59,7 @@ async fn append(member: &Member, entry: Bytes) -> Result<u64, CallError> {
 async fn is_refused(client: Client) -> Result<bool, String> {
     match client.append("one more").await {
         Ok(_) => Ok(false),
-        Err(AppendError::Refused(error)) if error.reason == Reason::DiskFull => Ok(true),
+        Err(AppendError::NotAppended(error)) if error.reason == Reason::DiskFull => Ok(true),
         Err(other) => Err(other.to_string()),
     }
 }

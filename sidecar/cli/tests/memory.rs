@@ -29,7 +29,7 @@ fn number(variable: &str, usual: u64) -> u64 {
 }
 
 fn options() -> AppendOptions {
-    AppendOptions { timeout: APPEND_PATIENCE, ..AppendOptions::default() }
+    AppendOptions { timeout: Some(APPEND_PATIENCE), ..AppendOptions::default() }
 }
 
 /// Prints and checks each member's peak memory, in MiB.

@@ -75,11 +75,11 @@ async fn an_outcome_is_told_once_and_of_appends_only() {
     assert_eq!(seen.await.to_string(), "no leader right now: try again shortly (NO_LEADER)");
     for repeats in [Repeats::Session, Repeats::Minted, Repeats::Untold] {
         let options =
-            AppendOptions { repeats, timeout: Duration::from_millis(300), ..AppendOptions::default() };
+            AppendOptions { repeats, timeout: Some(Duration::from_millis(300)), ..AppendOptions::default() };
         let error = client.append_with(vec!["entry".into()], options).await.unwrap_err();
         let told = error.to_string();
         assert!(told.matches("appended").count() == 1, "{told}");
-        assert!(matches!(error, AppendError::Refused(_) | AppendError::Unknown(_)), "{told}");
+        assert!(matches!(error, AppendError::NotAppended(_) | AppendError::OutcomeUnknown(_)), "{told}");
     }
     let consumer = client.consumers().register("billing").await.unwrap_err().to_string();
     assert!(!consumer.contains("append"), "{consumer}");

@@ -4,7 +4,7 @@ use crate::common::{Cluster, Member, until};
 use futures::{StreamExt, TryStreamExt};
 use std::collections::BTreeMap;
 use std::process::{Command, Stdio};
-use synod_client::{AppendOptions, End};
+use synod_client::{AppendOptions, Until};
 
 /// All metrics by name and labels. Fails if the output is not valid OpenMetrics.
 fn told(member: &Member) -> BTreeMap<String, u64> {
@@ -54,9 +54,9 @@ async fn calls_are_counted_by_name_and_reason() {
     let conditional = AppendOptions { expected_index: Some(9), ..AppendOptions::default() };
     client.append_with(vec!["never".into()], conditional).await.unwrap_err();
     client.consumers().advance("nobody", 1).await.unwrap_err();
-    client.subscribe_until(1, End::Tail).try_collect::<Vec<_>>().await.unwrap();
+    client.subscribe_until(1, Until::Tail).await.unwrap().try_collect::<Vec<_>>().await.unwrap();
     // A subscription that is dropped before its end.
-    assert!(client.subscribe(1).next().await.is_some());
+    assert!(client.subscribe(1).await.unwrap().next().await.is_some());
     curl(member, "/v1/entries", &["-d", "entry"]);
     curl(member, "/v1/entries?expected_index=9", &["-d", "entry"]);
     curl(member, "/v1/nothing/of/the/kind", &[]);

@@ -56,7 +56,7 @@ async fn scrubbed() -> (Cluster, usize) {
 }
 
 async fn append_all(client: &Client) {
-    let patient = || AppendOptions { timeout: crate::common::PATIENCE, ..AppendOptions::default() };
+    let patient = || AppendOptions { timeout: Some(crate::common::PATIENCE), ..AppendOptions::default() };
     for number in 0..ENTRIES {
         client.append_with(vec![payload(number)], patient()).await.unwrap();
     }

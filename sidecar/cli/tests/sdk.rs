@@ -12,7 +12,11 @@ use synod_client::{
 };
 
 fn minted() -> AppendOptions {
-    AppendOptions { repeats: Repeats::Minted, timeout: Duration::from_secs(60), ..AppendOptions::default() }
+    AppendOptions {
+        repeats: Repeats::Minted,
+        timeout: Some(Duration::from_secs(60)),
+        ..AppendOptions::default()
+    }
 }
 
 async fn next<S: Stream + Unpin>(stream: &mut S) -> S::Item {
@@ -66,7 +70,7 @@ async fn an_append_by_a_minted_key_needs_no_session() {
     client.close().await;
     assert_eq!(member.metric("synod_session_rows"), 1);
     let conditional = AppendOptions { expected_index: Some(7), ..minted() };
-    let refused = client.append_with(vec!["never".into()], conditional).await.unwrap_err();
+    let refused = member.client().append_with(vec!["never".into()], conditional).await.unwrap_err();
     assert_eq!(refused.to_string(), "not appended: the last index is 1, not the expected one");
 }
 
@@ -90,7 +94,7 @@ async fn a_minted_key_is_as_old_as_the_append() {
         drop(busy.append_with(vec![Bytes::new()], minted()).await);
         let options = AppendOptions { repeats: Repeats::Key(key()), ..AppendOptions::default() };
         match busy.append_with(vec!["old".into()], options).await {
-            Err(AppendError::Unknown(error)) if error.reason == Reason::KeyExpired => Ok(()),
+            Err(AppendError::OutcomeUnknown(error)) if error.reason == Reason::KeyExpired => Ok(()),
             other => Err(format!("{other:?}")),
         }
     })
@@ -98,7 +102,9 @@ async fn a_minted_key_is_as_old_as_the_append() {
     let appended = until("there is a row for a young key", || async {
         busy.append_with(vec![Bytes::new()], passing()).await.map_err(|error| error.to_string())?;
         match quiet.append_with(vec!["last".into()], minted()).await {
-            Err(AppendError::Refused(error)) if error.reason == Reason::TooManyKeys => Err(error.to_string()),
+            Err(AppendError::NotAppended(error)) if error.reason == Reason::TooManyKeys => {
+                Err(error.to_string())
+            }
             outcome => Ok(outcome.unwrap()),
         }
     })
@@ -180,18 +186,19 @@ async fn a_subscription_gives_up_when_it_is_told_to() {
     client.append("entry").await.unwrap();
     let patience = Some(Duration::from_millis(200));
     let options = SubscribeOptions { give_up_after: patience, ..SubscribeOptions::default() };
-    let mut entries = client.subscribe_with(1, options);
+    let mut entries = client.subscribe_with(1, options).await.unwrap();
+    let mut patient = client.subscribe(2).await.unwrap();
     assert_eq!(next(&mut entries).await.unwrap().index, 1);
     cluster.members[0].kill();
     assert_eq!(next(&mut entries).await.unwrap_err().reason, Reason::Transport);
     assert!(entries.next().await.is_none());
-    // A subscription that cannot begin gives up as well; one without a limit continues when
-    // the member is back.
-    assert_eq!(next(&mut client.subscribe_with(1, options)).await.unwrap_err().reason, Reason::Transport);
-    let mut patient = client.subscribe(1);
+    // A subscription that cannot begin fails at the timeout; an accepted one without a limit continues when the member is back.
+    let hasty = client.clone().timeout(Duration::from_millis(200));
+    assert_eq!(hasty.subscribe(1).await.unwrap_err().reason, Reason::Transport);
     assert!(futures::poll!(patient.next()).is_pending());
     cluster.members[0].start();
-    assert_eq!(next(&mut patient).await.unwrap().index, 1);
+    client.append("entry").await.unwrap();
+    assert_eq!(next(&mut patient).await.unwrap().index, 2);
 }
 
 /// Fault S14: closing must not wait without a limit for a member that hangs.
@@ -202,10 +209,14 @@ async fn closing_does_not_wait_for_a_member_that_stands_still() {
     let client = cluster.members[0].client().timeout(Duration::from_millis(300));
     client.append("entry").await.unwrap();
     signal(&cluster.members[0], Signal::STOP);
-    let endless = AppendOptions { timeout: Duration::MAX, ..AppendOptions::default() };
+    let endless = AppendOptions { timeout: Some(Duration::MAX), ..AppendOptions::default() };
     let mut append = Box::pin(client.append_with(vec!["under way".into()], endless));
     assert!(futures::poll!(&mut append).is_pending());
     tokio::time::timeout(PATIENCE, client.close()).await.expect("it ends");
     signal(&cluster.members[0], Signal::CONT);
-    assert_eq!(append.await.unwrap().first_index, 2);
+    let error = append.await.unwrap_err();
+    assert!(
+        matches!(&error, AppendError::OutcomeUnknown(error) if error.reason == Reason::Closed),
+        "{error}"
+    );
 }

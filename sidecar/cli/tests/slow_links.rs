@@ -54,7 +54,7 @@ fn append_all(cluster: &Cluster, at: usize) -> JoinSet<(usize, Result<u64, Appen
     let mut appends = JoinSet::new();
     for number in 0..APPENDS {
         let client = client.clone();
-        let options = AppendOptions { timeout: APPEND_PATIENCE, ..AppendOptions::default() };
+        let options = AppendOptions { timeout: Some(APPEND_PATIENCE), ..AppendOptions::default() };
         appends.spawn(async move {
             let appended = client.append_with(vec![entry(number)], options).await;
             (number, appended.map(|appended| appended.first_index))
@@ -118,7 +118,7 @@ async fn a_leader_is_found_over_narrow_links_with_large_values_undecided() {
         let index = match appended {
             Ok(index) => index,
             // The outcome may be unknown, but a cluster with a quorum never refuses an append for good.
-            Err(AppendError::Unknown(_)) => continue,
+            Err(AppendError::OutcomeUnknown(_)) => continue,
             Err(error) => panic!("append {number}: {error}"),
         };
         acknowledged += 1;

@@ -116,7 +116,10 @@ async fn a_subscription_begins_at_a_time() {
     let client = member.client();
     let time = std::time::UNIX_EPOCH + Duration::from_micros(times[9]);
     let first = times.partition_point(|at| *at < times[9]) as u64 + 1;
-    let mut entries = client.subscribe_until(synod_client::Start::Time(time), synod_client::End::Index(22));
+    let mut entries = client
+        .subscribe_until(synod_client::Start::Time(time), synod_client::Until::Index(22))
+        .await
+        .unwrap();
     let mut indexes = Vec::new();
     while let Some(entry) = entries.try_next().await.unwrap() {
         indexes.push(entry.index);
@@ -229,7 +232,7 @@ async fn every_answer_names_the_log_and_another_can_be_refused() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
     append(member, 1).await;
-    let name = format!("{}.0", cluster.cluster_id.simple());
+    let name = cluster.cluster_id.to_string();
     let answer = log(member).tail(TailRequest::default()).await.unwrap();
     assert_eq!(answer.metadata().get("synod-log").unwrap(), name.as_str());
     let wanting = |log: &str| {
@@ -238,7 +241,8 @@ async fn every_answer_names_the_log_and_another_can_be_refused() {
         request
     };
     log(member).tail(wanting(&name)).await.unwrap();
-    for other in ["00000000000000000000000000000000.0", &format!("{}.1", cluster.cluster_id.simple())] {
+    log(member).tail(wanting(&format!("{}.0", cluster.cluster_id.simple()))).await.unwrap();
+    for other in ["00000000-0000-4000-8000-000000000000", "no id"] {
         let refused = log(member).tail(wanting(other)).await.unwrap_err();
         assert_eq!(reason(&refused), Reason::OtherLog, "{refused}");
         // A refusal is an answer, too.

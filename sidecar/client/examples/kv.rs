@@ -3,7 +3,7 @@
 use serde_json::{Value, from_slice, json};
 use std::collections::BTreeMap;
 use std::error::Error;
-use synod_client::machine::{Machine, Replica};
+use synod_client::machine::{ApplyError, Machine, Replica};
 use synod_client::{Client, Entry};
 
 #[derive(Default)]
@@ -12,12 +12,14 @@ pub(crate) struct Store(pub(crate) BTreeMap<String, String>);
 impl Machine for Store {
     type Output = Option<String>; // the key's value before the command
 
-    fn apply(&mut self, entry: &Entry) -> Option<String> {
-        let command: Value = from_slice(&entry.payload).ok()?; // every replica ignores what is no command
-        if let (Some(key), Some(value)) = (command["set"][0].as_str(), command["set"][1].as_str()) {
-            return self.0.insert(key.into(), value.into());
+    fn apply(&mut self, entry: &Entry) -> Result<Option<String>, ApplyError> {
+        // Every replica skips what is no command.
+        let command: Value = from_slice(&entry.payload).map_err(ApplyError::invalid_entry)?;
+        match (command["set"][0].as_str(), command["set"][1].as_str(), command["delete"].as_str()) {
+            (Some(key), Some(value), _) => Ok(self.0.insert(key.into(), value.into())),
+            (_, _, Some(key)) => Ok(self.0.remove(key)),
+            _ => Err(ApplyError::invalid_entry("neither set nor delete")),
         }
-        self.0.remove(command["delete"].as_str()?)
     }
 
     fn snapshot(&self) -> Vec<u8> {

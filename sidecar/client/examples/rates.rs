@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use synod_client::testing::Cluster;
-use synod_client::{AppendOptions, Client, End, ReadOptions};
+use synod_client::{AppendOptions, Client, ReadOptions, Until};
 
 type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
 
@@ -42,7 +42,9 @@ impl Work {
                 let one = ReadOptions { limit: Some(1), ..ReadOptions::default() };
                 log.read(number % STORED + 1, one).try_for_each(count).await?;
             }
-            Work::Subscribe => log.subscribe_until(1, End::Index(STORED)).try_for_each(count).await?,
+            Work::Subscribe => {
+                log.subscribe_until(1, Until::Index(STORED)).await?.try_for_each(count).await?
+            }
         }
         Ok(())
     }

@@ -1,13 +1,16 @@
 //! The program of docs/guides/deploy.md: the stock of a shop, as a state that is built from the log.
 
-use futures::TryStreamExt;
 use std::collections::BTreeMap;
 use std::error::Error;
-use synod_client::{AppendOptions, Client, End, IdempotencyKey, Repeats};
+use synod_client::{AppendOptions, Client, IdempotencyKey, Repeats, Until};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let log = Client::connect_from_env()?; // the socket that SYNOD_SOCKET names
+    if log.checkpoints().list().await?.is_empty() {
+        // Until there is a real checkpoint, this one keeps retention from trimming the log.
+        log.checkpoints().save(0, std::io::Cursor::new([])).await?;
+    }
     match &std::env::args().skip(1).collect::<Vec<_>>()[..] {
         [order, item, count] => book(&log, order, format!("{item} {count}")).await,
         _ => show(&log).await,
@@ -31,10 +34,13 @@ async fn show(log: &Client) -> Result<(), Box<dyn Error>> {
         last = saved.copy_to(&mut state).await?.index;
         String::from_utf8(state)?.lines().try_for_each(|line| apply(&mut stock, line))?;
     }
-    let mut entries = log.subscribe_until(last + 1, End::Tail); // a server uses `subscribe`, which never ends
+    // A server uses `subscribe`, which never ends.
+    let mut entries = log.subscribe_until(last + 1, Until::Tail).await?;
     println!("The checkpoint has entries up to {last}.");
-    while let Some(entry) = entries.try_next().await? {
-        apply(&mut stock, std::str::from_utf8(&entry.payload)?)?;
+    while let Some(entry) = entries.recv().await? {
+        if let Err(error) = apply(&mut stock, &String::from_utf8_lossy(&entry.payload)) {
+            eprintln!("skipping invalid entry {}: {error}", entry.index);
+        }
         last = entry.index;
     }
     let state: String = stock.iter().map(|(item, count)| format!("{item} {count}\n")).collect();
@@ -45,6 +51,7 @@ async fn show(log: &Client) -> Result<(), Box<dyn Error>> {
 
 fn apply(stock: &mut BTreeMap<String, i64>, change: &str) -> Result<(), Box<dyn Error>> {
     let (item, count) = change.split_once(' ').ok_or("a change is an item and a count")?;
-    *stock.entry(item.to_owned()).or_default() += count.parse::<i64>()?;
+    let count: i64 = count.parse()?;
+    *stock.entry(item.to_owned()).or_default() += count;
     Ok(())
 }

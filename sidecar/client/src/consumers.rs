@@ -1,6 +1,7 @@
 //! Consumers: durable named positions in the log.
 
-use crate::error::CallError;
+use crate::error::RequestError;
+use crate::transport::Transport;
 use crate::{Client, Consistency, retry};
 use std::time::Duration;
 use synod_proto::v1::consumers_client::ConsumersClient;
@@ -8,7 +9,6 @@ use synod_proto::v1::{
     self, AdvanceConsumerRequest, GetConsumerRequest, ListConsumersRequest, Reason, RegisterConsumerRequest,
     RemoveConsumerRequest, SeekConsumerRequest,
 };
-use tonic::transport::Channel;
 
 /// A registered consumer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,12 +71,10 @@ pub struct ConsumerList {
 ///
 /// ```no_run
 /// # async fn example(log: synod_client::Client) -> Result<(), Box<dyn std::error::Error>> {
-/// use futures::TryStreamExt;
-///
 /// let consumers = log.consumers();
 /// let done = consumers.register("billing").await?;
-/// let mut entries = log.subscribe(done + 1);
-/// while let Some(entry) = entries.try_next().await? {
+/// let mut entries = log.subscribe(done + 1).await?;
+/// while let Some(entry) = entries.recv().await? {
 ///     // ... carry it out, then, now and then:
 ///     consumers.advance("billing", entry.index).await?;
 /// }
@@ -107,7 +105,7 @@ impl Consumers {
         self
     }
 
-    fn service(&self) -> ConsumersClient<Channel> {
+    fn service(&self) -> ConsumersClient<Transport> {
         ConsumersClient::new(self.client.channels.calls.clone())
     }
 
@@ -116,8 +114,8 @@ impl Consumers {
     /// bytes.
     ///
     /// # Errors
-    /// See [`CallError`]; `Reason::TooManyConsumers` if the cluster already has 1,024.
-    pub async fn register(&self, name: impl Into<String>) -> Result<u64, CallError> {
+    /// See [`RequestError`]; `Reason::TooManyConsumers` if the cluster already has 1,024.
+    pub async fn register(&self, name: impl Into<String>) -> Result<u64, RequestError> {
         Ok(self.register_with(name, RegisterOptions::default()).await?.index)
     }
 
@@ -126,9 +124,9 @@ impl Consumers {
     /// has processed.
     ///
     /// # Errors
-    /// See [`CallError`]; `Reason::Compacted` if the next entry to read is already trimmed,
+    /// See [`RequestError`]; `Reason::Compacted` if the next entry to read is already trimmed,
     /// `Reason::BeyondTail` if `index` is after the end of the log.
-    pub async fn register_at(&self, name: impl Into<String>, index: u64) -> Result<u64, CallError> {
+    pub async fn register_at(&self, name: impl Into<String>, index: u64) -> Result<u64, RequestError> {
         let options = RegisterOptions { index: Some(index), ..RegisterOptions::default() };
         Ok(self.register_with(name, options).await?.index)
     }
@@ -141,7 +139,7 @@ impl Consumers {
         &self,
         name: impl Into<String>,
         options: RegisterOptions,
-    ) -> Result<Registered, CallError> {
+    ) -> Result<Registered, RequestError> {
         let RegisterOptions { index, expiry } = options;
         let expiry = expiry.map(synod_proto::duration);
         let request = RegisterConsumerRequest { name: name.into(), index, expiry };
@@ -150,7 +148,7 @@ impl Consumers {
             let mut service = service.clone();
             async move { service.register(request).await }
         };
-        let answer = retry::until_answered(self.timeout, request, call).await?;
+        let answer = retry::with_retries(self.timeout, request, call).await?;
         Ok(Registered { index: answer.index, created: answer.created })
     }
 
@@ -158,58 +156,58 @@ impl Consumers {
     /// Returns the index.
     ///
     /// # Errors
-    /// See [`CallError`]; `Reason::UnknownConsumer` if it is not registered, `Reason::Compacted` or
+    /// See [`RequestError`]; `Reason::UnknownConsumer` if it is not registered, `Reason::Compacted` or
     /// `Reason::BeyondTail` if the log does not have the index.
-    pub async fn seek(&self, name: impl Into<String>, index: u64) -> Result<u64, CallError> {
+    pub async fn seek(&self, name: impl Into<String>, index: u64) -> Result<u64, RequestError> {
         let service = self.service();
         let call = |request| {
             let mut service = service.clone();
             async move { service.seek(request).await }
         };
         let request = SeekConsumerRequest { name: name.into(), index };
-        Ok(retry::until_answered(self.timeout, request, call).await?.index)
+        Ok(retry::with_retries(self.timeout, request, call).await?.index)
     }
 
     /// Records that the consumer has processed every entry up to `index`. Returns its position, which is
     /// higher if another call has moved it further.
     ///
     /// # Errors
-    /// See [`CallError`]; `Reason::UnknownConsumer` if it is not registered, `Reason::BeyondTail` if `index`
+    /// See [`RequestError`]; `Reason::UnknownConsumer` if it is not registered, `Reason::BeyondTail` if `index`
     /// is after the end of the log.
-    pub async fn advance(&self, name: impl Into<String>, index: u64) -> Result<u64, CallError> {
+    pub async fn advance(&self, name: impl Into<String>, index: u64) -> Result<u64, RequestError> {
         let service = self.service();
         let call = |request| {
             let mut service = service.clone();
             async move { service.advance(request).await }
         };
         let request = AdvanceConsumerRequest { name: name.into(), index };
-        Ok(retry::until_answered(self.timeout, request, call).await?.index)
+        Ok(retry::with_retries(self.timeout, request, call).await?.index)
     }
 
     /// Removes a consumer, so that the log may be trimmed past its position. Removing one that is not
     /// registered succeeds.
     ///
     /// # Errors
-    /// See [`CallError`].
-    pub async fn remove(&self, name: impl Into<String>) -> Result<(), CallError> {
+    /// See [`RequestError`].
+    pub async fn remove(&self, name: impl Into<String>) -> Result<(), RequestError> {
         let service = self.service();
         let call = |request| {
             let mut service = service.clone();
             async move { service.remove(request).await }
         };
-        retry::until_answered(self.timeout, RemoveConsumerRequest { name: name.into() }, call).await?;
+        retry::with_retries(self.timeout, RemoveConsumerRequest { name: name.into() }, call).await?;
         Ok(())
     }
 
     /// Returns a consumer.
     ///
     /// # Errors
-    /// See [`CallError`]; `Reason::UnknownConsumer` if none has this name.
+    /// See [`RequestError`]; `Reason::UnknownConsumer` if none has this name.
     pub async fn get(
         &self,
         name: impl Into<String>,
         consistency: Consistency,
-    ) -> Result<Consumer, CallError> {
+    ) -> Result<Consumer, RequestError> {
         let service = self.service();
         let call = |request| {
             let mut service = service.clone();
@@ -217,23 +215,23 @@ impl Consumers {
         };
         let consistency = consistency.to_wire(&self.client.seen);
         let request = GetConsumerRequest { name: name.into(), consistency };
-        let answer = retry::until_answered(self.timeout, request, call).await?;
+        let answer = retry::with_retries(self.timeout, request, call).await?;
         let found = answer.consumer.map(Consumer::from);
-        found.ok_or_else(|| CallError::local(Reason::Internal, "the member named no consumer"))
+        found.ok_or_else(|| RequestError::local(Reason::Internal, "the member named no consumer"))
     }
 
     /// Returns all consumers, ordered by name.
     ///
     /// # Errors
-    /// See [`CallError`].
-    pub async fn list(&self, consistency: Consistency) -> Result<ConsumerList, CallError> {
+    /// See [`RequestError`].
+    pub async fn list(&self, consistency: Consistency) -> Result<ConsumerList, RequestError> {
         let service = self.service();
         let call = |request| {
             let mut service = service.clone();
             async move { service.list(request).await }
         };
         let request = ListConsumersRequest { consistency: consistency.to_wire(&self.client.seen) };
-        let list = retry::until_answered(self.timeout, request, call).await?;
+        let list = retry::with_retries(self.timeout, request, call).await?;
         Ok(ConsumerList {
             consumers: list.consumers.into_iter().map(Consumer::from).collect(),
             first_index: list.first_index,

@@ -20,13 +20,19 @@ pub enum ConnectError {
         /// Its length in bytes.
         length: usize,
     },
+    /// The text is no log id.
+    #[error("{0:?} is no log id: pass one that `Client::log_id` returned")]
+    LogId(String),
+    /// The client is bound to another log already.
+    #[error("the client is bound to another log already: call `with_log_id` before the first request")]
+    AlreadyBound,
 }
 
-/// The error of a failed call.
+/// The error of a failed request.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{message} ({})", reason.word())]
 #[non_exhaustive]
-pub struct CallError {
+pub struct RequestError {
     /// The reason, for programs; [`Reason::Transport`] if the connection failed.
     pub reason: Reason,
     /// The reason as a sentence, for people.
@@ -52,17 +58,18 @@ pub struct CallError {
     pub(crate) code: Code,
     /// Whether the call's time was over before the member had said anything.
     pub(crate) is_late: bool,
+    pub(crate) is_invalid_argument: bool,
 }
 
-impl CallError {
-    pub(crate) fn from_failure(failure: Failure) -> CallError {
+impl RequestError {
+    pub(crate) fn from_failure(failure: Failure) -> RequestError {
         use MemberState::{Fenced, Halted, Removed};
         // A member that has just started may still be on its way into its cluster.
         let is_starting =
             failure.reason() == Reason::NotActive && !matches!(failure.state(), Fenced | Halted | Removed);
         let state = Some(failure.state()).filter(|state| *state != MemberState::Unspecified);
         let code = Code::from_i32(i32::try_from(failure.code).unwrap_or(0));
-        CallError {
+        RequestError {
             reason: failure.reason(),
             outcome: failure.outcome(),
             retry_after: failure.retry_hint(),
@@ -74,6 +81,7 @@ impl CallError {
             fencing_epoch: failure.fencing_epoch,
             state: state.map(crate::MemberState::from),
             is_late: false,
+            is_invalid_argument: false,
         }
     }
 
@@ -83,29 +91,48 @@ impl CallError {
         self.reason == Reason::Transport || self.is_late
     }
 
+    /// Returns whether the SDK rejected an argument, and sent nothing.
+    pub fn is_invalid_argument(&self) -> bool {
+        self.is_invalid_argument
+    }
+
+    pub(crate) fn invalid_argument(message: &str) -> RequestError {
+        RequestError { is_invalid_argument: true, ..RequestError::local(Reason::Invalid, message) }
+    }
+
+    /// Returns the error of every request of a closed client.
+    pub(crate) fn closed() -> RequestError {
+        RequestError::from_failure(crate::transport::closed())
+    }
+
+    /// Whether no request of this client can succeed any more.
+    pub(crate) fn ends_client(&self) -> bool {
+        matches!(self.reason, Reason::OtherLog | Reason::Closed)
+    }
+
     /// Returns an error that this client detected.
-    pub(crate) fn local(reason: Reason, message: impl Into<String>) -> CallError {
-        CallError::from_failure(Failure::new(reason, message))
+    pub(crate) fn local(reason: Reason, message: impl Into<String>) -> RequestError {
+        RequestError::from_failure(Failure::new(reason, message))
     }
 
     /// Returns the same error for an append, with its outcome.
-    pub(crate) fn of_append(self, outcome: Outcome) -> CallError {
-        CallError { outcome, ..self }
+    pub(crate) fn of_append(self, outcome: Outcome) -> RequestError {
+        RequestError { outcome, ..self }
     }
 
     /// Converts the status of a failed call into an error.
-    pub(crate) fn from_status(status: &Status) -> CallError {
+    pub(crate) fn from_status(status: &Status) -> RequestError {
         if let Some(failure) = Failure::from_status(status) {
-            return CallError::from_failure(failure);
+            return RequestError::from_failure(failure);
         }
-        let error = CallError::local(Reason::Transport, describe(status));
+        let error = RequestError::local(Reason::Transport, describe(status));
         match status.code() {
             // The transport reports its own timeout as CANCELLED.
             Code::DeadlineExceeded | Code::Cancelled if is_timeout(status) => {
-                let error = CallError::local(Reason::Deadline, "no answer came before the deadline");
-                CallError { is_late: true, ..error }
+                let error = RequestError::local(Reason::Deadline, "no answer came before the deadline");
+                RequestError { is_late: true, ..error }
             }
-            code => CallError { code, ..error },
+            code => RequestError { code, ..error },
         }
     }
 
@@ -125,8 +152,8 @@ impl CallError {
 }
 
 /// Converts the status of a failed call. This is not a `From` impl, which would expose the transport's type.
-pub(crate) fn failed(status: Status) -> CallError {
-    CallError::from_status(&status)
+pub(crate) fn failed(status: Status) -> RequestError {
+    RequestError::from_status(&status)
 }
 
 fn is_timeout(status: &Status) -> bool {
@@ -157,14 +184,14 @@ fn describe(status: &Status) -> String {
 pub enum CheckpointError {
     /// The member refused, or could not be reached in time.
     #[error(transparent)]
-    Call(#[from] CallError),
+    Request(#[from] RequestError),
     /// The state could not be read or written by this process.
     #[error("the state cannot be read or written: {0}")]
     Io(#[from] std::io::Error),
 }
 
 /// Explains an unknown outcome, unless the error's message already does.
-fn unless_said(error: &CallError) -> &'static str {
+fn unless_said(error: &RequestError) -> &'static str {
     match error.reason {
         Reason::OutcomeUnknown => "",
         _ => "it may or may not have been appended: ",
@@ -176,7 +203,7 @@ fn unless_said(error: &CallError) -> &'static str {
 pub enum AppendError {
     /// Nothing was appended, for certain. If a retry could help, the append was retried until the deadline.
     #[error("not appended: {0}")]
-    Refused(CallError),
+    NotAppended(RequestError),
     /// Nothing was appended, because the log's last index differs from the expected one.
     #[error("not appended: the last index is {tail}, not the expected one")]
     UnexpectedIndex {
@@ -187,7 +214,7 @@ pub enum AppendError {
     /// was known, or the session or key was forgotten meanwhile. Appending again may duplicate them; read the
     /// log to find out.
     #[error("{}{}", unless_said(.0), .0)]
-    Unknown(CallError),
+    OutcomeUnknown(RequestError),
 }
 
 #[cfg(test)]
@@ -197,11 +224,11 @@ mod tests {
     #[test]
     fn a_failure_is_read_from_a_status() {
         let failure = Failure { tail: Some(7), ..Failure::new(Reason::ExpectedIndex, "the last index is 7") };
-        let error = CallError::from_status(&failure.of_append().to_status());
+        let error = RequestError::from_status(&failure.of_append().to_status());
         assert_eq!((error.reason, error.tail, error.retry_after), (Reason::ExpectedIndex, Some(7), None));
         assert_eq!(error.to_string(), "the last index is 7 (EXPECTED_INDEX)");
         assert!(error.outcome == Outcome::NotAppended && !error.is_resumable());
-        let cut = CallError::from_status(&Status::unavailable("gone"));
+        let cut = RequestError::from_status(&Status::unavailable("gone"));
         assert_eq!((cut.reason, cut.outcome), (Reason::Transport, Outcome::Unspecified));
         assert!(cut.is_resumable() && cut.is_unanswered() && !error.is_unanswered());
     }
@@ -212,7 +239,7 @@ mod tests {
         let waits = Failure::new(Reason::Deadline, "no quorum confirmed the read").to_status();
         let silent = Status::deadline_exceeded("timed out");
         for (status, is_unanswered) in [(waits, false), (silent, true)] {
-            let error = CallError::from_status(&status);
+            let error = RequestError::from_status(&status);
             assert_eq!((error.reason, error.is_unanswered()), (Reason::Deadline, is_unanswered));
         }
     }
@@ -226,7 +253,7 @@ mod tests {
             (MemberState::Halted, false),
         ] {
             let failure = Failure { state: state.into(), ..Failure::new(Reason::NotActive, "not now") };
-            assert_eq!(CallError::from_failure(failure).is_resumable(), waits, "{state:?}");
+            assert_eq!(RequestError::from_failure(failure).is_resumable(), waits, "{state:?}");
         }
     }
 }

@@ -9,6 +9,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::UnixStream;
 use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
+use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 /// Maximum number of unread events of a listener; older ones are dropped.
 const KEPT: usize = 64;
@@ -49,27 +50,35 @@ impl Stream for ConnectionEvents {
 
 /// Sends events to all listeners.
 #[derive(Clone, Debug)]
-pub(crate) struct Herald(broadcast::Sender<ConnectionEvent>);
+pub(crate) struct EventSender(broadcast::Sender<ConnectionEvent>);
 
-impl Herald {
-    pub(crate) fn new() -> Herald {
-        Herald(broadcast::Sender::new(KEPT))
+impl EventSender {
+    pub(crate) fn new() -> EventSender {
+        EventSender(broadcast::Sender::new(KEPT))
     }
 
-    fn tell(&self, event: ConnectionEvent) {
+    fn send(&self, event: ConnectionEvent) {
         // There may be no listeners.
         drop(self.0.send(event));
     }
 
     /// Connects, and reports the result and later the end of the connection.
-    pub(crate) async fn connect(&self, path: &std::path::Path) -> io::Result<Told> {
+    pub(crate) async fn connect(
+        &self,
+        path: &std::path::Path,
+        closed: CancellationToken,
+    ) -> io::Result<MonitoredConnection> {
         match UnixStream::connect(path).await {
             Ok(stream) => {
-                self.tell(ConnectionEvent::Connected);
-                Ok(Told { stream, herald: self.clone() })
+                self.send(ConnectionEvent::Connected);
+                Ok(MonitoredConnection {
+                    stream,
+                    events: self.clone(),
+                    closed: Box::pin(closed.cancelled_owned()),
+                })
             }
             Err(error) => {
-                self.tell(ConnectionEvent::Unreachable { message: error.to_string() });
+                self.send(ConnectionEvent::Unreachable { message: error.to_string() });
                 Err(error)
             }
         }
@@ -90,28 +99,33 @@ impl Herald {
 
 /// A connection that reports its end.
 #[derive(Debug)]
-pub(crate) struct Told {
+pub(crate) struct MonitoredConnection {
     stream: UnixStream,
-    herald: Herald,
+    events: EventSender,
+    /// Ends the connection of a closed client, even if the application still holds a subscription on it.
+    closed: Pin<Box<WaitForCancellationFutureOwned>>,
 }
 
-impl Drop for Told {
+impl Drop for MonitoredConnection {
     fn drop(&mut self) {
-        self.herald.tell(ConnectionEvent::Lost);
+        self.events.send(ConnectionEvent::Lost);
     }
 }
 
-impl AsyncRead for Told {
+impl AsyncRead for MonitoredConnection {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if self.closed.as_mut().poll(context).is_ready() {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+        }
         Pin::new(&mut self.stream).poll_read(context, buffer)
     }
 }
 
-impl AsyncWrite for Told {
+impl AsyncWrite for MonitoredConnection {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

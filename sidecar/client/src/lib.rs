@@ -2,13 +2,11 @@
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-//! use futures::TryStreamExt;
-//!
 //! let log = synod_client::Client::connect_from_env()?;
 //! let appended = log.append("hello").await?;
 //! println!("entry {}", appended.first_index);
-//! let mut entries = log.subscribe(1);
-//! while let Some(entry) = entries.try_next().await? {
+//! let mut entries = log.subscribe(1).await?;
+//! while let Some(entry) = entries.recv().await? {
 //!     println!("{} {:?}", entry.index, entry.payload);
 //! }
 //! # Ok(())
@@ -18,15 +16,15 @@
 //! # Exactly once
 //!
 //! [`Client::append`] appends exactly once or says why not. It numbers its calls in a session, so that the
-//! log recognises a repeat, and retries until [`AppendOptions::timeout`], also across a change of the leader,
+//! log recognises a repeat, and retries until [`Client::timeout`], also across a change of the leader,
 //! a broken connection and a restart of the member. A call ends in one of these ways:
 //!
 //! | outcome | in the log | what to do |
 //! |---|---|---|
 //! | `Ok` | the entries, once, at these indexes, which never change | continue |
 //! | [`AppendError::UnexpectedIndex`] | nothing of this call | read on, then decide again |
-//! | [`AppendError::Refused`] | nothing of this call | see the reason; appending again cannot duplicate |
-//! | [`AppendError::Unknown`] | perhaps the entries | happens only after the deadline, or if the session expired meanwhile: read the log before you append again |
+//! | [`AppendError::NotAppended`] | nothing of this call | see the reason; appending again cannot duplicate |
+//! | [`AppendError::OutcomeUnknown`] | perhaps the entries | happens only after the deadline, or if the session expired meanwhile: read the log before you append again |
 //!
 //! A program that appends little and ends soon needs no session. [`Repeats::Minted`] makes a key for each
 //! append, which is as safe, and which the log remembers for an hour. Such appends have no order, and each
@@ -62,6 +60,12 @@
 //! fetches the newest one and reads on after it. Use checkpoints for an application that keeps its state in
 //! memory, and a consumer for one that passes entries on to another system.
 //!
+//! # Restores
+//!
+//! An index has a meaning only in its log, and a restore creates a new log. A client is bound to the log of its first
+//! response; against another one, its requests fail with [`Reason::OtherLog`]. Store [`Client::log_id`] with every index
+//! that you keep outside the log, and pass it to [`Client::with_log_id`] at the next start.
+//!
 //! # Features
 //!
 //! No feature is on by default. `checkpoints` saves and fetches application states. `machine` has replicated
@@ -85,19 +89,20 @@ mod role;
 mod status;
 #[cfg(feature = "testing")]
 pub mod testing;
+mod transport;
 #[cfg(feature = "wire")]
 pub mod wire;
 
 pub use append::{AppendOptions, Appended, IdempotencyKey, NewEntry, Repeats};
 #[cfg(feature = "checkpoints")]
 pub use checkpoints::{Checkpoint, Checkpoints, Fetched, ListedCheckpoint, Progress};
-pub use connect::SOCKET_VARIABLE;
+pub use connect::{SOCKET_VARIABLE, socket_path};
 pub use consumers::{Consumer, ConsumerList, Consumers, RegisterOptions, Registered};
 #[cfg(feature = "checkpoints")]
 pub use error::CheckpointError;
-pub use error::{AppendError, CallError, ConnectError};
+pub use error::{AppendError, ConnectError, RequestError};
 pub use events::{ConnectionEvent, ConnectionEvents};
-pub use read::{Consistency, End, Entries, Entry, ReadOptions, Start, SubscribeOptions, Subscription};
+pub use read::{Consistency, Entries, Entry, ReadOptions, Start, SubscribeOptions, Subscription, Until};
 pub use role::{Leadership, Leaderships};
 pub use status::{MemberState, Role, Status, Tail};
 pub use synod_proto::v1::{Outcome, Reason};
@@ -107,17 +112,20 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use tonic::codegen::http::HeaderValue;
+use transport::{Binding, LOG_HEADER};
 
 /// A connection to one member's socket. Cheap to clone; clones share the connection.
 #[derive(Clone, Debug)]
 pub struct Client {
     channels: connect::Channels,
-    /// How long a call other than an append is tried.
+    /// How long a request is tried.
     timeout: Duration,
     appender: append::Appender,
     /// The highest index that this client has seen: in an acknowledgement, an entry or an answer.
     seen: Arc<AtomicU64>,
-    herald: events::Herald,
+    events: events::EventSender,
+    binding: Arc<Binding>,
 }
 
 impl Client {
@@ -132,7 +140,7 @@ impl Client {
         Self::connect(path)
     }
 
-    /// Connects to the socket at `path`; see [`Client::connect_from_env`].
+    /// Connects to the socket at `path`, which may begin with `unix://`; see [`Client::connect_from_env`].
     ///
     /// # Errors
     /// Returns an error if the path is invalid for a socket: it is empty or longer than 107 bytes.
@@ -140,21 +148,52 @@ impl Client {
     /// # Panics
     /// Panics outside a Tokio runtime.
     pub fn connect(path: impl AsRef<Path>) -> Result<Client, ConnectError> {
-        let herald = events::Herald::new();
-        let channels = connect::channels(path.as_ref(), &herald)?;
+        let events = events::EventSender::new();
+        let binding = Arc::default();
+        let channels = connect::channels(path.as_ref(), &events, &binding)?;
         let seen = Arc::new(AtomicU64::new(0));
         let appender =
             append::Appender::start(channels.appends.clone(), channels.calls.clone(), seen.clone());
-        Ok(Client { channels, timeout: retry::PATIENCE, appender, seen, herald })
+        Ok(Client { channels, timeout: retry::TIMEOUT, appender, seen, events, binding })
+    }
+
+    /// Binds this client and its clones to a log id that was stored with an index. If the member has another log, every
+    /// request fails with [`Reason::OtherLog`].
+    ///
+    /// # Errors
+    /// Returns an error if `id` is empty or not printable ASCII, or if the client is bound to another log already.
+    pub fn with_log_id(self, id: &str) -> Result<Client, ConnectError> {
+        let is_valid = !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_graphic());
+        let id = HeaderValue::from_str(id)
+            .ok()
+            .filter(|_| is_valid)
+            .ok_or_else(|| ConnectError::LogId(id.to_owned()))?;
+        if *self.binding.log_id.get_or_init(|| id.clone()) != id {
+            return Err(ConnectError::AlreadyBound);
+        }
+        Ok(self)
+    }
+
+    /// Returns the id of the log that this client is bound to, and asks the member if there is none yet.
+    ///
+    /// # Errors
+    /// See [`RequestError`].
+    pub async fn log_id(&self) -> Result<String, RequestError> {
+        if self.binding.log_id.get().is_none() {
+            read::tail(&self.channels.calls, self.timeout, Some(read::sequential(0))).await?;
+        }
+        let id = self.binding.log_id.get().and_then(|id| id.to_str().ok());
+        id.map(str::to_owned)
+            .ok_or_else(|| RequestError::local(Reason::Internal, "the member sent no log id"))
     }
 
     /// Returns the future events of this client's connections, for log messages or a readiness probe. The
     /// application need not react: calls open and reopen connections automatically.
     pub fn connection_events(&self) -> ConnectionEvents {
-        self.herald.listen()
+        self.events.listen()
     }
 
-    /// Sets the total time for which calls other than appends are tried, over all attempts. Default: 30 s.
+    /// Sets the total time for which a request is tried, over all attempts. Default: 30 s. Other clones keep theirs.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Client {
         self.timeout = timeout;
@@ -190,7 +229,7 @@ impl Client {
         entries: Vec<Bytes>,
         options: AppendOptions,
     ) -> Result<Appended, AppendError> {
-        self.appender.append(entries, options).await
+        self.appender.append(entries, options, self.timeout).await
     }
 
     /// Appends entries that may have headers, with options. Headers need format level 4 of the log.
@@ -202,30 +241,48 @@ impl Client {
         entries: Vec<NewEntry>,
         options: AppendOptions,
     ) -> Result<Appended, AppendError> {
-        self.appender.append(entries, options).await
+        self.appender.append(entries, options, self.timeout).await
     }
 
-    /// Returns the entries from index `from` (the first is 1) up to the limit or the tail. The stream ends
-    /// with the first error.
-    pub fn read(&self, from: u64, options: ReadOptions) -> Entries {
-        read::read(self.channels.calls.clone(), self.seen.clone(), self.timeout, from, options)
+    /// Returns the entries from index `from` (the first is 1) up to the limit or the tail. With `None` they begin at the
+    /// first retained entry, or backwards at the tail. The stream ends with the first error.
+    pub fn read(&self, from: impl Into<Option<u64>>, options: ReadOptions) -> Entries {
+        read::read(self.channels.calls.clone(), self.seen.clone(), self.timeout, from.into(), options)
     }
 
-    /// Returns the entries from `start` on, followed by new ones as they are appended. `start` may be an
-    /// index. If the connection breaks, the stream resumes after the last returned entry, without gaps or
-    /// repeats. It ends only with an error that a retry cannot resolve.
-    pub fn subscribe(&self, start: impl Into<Start>) -> Subscription {
-        self.subscribe_with(start, SubscribeOptions::default())
+    /// Subscribes to the entries from `start` on, followed by new ones as they are appended. `start` may be an index. It is
+    /// fixed when this returns.
+    ///
+    /// # Errors
+    /// See [`RequestError`]; `Reason::Compacted` if the start was trimmed, `Reason::UnknownConsumer`, and
+    /// `Reason::Subscribers` if the member has 1,024 subscriptions already.
+    pub async fn subscribe(&self, start: impl Into<Start>) -> Result<Subscription, RequestError> {
+        self.subscribe_with(start, SubscribeOptions::default()).await
     }
 
-    /// Like [`Client::subscribe`], but ends at `end`.
-    pub fn subscribe_until(&self, start: impl Into<Start>, end: End) -> Subscription {
-        self.subscribe_with(start, SubscribeOptions { end, ..SubscribeOptions::default() })
+    /// Like [`Client::subscribe`], but ends at `until`.
+    ///
+    /// # Errors
+    /// See [`Client::subscribe`].
+    pub async fn subscribe_until(
+        &self,
+        start: impl Into<Start>,
+        until: Until,
+    ) -> Result<Subscription, RequestError> {
+        self.subscribe_with(start, SubscribeOptions { until, ..SubscribeOptions::default() }).await
     }
 
     /// Like [`Client::subscribe`], with options.
-    pub fn subscribe_with(&self, start: impl Into<Start>, options: SubscribeOptions) -> Subscription {
-        read::subscribe(self.channels.calls.clone(), self.seen.clone(), start.into(), options)
+    ///
+    /// # Errors
+    /// See [`Client::subscribe`].
+    pub async fn subscribe_with(
+        &self,
+        start: impl Into<Start>,
+        options: SubscribeOptions,
+    ) -> Result<Subscription, RequestError> {
+        read::subscribe(self.channels.calls.clone(), self.seen.clone(), self.timeout, start.into(), options)
+            .await
     }
 
     /// Reports whether this member leads, now and after each change: for work that only one member should do.
@@ -236,16 +293,16 @@ impl Client {
     /// Returns the last index; 0 if the log is empty.
     ///
     /// # Errors
-    /// See [`CallError`].
-    pub async fn tail(&self, consistency: Consistency) -> Result<u64, CallError> {
+    /// See [`RequestError`].
+    pub async fn tail(&self, consistency: Consistency) -> Result<u64, RequestError> {
         Ok(self.bounds(consistency).await?.last_index)
     }
 
     /// Returns the first and last index of the log.
     ///
     /// # Errors
-    /// See [`CallError`].
-    pub async fn bounds(&self, consistency: Consistency) -> Result<Tail, CallError> {
+    /// See [`RequestError`].
+    pub async fn bounds(&self, consistency: Consistency) -> Result<Tail, RequestError> {
         let consistency = consistency.to_wire(&self.seen);
         let answer = read::tail(&self.channels.calls, self.timeout, consistency).await?;
         self.seen.fetch_max(answer.last_index, Ordering::Relaxed);
@@ -258,24 +315,30 @@ impl Client {
         self.seen.fetch_max(index, Ordering::Relaxed);
     }
 
-    /// Waits until all appends of this client and its clones are answered, then closes the session, so that
-    /// the log need not remember it until it expires. Waits at most [`Client::timeout`]; a session that is
-    /// still open then expires. The client can still be used and opens a new session.
+    /// Closes this client and its clones. Waits for the appends in flight and closes their session, at most for
+    /// [`Client::timeout`], then ends all connections. Requests and subscriptions that are still waiting, and all later
+    /// ones, fail with [`Reason::Closed`].
     pub async fn close(&self) {
+        // The client is closed also if this future is dropped.
+        let _closed = self.binding.closed.clone().drop_guard();
         drop(tokio::time::timeout_at(retry::within(self.timeout), self.appender.close()).await);
     }
 
     /// Returns the state of this member and its cluster.
     ///
     /// # Errors
-    /// See [`CallError`].
-    pub async fn status(&self) -> Result<Status, CallError> {
+    /// See [`RequestError`].
+    pub async fn status(&self) -> Result<Status, RequestError> {
         let cluster = synod_proto::v1::cluster_client::ClusterClient::new(self.channels.calls.clone());
         let call = |request| {
             let mut cluster = cluster.clone();
-            async move { cluster.status(request).await }
+            async move {
+                let response = cluster.status(request).await?;
+                let log_id =
+                    response.metadata().get(LOG_HEADER).and_then(|id| id.to_str().ok()).map(str::to_owned);
+                Ok(response.map(|status| Status::new(status, log_id)))
+            }
         };
-        let answer = retry::until_answered(self.timeout, synod_proto::v1::StatusRequest {}, call).await?;
-        Ok(Status::from(answer))
+        retry::with_retries(self.timeout, synod_proto::v1::StatusRequest {}, call).await
     }
 }

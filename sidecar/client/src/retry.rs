@@ -1,14 +1,14 @@
 //! Retries of calls that are safe to repeat.
 
-use crate::error::CallError;
+use crate::error::RequestError;
 use std::time::Duration;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 pub(crate) const FIRST_PAUSE: Duration = Duration::from_millis(20);
 pub(crate) const LONGEST_PAUSE: Duration = Duration::from_secs(1);
-/// Default time for which a call is tried.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+/// Default timeout of a request, over all attempts.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum time of one attempt, so that a call to a member that hangs is repeated.
 pub(crate) const TRY: Duration = Duration::from_secs(10);
 /// A member may need longer than this for an answer.
@@ -16,40 +16,40 @@ const SHORT: Duration = Duration::from_secs(1);
 /// A live member sends something on each stream every 10 s. After this much silence it counts as dead.
 pub(crate) const SILENCE: Duration = Duration::from_secs(30);
 /// Maximum time of a call, so that a larger timeout cannot overflow the clock.
-const LONGEST: Duration = Duration::from_secs(10 * 365 * 24 * 3_600);
+pub(crate) const LONGEST: Duration = Duration::from_secs(10 * 365 * 24 * 3_600);
 
 /// Returns the time after `span`, at most ten years from now.
 pub(crate) fn within(span: Duration) -> Instant {
     Instant::now() + span.min(LONGEST)
 }
 
-/// Repeats a call that is safe to repeat, until it is answered or `patience` is over.
-pub(crate) async fn until_answered<Q: Clone, A, F>(
-    patience: Duration,
+/// Repeats a call that is safe to repeat, until it is answered or `timeout` is over.
+pub(crate) async fn with_retries<Q: Clone, A, F>(
+    timeout: Duration,
     request: Q,
     mut call: impl FnMut(Request<Q>) -> F,
-) -> Result<A, CallError>
+) -> Result<A, RequestError>
 where
     F: Future<Output = Result<Response<A>, Status>>,
 {
-    let deadline = within(patience);
+    let deadline = within(timeout);
     let mut pause = FIRST_PAUSE;
-    let mut told = None;
+    let mut previous = None;
     loop {
         let mut one = Request::new(request.clone());
         let left = deadline.saturating_duration_since(Instant::now());
         one.set_timeout(left.min(TRY));
         let error = match call(one).await {
             Ok(answer) => return Ok(answer.into_inner()),
-            Err(status) => CallError::from_status(&status),
+            Err(status) => RequestError::from_status(&status),
         };
         // The last try may be too short for an answer. Then the one before says what is wrong.
-        let error = told.take().filter(|_| error.is_late && left < SHORT).unwrap_or(error);
+        let error = previous.take().filter(|_| error.is_late && left < SHORT).unwrap_or(error);
         let wait = error.retry_after.unwrap_or(pause);
         if !error.is_resumable() || Instant::now() + wait >= deadline {
             return Err(error);
         }
-        told = Some(error);
+        previous = Some(error);
         tokio::time::sleep(wait).await;
         pause = (pause * 2).min(LONGEST_PAUSE);
     }

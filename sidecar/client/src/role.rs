@@ -1,7 +1,8 @@
 //! Watching whether the member leads.
 
-use crate::error::{CallError, failed};
+use crate::error::{RequestError, failed};
 use crate::retry::{FIRST_PAUSE, LONGEST_PAUSE, SILENCE, TRY};
+use crate::transport::Transport;
 use futures::stream::{BoxStream, Stream};
 use std::fmt;
 use std::pin::Pin;
@@ -9,7 +10,6 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use synod_proto::v1::cluster_client::ClusterClient;
 use synod_proto::v1::{Reason, WatchRoleRequest, WatchRoleResponse};
-use tonic::transport::Channel;
 use tonic::{Request, Streaming};
 
 /// Whether the client's member leads.
@@ -28,7 +28,7 @@ pub struct Leadership {
 
 /// A stream that reports whether the member leads, now and after each change. If the connection breaks, it
 /// reports that the member does not lead, and reconnects. It ends with an error that a retry cannot resolve.
-pub struct Leaderships(BoxStream<'static, Result<Leadership, CallError>>);
+pub struct Leaderships(BoxStream<'static, Result<Leadership, RequestError>>);
 
 impl fmt::Debug for Leaderships {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -37,7 +37,7 @@ impl fmt::Debug for Leaderships {
 }
 
 impl Stream for Leaderships {
-    type Item = Result<Leadership, CallError>;
+    type Item = Result<Leadership, RequestError>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         self.0.as_mut().poll_next(context)
@@ -45,14 +45,14 @@ impl Stream for Leaderships {
 }
 
 struct Watching {
-    channel: Channel,
+    channel: Transport,
     stream: Option<Streaming<WatchRoleResponse>>,
     last: Option<Leadership>,
     pause: Duration,
 }
 
 impl Watching {
-    async fn message(&mut self) -> Result<Option<WatchRoleResponse>, CallError> {
+    async fn message(&mut self) -> Result<Option<WatchRoleResponse>, RequestError> {
         let stream = match &mut self.stream {
             Some(stream) => stream,
             empty => {
@@ -66,7 +66,7 @@ impl Watching {
         };
         match tokio::time::timeout(SILENCE, stream.message()).await {
             Ok(message) => message.map_err(failed),
-            Err(_) => Err(CallError::local(Reason::Transport, "the member says nothing on the stream")),
+            Err(_) => Err(RequestError::local(Reason::Transport, "the member says nothing on the stream")),
         }
     }
 
@@ -75,12 +75,23 @@ impl Watching {
         self.last.map_or(0, |last| last.fencing_epoch)
     }
 
+    /// Whether the watch ends with this error.
+    fn is_final(&self, error: &RequestError) -> bool {
+        match error.reason {
+            // A member that does not take part in the cluster does not lead.
+            Reason::NotActive => false,
+            // A watch that has reported a role waits for a free place.
+            Reason::Subscribers => self.last.is_none(),
+            _ => !error.is_resumable(),
+        }
+    }
+
     /// Returns `now` if it differs from the last reported state.
     fn news(&mut self, now: Leadership) -> Option<Leadership> {
         (self.last.replace(now) != Some(now)).then_some(now)
     }
 
-    async fn advance(&mut self) -> Result<Leadership, CallError> {
+    async fn advance(&mut self) -> Result<Leadership, RequestError> {
         loop {
             let news = match self.message().await {
                 Ok(Some(WatchRoleResponse { leads, fencing_epoch, leader, .. })) => {
@@ -90,10 +101,7 @@ impl Watching {
                     let fencing_epoch = if leads { fencing_epoch } else { fencing_epoch.max(self.epoch()) };
                     self.news(Leadership { leads, fencing_epoch, leader })
                 }
-                // A member that does not take part in the cluster does not lead.
-                Err(error) if !error.is_resumable() && error.reason != Reason::NotActive => {
-                    return Err(error);
-                }
+                Err(error) if self.is_final(&error) => return Err(error),
                 Ok(None) | Err(_) => {
                     self.stream = None;
                     let unheard = Leadership { leads: false, fencing_epoch: self.epoch(), leader: None };
@@ -112,7 +120,7 @@ impl Watching {
     }
 }
 
-pub(crate) fn watch(channel: Channel) -> Leaderships {
+pub(crate) fn watch(channel: Transport) -> Leaderships {
     let watching = Watching { channel, stream: None, last: None, pause: FIRST_PAUSE };
     Leaderships(Box::pin(futures::stream::unfold(Some(watching), |watching| async move {
         let mut watching = watching?;

@@ -102,13 +102,15 @@ pub struct Status {
     /// Whether it is ready to serve.
     pub ready: bool,
     /// Why it is not ready; empty if it is.
-    pub why_not: String,
+    pub reason: String,
     /// The version of its program.
     pub version: String,
+    /// The id of its log, which may differ from the client's; `None` if it belongs to no cluster.
+    pub log_id: Option<String>,
 }
 
-impl From<v1::StatusResponse> for Status {
-    fn from(wire: v1::StatusResponse) -> Status {
+impl Status {
+    pub(crate) fn new(wire: v1::StatusResponse, log_id: Option<String>) -> Status {
         let state = wire.state().into();
         let role = match wire.role() {
             v1::Role::Unspecified | v1::Role::None => Role::None,
@@ -126,8 +128,9 @@ impl From<v1::StatusResponse> for Status {
             fencing_epoch: wire.fencing_epoch,
             last_index: wire.last_index,
             ready: wire.ready,
-            why_not: wire.reason,
+            reason: wire.reason,
             version: wire.version,
+            log_id,
         }
     }
 }

@@ -135,7 +135,7 @@ impl Cluster {
     /// # Errors
     /// `synod dev` refuses the fault; so with all other faults.
     pub async fn kill(&self, member: usize) -> Result<()> {
-        self.fault("kill", member, None).await
+        self.fault("kill", member).await
     }
 
     /// Starts a member that was killed.
@@ -143,7 +143,7 @@ impl Cluster {
     /// # Errors
     /// It runs.
     pub async fn restart(&self, member: usize) -> Result<()> {
-        self.fault("start", member, None).await
+        self.fault("start", member).await
     }
 
     /// Pauses a member: it does nothing until it is resumed.
@@ -151,7 +151,7 @@ impl Cluster {
     /// # Errors
     /// It does not run.
     pub async fn pause(&self, member: usize) -> Result<()> {
-        self.fault("pause", member, None).await
+        self.fault("pause", member).await
     }
 
     /// Resumes a paused member.
@@ -159,7 +159,7 @@ impl Cluster {
     /// # Errors
     /// It does not run.
     pub async fn resume(&self, member: usize) -> Result<()> {
-        self.fault("resume", member, None).await
+        self.fault("resume", member).await
     }
 
     /// Cuts a member's links to all others.
@@ -167,7 +167,7 @@ impl Cluster {
     /// # Errors
     /// There is no such member.
     pub async fn cut(&self, member: usize) -> Result<()> {
-        self.fault("cut", member, None).await?;
+        self.fault("cut", member).await?;
         self.cut.lock().unwrap_or_else(PoisonError::into_inner).insert(member);
         Ok(())
     }
@@ -177,7 +177,7 @@ impl Cluster {
     /// # Errors
     /// There is no such member.
     pub async fn slow(&self, member: usize, by: Duration) -> Result<()> {
-        self.fault("slow", member, Some(by)).await
+        self.dev(&["slow", &member.to_string(), "--by", &by.as_millis().to_string()]).await
     }
 
     /// Restores a member's links: neither cut nor slow.
@@ -185,23 +185,47 @@ impl Cluster {
     /// # Errors
     /// There is no such member.
     pub async fn heal(&self, member: usize) -> Result<()> {
-        self.fault("heal", member, None).await?;
+        self.fault("heal", member).await?;
         self.cut.lock().unwrap_or_else(PoisonError::into_inner).remove(&member);
         Ok(())
     }
 
-    async fn fault(&self, name: &'static str, member: usize, by: Option<Duration>) -> Result<()> {
+    /// Remembers the log as it is now, for [`Cluster::restore`]. All members restart, and all faults end.
+    ///
+    /// # Errors
+    /// No member runs.
+    pub async fn backup(&self) -> Result<()> {
+        self.restart_all("backup").await
+    }
+
+    /// Replaces the log by the backup, under a new log id: existing clients fail with `Reason::OtherLog`. All members
+    /// restart, and all faults end.
+    ///
+    /// # Errors
+    /// There is no backup.
+    pub async fn restore(&self) -> Result<()> {
+        self.restart_all("restore").await
+    }
+
+    async fn restart_all(&self, command: &str) -> Result<()> {
+        self.dev(&[command]).await?;
+        self.cut.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        Ok(())
+    }
+
+    async fn fault(&self, name: &str, member: usize) -> Result<()> {
+        self.dev(&[name, &member.to_string()]).await
+    }
+
+    async fn dev(&self, arguments: &[&str]) -> Result<()> {
         let mut command = Command::new(&self.program);
-        command.args(["dev", "--dir"]).arg(self.directory()).args([name, &member.to_string()]);
-        if let Some(by) = by {
-            command.args(["--by", &by.as_millis().to_string()]);
-        }
+        command.args(["dev", "--dir"]).arg(self.directory()).args(arguments);
         let output = blocking(move || command.output()).await?;
         if output.status.success() {
             return Ok(());
         }
         let said = String::from_utf8_lossy(&output.stderr);
-        Err(Error::other(format!("synod dev {name} {member}: {}", said.trim())))
+        Err(Error::other(format!("synod dev {}: {}", arguments.join(" "), said.trim())))
     }
 }
 

@@ -6,15 +6,16 @@
 //! them.
 
 use crate::error::failed;
-use crate::events::Herald;
+use crate::events::EventSender;
 use crate::retry::{TRY, within};
-use crate::{CallError, Client, ConnectError};
+use crate::{Client, ConnectError, RequestError};
 use std::path::Path;
 use synod_proto::v1::cluster_client::ClusterClient;
 use synod_proto::v1::{
     HistoryRequest, HistoryResponse, Reason, StatusRequest, StatusResponse, WatchRoleRequest,
     WatchRoleResponse,
 };
+use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
@@ -23,12 +24,12 @@ use tonic::{Request, Status};
 /// # Errors
 /// Returns an error if the path is invalid for a socket.
 pub fn channel(path: &Path) -> Result<Channel, ConnectError> {
-    crate::connect::channel(path, &Herald::new())
+    crate::connect::channel(path, &EventSender::new(), &CancellationToken::new())
 }
 
 /// Converts the status of a failed call into an error.
-pub fn error(status: &Status) -> CallError {
-    CallError::from_status(status)
+pub fn error(status: &Status) -> RequestError {
+    RequestError::from_status(status)
 }
 
 /// Returns a request for a single attempt, with the client's timeout, but at most ten seconds.
@@ -41,8 +42,8 @@ fn once<Q>(client: &Client, request: Q) -> Request<Q> {
 /// Returns the complete status of a member, with a single attempt.
 ///
 /// # Errors
-/// See [`CallError`].
-pub async fn status(client: &Client) -> Result<StatusResponse, CallError> {
+/// See [`RequestError`].
+pub async fn status(client: &Client) -> Result<StatusResponse, RequestError> {
     let answer =
         ClusterClient::new(client.channels.calls.clone()).status(once(client, StatusRequest {})).await;
     answer.map(tonic::Response::into_inner).map_err(failed)
@@ -51,8 +52,8 @@ pub async fn status(client: &Client) -> Result<StatusResponse, CallError> {
 /// Returns the history of configurations and leaderships, with a single attempt.
 ///
 /// # Errors
-/// See [`CallError`].
-pub async fn history(client: &Client) -> Result<HistoryResponse, CallError> {
+/// See [`RequestError`].
+pub async fn history(client: &Client) -> Result<HistoryResponse, RequestError> {
     let answer =
         ClusterClient::new(client.channels.calls.clone()).history(once(client, HistoryRequest {})).await;
     answer.map(tonic::Response::into_inner).map_err(failed)
@@ -62,15 +63,15 @@ pub async fn history(client: &Client) -> Result<HistoryResponse, CallError> {
 /// member does not say it.
 ///
 /// # Errors
-/// See [`CallError`]; `Reason::NoLeader` if the member does not know of any leadership in time.
-pub async fn role(client: &Client) -> Result<WatchRoleResponse, CallError> {
+/// See [`RequestError`]; `Reason::NoLeader` if the member does not know of any leadership in time.
+pub async fn role(client: &Client) -> Result<WatchRoleResponse, RequestError> {
     let mut service = ClusterClient::new(client.channels.calls.clone());
     let deadline = within(client.timeout.min(TRY));
     let mut roles = service.watch_role(once(client, WatchRoleRequest {})).await.map_err(failed)?.into_inner();
     match tokio::time::timeout_at(deadline, roles.message()).await {
         Ok(Ok(Some(role))) => Ok(role),
-        Ok(Ok(None)) => Err(CallError::local(Reason::Transport, "the member ended the stream")),
+        Ok(Ok(None)) => Err(RequestError::local(Reason::Transport, "the member ended the stream")),
         Ok(Err(status)) => Err(failed(status)),
-        Err(_) => Err(CallError::local(Reason::NoLeader, "this member does not know of any leader yet")),
+        Err(_) => Err(RequestError::local(Reason::NoLeader, "this member does not know of any leader yet")),
     }
 }

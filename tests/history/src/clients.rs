@@ -63,7 +63,7 @@ async fn run(history: &History, number: usize, socket: &Path, pause: Duration, s
         tokio::time::sleep(pause).await;
         // Without an identity, an append depends on `NOT_APPENDED` being true: the SDK retries after it.
         let repeats = if step % 2 == 0 { Repeats::Untold } else { Repeats::Session };
-        let mut options = AppendOptions { timeout: TIMEOUT, repeats, ..AppendOptions::default() };
+        let mut options = AppendOptions { timeout: Some(TIMEOUT), repeats, ..AppendOptions::default() };
         match step % 5 {
             0 => {
                 read = history.read(&client, read + 1).await.unwrap_or(read);

@@ -16,7 +16,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use synod_client::{
-    AppendError, AppendOptions, Appended, CallError, Client, Consistency, ReadOptions, Reason,
+    AppendError, AppendOptions, Appended, Client, Consistency, ReadOptions, Reason, RequestError,
 };
 
 /// Identifies a payload: the first eight bytes of its SHA-256, big-endian. Payloads of a run must be unique.
@@ -127,11 +127,11 @@ impl History {
         let outcome = match &result {
             Ok(appended) => Outcome::Appended { index: appended.first_index },
             Err(AppendError::UnexpectedIndex { tail }) => Outcome::Mismatch { tail: *tail },
-            Err(AppendError::Refused(error)) => match (error.reason, error.fencing_epoch) {
+            Err(AppendError::NotAppended(error)) => match (error.reason, error.fencing_epoch) {
                 (Reason::Fenced, Some(epoch)) => Outcome::Fenced { epoch },
                 _ => Outcome::Rejected,
             },
-            Err(AppendError::Unknown(_)) => Outcome::Unknown,
+            Err(AppendError::OutcomeUnknown(_)) => Outcome::Unknown,
         };
         self.record(call, Operation::Append { value, expected, fence, outcome });
         result
@@ -141,7 +141,7 @@ impl History {
     ///
     /// # Errors
     /// Returns the client's error. A read that fails has no effect, and is not recorded.
-    pub async fn read(&self, client: &Client, from: u64) -> Result<u64, CallError> {
+    pub async fn read(&self, client: &Client, from: u64) -> Result<u64, RequestError> {
         let call = self.now();
         let options = ReadOptions { consistency: Consistency::Linearizable, ..ReadOptions::default() };
         let values = client.read(from, options).map_ok(|entry| value_of(&entry.payload));
@@ -155,7 +155,7 @@ impl History {
     ///
     /// # Errors
     /// As [`History::read`].
-    pub async fn tail(&self, client: &Client) -> Result<u64, CallError> {
+    pub async fn tail(&self, client: &Client) -> Result<u64, RequestError> {
         let call = self.now();
         let tail = client.tail(Consistency::Linearizable).await?;
         self.record(call, Operation::Read { from: tail + 1, values: Vec::new() });

@@ -10,7 +10,7 @@ use sha2::{Digest, Sha256};
 use std::fs;
 use std::path::{Path, PathBuf};
 use synod_client::wire::channel;
-use synod_client::{CallError, Checkpoint, CheckpointError, Client, ListedCheckpoint, Reason};
+use synod_client::{Checkpoint, CheckpointError, Client, ListedCheckpoint, Reason, RequestError};
 use synod_proto::v1::checkpoints_client::CheckpointsClient;
 use synod_proto::v1::save_checkpoint_request::Part;
 use synod_proto::v1::{self, ResumeRequest, SaveBegin, SaveCheckpointRequest, SaveFinish};
@@ -98,20 +98,20 @@ fn finish(state: &[u8]) -> Part {
 }
 
 /// Sends exactly these parts in a Save call, and waits for its end.
-async fn save_parts(member: &Member, parts: Vec<Part>) -> Result<v1::Checkpoint, CallError> {
+async fn save_parts(member: &Member, parts: Vec<Part>) -> Result<v1::Checkpoint, RequestError> {
     let parts = parts.into_iter().map(|part| SaveCheckpointRequest { part: Some(part) });
     let saved = service(member).save(futures::stream::iter(parts.collect::<Vec<_>>())).await;
     let saved = saved.map_err(|status| synod_client::wire::error(&status))?;
     Ok(saved.into_inner().checkpoint.unwrap())
 }
 
-fn reason<T: std::fmt::Debug>(outcome: Result<T, CallError>) -> Reason {
+fn reason<T: std::fmt::Debug>(outcome: Result<T, RequestError>) -> Reason {
     outcome.unwrap_err().reason
 }
 
-fn call(outcome: Result<Checkpoint, CheckpointError>) -> CallError {
+fn call(outcome: Result<Checkpoint, CheckpointError>) -> RequestError {
     match outcome {
-        Err(CheckpointError::Call(error)) => error,
+        Err(CheckpointError::Request(error)) => error,
         other => panic!("{other:?}"),
     }
 }

@@ -31,7 +31,7 @@ const HELD: usize = 1_500;
 const MOST: usize = 4_000;
 
 fn patient() -> AppendOptions {
-    AppendOptions { timeout: crate::common::PATIENCE, ..AppendOptions::default() }
+    AppendOptions { timeout: Some(crate::common::PATIENCE), ..AppendOptions::default() }
 }
 
 /// Raises this process's limit of open files to the hard limit.
@@ -285,7 +285,7 @@ async fn reads_that_wait() {
         ..ReadRequest::default()
     };
     let mut waiting = tokio::task::JoinSet::new();
-    // One connection may have 1,024 calls. All calls up to the limit wait.
+    // The limit counts the reads of all connections. All reads up to it wait.
     let other = connect();
     for log in [connect(), connect(), other.clone()].into_iter().cycle().take(1_100) {
         let mut log = log.clone();

@@ -89,7 +89,7 @@ async fn write(
     known: Arc<Known>,
     history: History,
 ) -> Vec<Told> {
-    let options = || AppendOptions { timeout: APPEND_PATIENCE, ..AppendOptions::default() };
+    let options = || AppendOptions { timeout: Some(APPEND_PATIENCE), ..AppendOptions::default() };
     let [acknowledged, refused] = counts;
     let mut told = Vec::new();
     while !stop.load(Ordering::Relaxed) {
@@ -102,8 +102,8 @@ async fn write(
                 known.cover(appended.first_index);
                 Told::Acknowledged(appended.first_index)
             }
-            Err(AppendError::Unknown(_)) => Told::Unknown,
-            Err(AppendError::Refused(error)) => {
+            Err(AppendError::OutcomeUnknown(_)) => Told::Unknown,
+            Err(AppendError::NotAppended(error)) => {
                 if error.reason == Reason::DiskFull {
                     refused.fetch_add(1, Ordering::Relaxed);
                 }
@@ -242,7 +242,7 @@ impl OneLog<'_> {
         }
     }
 
-    async fn read(&mut self, client: &Client) -> Result<(), synod_client::CallError> {
+    async fn read(&mut self, client: &Client) -> Result<(), synod_client::RequestError> {
         let options = ReadOptions { consistency: Consistency::Linearizable, ..ReadOptions::default() };
         let mut entries = std::pin::pin!(client.read(1, options));
         while let Some(entry) = entries.try_next().await? {

@@ -6,7 +6,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use synod_client::{CallError, Client, Consistency, Entry, ReadOptions, Reason};
+use synod_client::{Client, Consistency, Entry, ReadOptions, Reason, RequestError};
 use tokio::task::JoinHandle;
 
 /// Pause between two calls of a reader.
@@ -102,7 +102,7 @@ impl Reader {
 
     /// Reads new entries and checks that none is missing: a read must contain everything that was known
     /// before the call, or, for a sequential read, everything that this client has seen or named.
-    async fn read(&mut self, consistency: Consistency) -> Result<(), CallError> {
+    async fn read(&mut self, consistency: Consistency) -> Result<(), RequestError> {
         self.calls += 1;
         let floor = match consistency {
             Consistency::Linearizable => self.known.through(),
@@ -128,8 +128,8 @@ impl Reader {
     }
 
     /// Follows the log until `stop` is set and the end is reached.
-    async fn follow(&mut self, stop: &AtomicBool) -> Result<(), CallError> {
-        let mut entries = self.client.subscribe(self.last + 1);
+    async fn follow(&mut self, stop: &AtomicBool) -> Result<(), RequestError> {
+        let mut entries = self.client.subscribe(self.last + 1).await?;
         while !self.is_over(stop) {
             // A timeout, since it could otherwise wait after `stop` for an entry that never comes.
             match tokio::time::timeout(PAUSE, entries.next()).await {

@@ -64,13 +64,13 @@ async fn append_with_header(cluster: &Cluster) -> Result<(), Option<Reason>> {
     let member = &cluster.members[(cluster.leader().await + 1) % 3];
     let entry = NewEntry::new(crate::torture::load::BESIDE).header("traceparent", "00-1-2-01");
     let how = AppendOptions {
-        timeout: crate::common::PATIENCE,
+        timeout: Some(crate::common::PATIENCE),
         repeats: Repeats::Untold,
         ..AppendOptions::default()
     };
     let appended = member.client().append_entries(vec![entry], how).await;
     appended.map(|_| ()).map_err(|error| match error {
-        AppendError::Refused(why) => Some(why.reason),
+        AppendError::NotAppended(why) => Some(why.reason),
         _ => None,
     })
 }

@@ -1,8 +1,15 @@
 //! The entries of an append.
 
+use crate::error::RequestError;
 use bytes::Bytes;
 use std::collections::BTreeMap;
-use synod_proto::v1;
+use synod_proto::v1::{self, Reason};
+
+/// Maximum size of a request in bytes, its number of entries, and of headers. A member answers a larger one by ending the
+/// stream that all appends of the client share.
+const BYTES: usize = 3 << 20;
+const ENTRIES: usize = 4_096;
+const HEADERS: usize = 8_192;
 
 /// An entry to append: a payload and optional headers.
 ///
@@ -59,6 +66,20 @@ impl From<Vec<NewEntry>> for Content {
 }
 
 impl Content {
+    /// Rejects content that no log accepts.
+    pub(super) fn check(&self) -> Result<(), RequestError> {
+        let (bytes, entries) = (self.bytes(), self.payloads.len() + self.entries.len());
+        let headers: usize = self.entries.iter().map(|entry| entry.headers.len()).sum();
+        if bytes <= BYTES && entries <= ENTRIES && headers <= HEADERS {
+            return Ok(());
+        }
+        let message = format!(
+            "an append has at most 1 MiB, {ENTRIES} entries and {HEADERS} headers, but this one has about {bytes} bytes, \
+             {entries} entries and {headers} headers: send several"
+        );
+        Err(RequestError::local(Reason::CallTooLarge, message))
+    }
+
     /// Approximate size while the append is in flight, in bytes.
     pub(super) fn bytes(&self) -> usize {
         let header = |(name, value): (&String, &String)| name.len() + value.len() + 16;

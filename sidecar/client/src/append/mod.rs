@@ -17,21 +17,21 @@ mod pump;
 use content::Content;
 pub use content::NewEntry;
 
-use crate::error::{AppendError, CallError};
+use crate::error::{AppendError, RequestError};
 use crate::read;
 use crate::retry::within;
+use crate::transport::Transport;
 use bytes::Bytes;
 use std::collections::hash_map::RandomState;
 use std::hash::{BuildHasher, Hasher};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use synod_proto::v1::append_request::Identity;
 use synod_proto::v1::{self, AppendRequest, Outcome, Reason};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 use tonic::Code;
-use tonic::transport::Channel;
 
 /// Maximum number of unanswered requests of one client.
 const IN_FLIGHT: usize = 4_096;
@@ -40,9 +40,6 @@ const IN_FLIGHT: usize = 4_096;
 const IN_FLIGHT_BYTES: u32 = 32 << 20;
 /// Maximum size of other calls in flight, in bytes.
 const LOOSE_BYTES: u32 = 16 << 20;
-/// Maximum size of a call, in bytes. No log accepts a larger one, and the member would end the stream that
-/// all tasks share.
-const CALL_BYTES: usize = 3 << 20;
 /// How long after the deadline the client waits for the member's answer to it.
 const GRACE: Duration = Duration::from_secs(1);
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
@@ -69,7 +66,7 @@ impl IdempotencyKey {
     /// Adds an index that the log had when the key was made, for instance from [`crate::Client::tail`]; a
     /// `sequential` one is sufficient, and 0 for an empty log. Store it with the key. If a repeat comes so
     /// late that the log may have forgotten the key, it then appends nothing and ends as
-    /// [`AppendError::Unknown`] with `Reason::KeyExpired`.
+    /// [`AppendError::OutcomeUnknown`] with `Reason::KeyExpired`.
     #[must_use]
     pub fn minted_at(mut self, index: u64) -> IdempotencyKey {
         self.minted_at = Some(index);
@@ -94,34 +91,22 @@ pub enum Repeats {
     /// soon.
     Minted,
     /// Not at all. An attempt that may have been appended is not retried, and ends as
-    /// [`AppendError::Unknown`].
+    /// [`AppendError::OutcomeUnknown`].
     Untold,
 }
 
 /// Options of an append.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct AppendOptions {
     /// Append only if this is the log's last index; 0 if the log must be empty.
     pub expected_index: Option<u64>,
     /// Append only if no later leadership than this fencing epoch has started. Use it for appends that the
     /// application makes as the leader, since its pod may have been paused meanwhile.
     pub fence: Option<u64>,
-    /// Total time for all attempts. Default: 10 s. With a longer timeout, the application notices a failure
-    /// of the cluster later.
-    pub timeout: Duration,
+    /// Total time for all attempts. `None`, the default, is the client's timeout.
+    pub timeout: Option<Duration>,
     /// How the log recognises a repeat.
     pub repeats: Repeats,
-}
-
-impl Default for AppendOptions {
-    fn default() -> Self {
-        AppendOptions {
-            expected_index: None,
-            fence: None,
-            timeout: Duration::from_secs(10),
-            repeats: Repeats::Session,
-        }
-    }
 }
 
 /// The indexes of appended entries, which never change.
@@ -147,16 +132,16 @@ impl From<v1::AppendResponse> for Appended {
 #[derive(Debug)]
 enum Attempt {
     Appended(Appended),
-    Failed(CallError),
+    Failed(RequestError),
     /// Nothing was appended: the session's number `due` comes first.
     OutOfTurn {
         due: u64,
-        error: CallError,
+        error: RequestError,
     },
     /// The request was not sent, so a retry is safe.
-    NotSent(CallError),
+    NotSent(RequestError),
     /// The request was sent, and its answer will not arrive.
-    Lost(CallError),
+    Lost(RequestError),
 }
 
 /// The conditions of an append.
@@ -209,8 +194,10 @@ pub(crate) struct Appender {
     loose_bytes: Arc<Semaphore>,
     seen: Arc<AtomicU64>,
     /// For requests about the log's range, which appends with minted keys need.
-    calls: Channel,
+    calls: Transport,
     minter: Arc<Minter>,
+    /// Set when `close` begins: it waits only for earlier appends.
+    is_closing: Arc<AtomicBool>,
 }
 
 /// Makes unique keys: two hashes of a counter, with 128 bits of random state that belong to this client.
@@ -241,27 +228,29 @@ enum Told {
 
 impl Appender {
     /// Starts the pump. `seen` is raised to every acknowledged index.
-    pub(crate) fn start(channel: Channel, calls: Channel, seen: Arc<AtomicU64>) -> Appender {
+    pub(crate) fn start(channel: Transport, calls: Transport, seen: Arc<AtomicU64>) -> Appender {
         // Bounded by the callers, which already hold their payloads.
         let (commands, queue) = mpsc::unbounded_channel();
         tokio::spawn(pump::run(channel, queue));
         let loose_bytes = Arc::new(Semaphore::new(LOOSE_BYTES as usize));
-        Appender { commands, loose_bytes, seen, calls, minter: Arc::default() }
+        Appender { commands, loose_bytes, seen, calls, minter: Arc::default(), is_closing: Arc::default() }
     }
 
     pub(crate) async fn append(
         &self,
         content: impl Into<Content>,
         options: AppendOptions,
+        default_timeout: Duration,
     ) -> Result<Appended, AppendError> {
         let AppendOptions { expected_index, fence, timeout, repeats } = options;
         let condition = Condition { expected_index, fence };
-        let deadline = within(timeout);
+        let deadline = within(timeout.unwrap_or(default_timeout));
         let content = content.into();
         let bytes = content.bytes();
-        if bytes > CALL_BYTES {
-            return Err(AppendError::Refused(too_large(bytes)));
+        if self.is_closing.load(Ordering::Relaxed) {
+            return Err(ended(RequestError::closed(), false));
         }
+        content.check().map_err(|error| ended(error, false))?;
         let outcome = match repeats {
             // Do not await anything before the call has its place in the queue.
             Repeats::Session => self.ordered(content, condition, deadline).await,
@@ -289,10 +278,10 @@ impl Appender {
         let (answer, reply) = oneshot::channel();
         let job = Command::Ordered(Job { content, condition, deadline, answer, permit: None });
         if self.commands.send(job).is_err() {
-            return Err(AppendError::Refused(not_sent("the client has stopped")));
+            return Err(ended(RequestError::closed(), false));
         }
         // The pump enforces the deadline, because it knows which calls may have been appended.
-        reply.await.unwrap_or_else(|_| Err(AppendError::Unknown(transport("the client has stopped"))))
+        reply.await.unwrap_or_else(|_| Err(ended(RequestError::closed(), true)))
     }
 
     /// Appends with a new key. `minted_at` is the highest index that this client has seen. If the log has
@@ -314,7 +303,7 @@ impl Appender {
             let key = v1::IdempotencyKey { key: self.minter.key(), minted_at: Some(minted_at) };
             let request = condition.request(content.clone(), Some(Identity::Key(key)));
             match self.loose(request, bytes, deadline, Told::Minted).await {
-                Err(AppendError::Refused(error))
+                Err(AppendError::NotAppended(error))
                     if matches!(error.reason, Reason::KeyExpired | Reason::BeyondTail) && !asked =>
                 {
                     asked = true
@@ -339,7 +328,7 @@ impl Appender {
             };
             let wake = Instant::now() + wait(&error, pause);
             if judge(&error) != Judged::MayPass || wake >= deadline {
-                return Err(AppendError::Refused(error));
+                return Err(AppendError::NotAppended(error));
             }
             tokio::time::sleep_until(wake).await;
             pause = (pause * 2).min(LONGEST_PAUSE);
@@ -356,7 +345,7 @@ impl Appender {
         let size = u32::try_from(bytes).unwrap_or(u32::MAX).min(LOOSE_BYTES);
         let room = self.loose_bytes.clone().acquire_many_owned(size);
         let Ok(Ok(_room)) = tokio::time::timeout_at(deadline, room).await else {
-            return Err(AppendError::Refused(too_slow()));
+            return Err(AppendError::NotAppended(too_slow()));
         };
         let mut pause = FIRST_PAUSE;
         let mut maybe = false;
@@ -368,7 +357,7 @@ impl Appender {
                     Judged::UnexpectedIndex { tail } => return Err(AppendError::UnexpectedIndex { tail }),
                     // The key was never used before, so no earlier attempt can have been appended with it.
                     Judged::Forgotten => return Err(ended(error, maybe || told != Told::Minted)),
-                    Judged::Reused => return Err(AppendError::Refused(error)),
+                    Judged::Reused => return Err(AppendError::NotAppended(error)),
                     Judged::Refused => return Err(ended(error, maybe)),
                     Judged::MayPass => error,
                     Judged::Maybe => {
@@ -382,10 +371,10 @@ impl Appender {
                 }
             };
             if maybe && told == Told::Nothing {
-                return Err(AppendError::Unknown(error));
+                return Err(AppendError::OutcomeUnknown(error));
             }
             let wake = Instant::now() + wait(&error, pause);
-            if wake >= deadline {
+            if wake >= deadline || error.ends_client() {
                 return Err(ended(error, maybe));
             }
             tokio::time::sleep_until(wake).await;
@@ -397,7 +386,7 @@ impl Appender {
         let (answer, reply) = oneshot::channel();
         let loose = Command::Loose(Loose { request, deadline, answer });
         if self.commands.send(loose).is_err() {
-            return Attempt::NotSent(not_sent("the client has stopped"));
+            return Attempt::NotSent(RequestError::closed());
         }
         match tokio::time::timeout_at(deadline + GRACE, reply).await {
             Ok(Ok(attempt)) => attempt,
@@ -408,6 +397,9 @@ impl Appender {
 
     /// Waits for all earlier appends, then closes the session.
     pub(crate) async fn close(&self) {
+        self.is_closing.store(true, Ordering::Relaxed);
+        // Appends outside the session hold their permits over all attempts.
+        drop(self.loose_bytes.acquire_many(LOOSE_BYTES).await);
         let (done, closed) = oneshot::channel();
         if self.commands.send(Command::Close(done)).is_ok() {
             // If the pump has ended, no session is open.
@@ -417,8 +409,11 @@ impl Appender {
 }
 
 /// Returns the error of a call that is not retried any longer.
-fn ended(error: CallError, maybe: bool) -> AppendError {
-    if maybe { AppendError::Unknown(error) } else { AppendError::Refused(error) }
+fn ended(error: RequestError, maybe: bool) -> AppendError {
+    match maybe {
+        true => AppendError::OutcomeUnknown(error.of_append(Outcome::Unknown)),
+        false => AppendError::NotAppended(error.of_append(Outcome::NotAppended)),
+    }
 }
 
 /// What a failed attempt says about the call.
@@ -438,11 +433,12 @@ enum Judged {
     Refused,
 }
 
-fn judge(error: &CallError) -> Judged {
+fn judge(error: &RequestError) -> Judged {
     match (error.reason, error.tail) {
         (Reason::ExpectedIndex, Some(tail)) => Judged::UnexpectedIndex { tail },
         (Reason::KeyReused, _) => Judged::Reused,
         (Reason::KeyExpired | Reason::SequenceForgotten | Reason::SessionExpired, _) => Judged::Forgotten,
+        _ if error.ends_client() => Judged::Refused,
         // The member's version does not know the call.
         _ if error.code == Code::Unimplemented => Judged::Refused,
         _ if error.outcome != Outcome::NotAppended => Judged::Maybe,
@@ -457,32 +453,23 @@ fn judge(error: &CallError) -> Judged {
 
 /// Returns the time before the next attempt: the member's hint or the pause, whichever is longer, plus up to
 /// half of it, so that many clients do not retry at once.
-fn wait(error: &CallError, pause: Duration) -> Duration {
+fn wait(error: &RequestError, pause: Duration) -> Duration {
     let least = error.retry_after.unwrap_or_default().max(pause);
     // The hasher's keys are random and differ between calls, which is sufficient here.
     let share = (RandomState::new().build_hasher().finish() % 1_024) as u32;
     least + least * share / 2_048
 }
 
-fn transport(message: &str) -> CallError {
-    CallError::local(Reason::Transport, message).of_append(Outcome::Unknown)
+fn transport(message: &str) -> RequestError {
+    RequestError::local(Reason::Transport, message).of_append(Outcome::Unknown)
 }
 
-fn not_sent(message: &str) -> CallError {
-    transport(message).of_append(Outcome::NotAppended)
-}
-
-fn no_answer() -> CallError {
+fn no_answer() -> RequestError {
     let message = "no answer came before the deadline, and whether it was appended is not known";
-    CallError::local(Reason::OutcomeUnknown, message).of_append(Outcome::Unknown)
+    RequestError::local(Reason::OutcomeUnknown, message).of_append(Outcome::Unknown)
 }
 
-fn too_large(bytes: usize) -> CallError {
-    let message = format!("an append of about {bytes} bytes is larger than any log takes: send several");
-    CallError::local(Reason::CallTooLarge, message).of_append(Outcome::NotAppended)
-}
-
-fn too_slow() -> CallError {
+fn too_slow() -> RequestError {
     let message = "the deadline passed before the append could be sent";
-    CallError::local(Reason::Backpressure, message).of_append(Outcome::NotAppended)
+    RequestError::local(Reason::Backpressure, message).of_append(Outcome::NotAppended)
 }

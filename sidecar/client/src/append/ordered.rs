@@ -25,7 +25,7 @@ use super::{
     Appended, Attempt, Condition, Content, GRACE, IN_FLIGHT, IN_FLIGHT_BYTES, Job, Judged, ended, judge,
     no_answer, too_slow, transport,
 };
-use crate::error::{AppendError, CallError};
+use crate::error::{AppendError, RequestError};
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -126,7 +126,7 @@ pub(super) struct Ordered {
     /// Whether the session has expired; handled once all calls in flight are answered.
     expired: bool,
     /// The error of the last failed attempt.
-    last_error: Option<CallError>,
+    last_error: Option<RequestError>,
     /// The time of the next check for passed deadlines; no deadline is earlier.
     look_at: Option<Instant>,
 }
@@ -180,14 +180,14 @@ impl Ordered {
     }
 
     /// Handles a session that could not be opened. Returns whether a retry may help.
-    pub(super) fn not_opened(&mut self, error: CallError) -> bool {
+    pub(super) fn not_opened(&mut self, error: RequestError) -> bool {
         let may_pass = match judge(&error) {
             Judged::MayPass | Judged::Maybe => true,
             Judged::Refused | Judged::Reused | Judged::Forgotten | Judged::UnexpectedIndex { .. } => false,
         };
         if !may_pass {
             for job in self.waiting.drain(..) {
-                drop(job.answer.send(Err(AppendError::Refused(error.clone()))));
+                drop(job.answer.send(Err(AppendError::NotAppended(error.clone()))));
             }
         }
         self.last_error = Some(error);
@@ -288,12 +288,12 @@ impl Ordered {
                 }
                 // Either this is a filler, and the original call has used its number; or another client uses
                 // the same session.
-                Judged::Reused => return self.settle(sequence, Err(AppendError::Refused(error))),
+                Judged::Reused => return self.settle(sequence, Err(AppendError::NotAppended(error))),
                 Judged::Forgotten if error.reason == Reason::SessionExpired => {
                     self.expired = true;
                     error
                 }
-                Judged::Forgotten => return self.settle(sequence, Err(AppendError::Unknown(error))),
+                Judged::Forgotten => return self.settle(sequence, Err(AppendError::OutcomeUnknown(error))),
                 Judged::Refused => {
                     let maybe = call.maybe;
                     call.end(Err(ended(error.clone(), maybe)));
@@ -337,7 +337,7 @@ impl Ordered {
     }
 
     /// Handles a broken stream: the outcome of every call in flight is unknown.
-    pub(super) fn cut(&mut self, error: &CallError) {
+    pub(super) fn cut(&mut self, error: &RequestError) {
         for call in self.calls.iter_mut().filter(|call| call.stage == Stage::InFlight) {
             call.stage = Stage::Kept;
             call.maybe = true;
@@ -387,7 +387,7 @@ impl Ordered {
                 kept.push_back(job);
             } else {
                 let error = last.clone().unwrap_or_else(too_slow);
-                drop(job.answer.send(Err(AppendError::Refused(error))));
+                drop(job.answer.send(Err(AppendError::NotAppended(error))));
             }
         }
         self.waiting = kept;
@@ -395,12 +395,15 @@ impl Ordered {
         self.give_back();
     }
 
-    /// Answers all callers, because the client has stopped.
-    pub(super) fn abandon(&mut self) {
+    /// Fails all calls, because none of them can succeed any more.
+    pub(super) fn abandon(&mut self, error: &RequestError) {
         for mut call in self.calls.drain(..) {
-            call.end(Err(AppendError::Unknown(transport("the client has stopped"))));
+            let maybe = call.maybe || call.stage == Stage::InFlight;
+            call.end(Err(ended(error.clone(), maybe)));
         }
-        self.waiting.clear();
+        for job in self.waiting.drain(..) {
+            drop(job.answer.send(Err(ended(error.clone(), false))));
+        }
     }
 
     /// Gives back the numbers of fillers at the end, if no attempt can have been appended.
@@ -427,7 +430,7 @@ impl Ordered {
         let mut again = VecDeque::new();
         for mut call in std::mem::take(&mut self.calls) {
             if call.maybe {
-                call.end(Err(AppendError::Unknown(error.clone())));
+                call.end(Err(AppendError::OutcomeUnknown(error.clone())));
             }
             if let Some(Caller { deadline, answer, permit }) = call.caller.take() {
                 let Call { content, condition, .. } = call;

@@ -3,8 +3,9 @@
 
 use super::ordered::{Next, Ordered};
 use super::{Attempt, Command, FIRST_PAUSE, IN_FLIGHT, LONGEST_PAUSE, Loose, transport, wait};
-use crate::error::{CallError, failed};
+use crate::error::{RequestError, failed};
 use crate::read::log;
+use crate::transport::Transport;
 use futures::future::{BoxFuture, FutureExt, OptionFuture};
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
@@ -15,7 +16,6 @@ use synod_proto::v1::{
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_stream::wrappers::UnboundedReceiverStream;
-use tonic::transport::Channel;
 use tonic::{Request, Status, Streaming};
 
 /// How long a member may take to open a session. A member without a leader says so when this has passed, which is
@@ -39,13 +39,13 @@ struct Connection {
 }
 
 struct Pump {
-    channel: Channel,
+    channel: Transport,
     ordered: Ordered,
     loose: VecDeque<Loose>,
     connection: Option<Connection>,
     /// Set while a connection is being opened.
-    connecting: Option<BoxFuture<'static, Result<Connection, CallError>>>,
-    opening: Option<BoxFuture<'static, Result<u64, CallError>>>,
+    connecting: Option<BoxFuture<'static, Result<Connection, RequestError>>>,
+    opening: Option<BoxFuture<'static, Result<u64, RequestError>>>,
     waiting: HashMap<u64, Waiting>,
     next_tag: u64,
     closing: Vec<oneshot::Sender<()>>,
@@ -55,8 +55,9 @@ struct Pump {
     pause: Duration,
 }
 
-/// Runs until all clients are dropped.
-pub(super) async fn run(channel: Channel, mut commands: mpsc::UnboundedReceiver<Command>) {
+/// Runs until the client is closed, or all its clones are dropped.
+pub(super) async fn run(channel: Transport, mut commands: mpsc::UnboundedReceiver<Command>) {
+    let mut closed = std::pin::pin!(channel.binding.closed.clone().cancelled_owned());
     let mut pump = Pump::new(channel);
     loop {
         pump.advance();
@@ -73,6 +74,7 @@ pub(super) async fn run(channel: Channel, mut commands: mpsc::UnboundedReceiver<
                 }
                 None => break,
             },
+            () = &mut closed => break,
             Some(answer) = answer => pump.take(answer),
             Some(connected) = OptionFuture::from(pump.connecting.as_mut()) => pump.connected(connected),
             Some(opened) = OptionFuture::from(pump.opening.as_mut()) => pump.opened(opened),
@@ -83,7 +85,7 @@ pub(super) async fn run(channel: Channel, mut commands: mpsc::UnboundedReceiver<
             }
         }
     }
-    pump.ordered.abandon();
+    pump.ordered.abandon(&RequestError::closed());
     close_session(pump.channel, pump.ordered.session()).await;
 }
 
@@ -95,14 +97,14 @@ async fn until(moment: Option<Instant>) {
 }
 
 /// Closes a session. Failure does not matter, since an open session expires.
-async fn close_session(channel: Channel, session: Option<u64>) {
+async fn close_session(channel: Transport, session: Option<u64>) {
     let Some(session) = session else { return };
     let mut request = Request::new(CloseSessionRequest { session });
     request.set_timeout(CLOSE_TIMEOUT);
     drop(log(channel).close_session(request).await);
 }
 
-async fn open_session(channel: Channel) -> Result<u64, CallError> {
+async fn open_session(channel: Transport) -> Result<u64, RequestError> {
     let mut request = Request::new(OpenSessionRequest {});
     request.set_timeout(OPEN_TIMEOUT);
     let opened = log(channel).open_session(request).await.map_err(|status| {
@@ -115,7 +117,7 @@ async fn open_session(channel: Channel) -> Result<u64, CallError> {
     Ok(opened?.into_inner().session)
 }
 
-async fn connect(channel: Channel) -> Result<Connection, CallError> {
+async fn connect(channel: Transport) -> Result<Connection, RequestError> {
     // Bounded by `IN_FLIGHT` and by the callers' permits for bytes.
     let (requests, stream) = mpsc::unbounded_channel();
     let answers = log(channel).append_stream(UnboundedReceiverStream::new(stream)).await;
@@ -124,7 +126,7 @@ async fn connect(channel: Channel) -> Result<Connection, CallError> {
 }
 
 impl Pump {
-    fn new(channel: Channel) -> Pump {
+    fn new(channel: Transport) -> Pump {
         Pump {
             channel,
             ordered: Ordered::new(),
@@ -219,7 +221,7 @@ impl Pump {
 
     /// Pauses the calls of the session.
     fn hold(&mut self, hint: Option<Duration>) {
-        let error = CallError { retry_after: hint, ..transport("") };
+        let error = RequestError { retry_after: hint, ..transport("") };
         self.paused = Some(Instant::now() + wait(&error, self.pause));
         self.pause = (self.pause * 2).min(LONGEST_PAUSE);
     }
@@ -233,15 +235,15 @@ impl Pump {
         let attempt = match answer.outcome {
             Some(Outcome::Appended(appended)) => Attempt::Appended(appended.into()),
             Some(Outcome::Failure(failure)) => match failure.expected_sequence {
-                Some(due) => Attempt::OutOfTurn { due, error: CallError::from_failure(failure) },
-                None => Attempt::Failed(CallError::from_failure(failure)),
+                Some(due) => Attempt::OutOfTurn { due, error: RequestError::from_failure(failure) },
+                None => Attempt::Failed(RequestError::from_failure(failure)),
             },
             None => Attempt::Lost(transport("the member gave an answer that this client does not know")),
         };
         self.answer(answer.tag, attempt);
     }
 
-    fn cut(&mut self, error: &CallError) {
+    fn cut(&mut self, error: &RequestError) {
         self.connection = None;
         for (_, waiting) in self.waiting.drain() {
             if let Waiting::Loose(answer) = waiting {
@@ -253,7 +255,7 @@ impl Pump {
         self.hold(None);
     }
 
-    fn connected(&mut self, connected: Result<Connection, CallError>) {
+    fn connected(&mut self, connected: Result<Connection, RequestError>) {
         self.connecting = None;
         match connected {
             Ok(connection) => self.connection = Some(connection),
@@ -263,12 +265,15 @@ impl Pump {
                     drop(loose.answer.send(Attempt::NotSent(error.clone())));
                 }
                 self.ordered.cut(&error);
+                if error.ends_client() {
+                    self.ordered.abandon(&error);
+                }
                 self.hold(None);
             }
         }
     }
 
-    fn opened(&mut self, opened: Result<u64, CallError>) {
+    fn opened(&mut self, opened: Result<u64, RequestError>) {
         self.opening = None;
         match opened {
             Ok(session) => self.ordered.opened(session),
@@ -300,7 +305,7 @@ mod tests {
         let mut codec = ProstCodec::<AppendStreamRequest, AppendStreamResponse>::default();
         let answers = Streaming::new_empty(codec.decoder(), tonic::body::Body::empty());
         let channel = Endpoint::from_static("http://[::1]:1").connect_lazy();
-        let mut pump = Pump::new(channel);
+        let mut pump = Pump::new(Transport { channel, binding: Default::default() });
         pump.connection = Some(Connection { requests, answers });
         pump.ordered.opened(7);
         let (answer, _reply) = oneshot::channel();

@@ -1,7 +1,7 @@
 //! Receiving a saved state.
 
 use super::{Checkpoint, Checkpoints, Patience, Progress};
-use crate::error::{CallError, CheckpointError, failed};
+use crate::error::{CheckpointError, RequestError, failed};
 use crate::retry::FIRST_PAUSE;
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
@@ -48,8 +48,8 @@ impl Fetched {
     /// state has the digest in the log. An interrupted transfer resumes where it stopped.
     ///
     /// # Errors
-    /// See [`CallError`]; `Reason::NoSource` if no reachable member has the state.
-    pub async fn chunk(&mut self) -> Result<Option<Bytes>, CallError> {
+    /// See [`RequestError`]; `Reason::NoSource` if no reachable member has the state.
+    pub async fn chunk(&mut self) -> Result<Option<Bytes>, RequestError> {
         while self.offset < self.checkpoint.length {
             let error = match self.advance().await {
                 Ok(bytes) => return Ok(Some(bytes)),
@@ -64,7 +64,7 @@ impl Fetched {
         Ok(None)
     }
 
-    async fn advance(&mut self) -> Result<Bytes, CallError> {
+    async fn advance(&mut self) -> Result<Bytes, RequestError> {
         let Checkpoint { index, length, digest } = self.checkpoint;
         let chunk = self.patience.bound(async {
             if self.chunks.is_none() {
@@ -78,7 +78,7 @@ impl Fetched {
         });
         let chunk = chunk.await?.map(|message| message.chunk).unwrap_or_default();
         if chunk.is_empty() {
-            return Err(CallError::local(Reason::Transport, "the stream ended before the state"));
+            return Err(RequestError::local(Reason::Transport, "the stream ended before the state"));
         }
         self.digest.update(&chunk);
         self.offset += chunk.len() as u64;
@@ -87,7 +87,7 @@ impl Fetched {
         let ended = self.offset >= length;
         if ended && (self.offset > length || self.digest.clone().finalize() != digest) {
             let message = "the bytes that came do not have the digest that the log names: fetch it anew";
-            return Err(CallError::local(Reason::Damaged, message));
+            return Err(RequestError::local(Reason::Damaged, message));
         }
         (self.checkpoints.observer)(Progress::Fetched(self.offset));
         Ok(chunk)
@@ -109,7 +109,7 @@ impl Fetched {
     }
 
     /// Converts the state into a stream of chunks, which ends with the first error.
-    pub fn into_stream(self) -> impl futures::Stream<Item = Result<Bytes, CallError>> + Send {
+    pub fn into_stream(self) -> impl futures::Stream<Item = Result<Bytes, RequestError>> + Send {
         futures::stream::try_unfold(self, |mut fetched| async move {
             let chunk = fetched.chunk().await?;
             Ok(chunk.map(|chunk| (chunk, fetched)))

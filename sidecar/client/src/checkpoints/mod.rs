@@ -4,8 +4,9 @@ mod fetched;
 
 pub use fetched::Fetched;
 
-use crate::error::{CallError, CheckpointError, failed};
-use crate::retry::{FIRST_PAUSE, LONGEST_PAUSE};
+use crate::error::{CheckpointError, RequestError, failed};
+use crate::retry::{FIRST_PAUSE, LONGEST, LONGEST_PAUSE};
+use crate::transport::Transport;
 use crate::{Client, Consistency, retry};
 use bytes::{Bytes, BytesMut};
 use sha2::{Digest as _, Sha256};
@@ -25,10 +26,9 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
-use tonic::transport::Channel;
 
 /// Default time for which a transfer may make no progress.
-const PATIENCE: Duration = Duration::from_secs(120);
+const STALL_TIMEOUT: Duration = Duration::from_secs(120);
 /// Size of a chunk, in bytes; the member accepts up to 1 MiB.
 const CHUNK: usize = 512 << 10;
 /// Maximum size of a received message, which must fit a chunk.
@@ -36,8 +36,6 @@ const LARGEST_MESSAGE: usize = 2 << 20;
 /// The lowest rate at which a member is expected to receive, verify and replicate a state, in bytes per
 /// second.
 const SLOWEST: u64 = 8 << 20;
-/// Maximum time without progress, so that a larger timeout cannot overflow the clock.
-const LONGEST: Duration = Duration::from_secs(10 * 365 * 24 * 3_600);
 /// How often a state is sent again if it arrived with another digest: a crash of the member may have damaged
 /// the part that it had stored.
 const MISMATCHES: u32 = 2;
@@ -99,7 +97,7 @@ type Observer = Arc<dyn Fn(Progress) + Send + Sync>;
 ///     from = fetched.checkpoint().index + 1;
 ///     fetched.copy_to(&mut state).await?;
 /// }
-/// let entries = log.subscribe(from);
+/// let entries = log.subscribe(from).await?;
 /// // Now and then: the state with every entry up to 4711 in it.
 /// checkpoints.save(4711, std::io::Cursor::new(state)).await?;
 /// # Ok(())
@@ -127,7 +125,7 @@ impl Client {
     pub fn checkpoints(&self) -> Checkpoints {
         Checkpoints {
             client: self.clone(),
-            timeout: PATIENCE,
+            timeout: STALL_TIMEOUT,
             consistency: Consistency::Linearizable,
             observer: Arc::new(|_| {}),
         }
@@ -139,11 +137,11 @@ fn out(checkpoint: &Checkpoint) -> v1::Checkpoint {
     v1::Checkpoint { index, length, digest: Bytes::copy_from_slice(&digest) }
 }
 
-fn checkpoint(wire: Option<v1::Checkpoint>) -> Result<Checkpoint, CallError> {
+fn checkpoint(wire: Option<v1::Checkpoint>) -> Result<Checkpoint, RequestError> {
     let named = wire.and_then(|v1::Checkpoint { index, length, digest }| {
         Some(Checkpoint { index, length, digest: digest.as_ref().try_into().ok()? })
     });
-    named.ok_or_else(|| CallError::local(Reason::Internal, "the member named no checkpoint"))
+    named.ok_or_else(|| RequestError::local(Reason::Internal, "the member named no checkpoint"))
 }
 
 /// Tracks the last progress of a transfer, and how long it may make none.
@@ -179,7 +177,10 @@ impl Patience {
     }
 
     /// Runs `work`, unless there is no progress for too long.
-    async fn bound<T, E: From<CallError>>(&self, work: impl Future<Output = Result<T, E>>) -> Result<T, E> {
+    async fn bound<T, E: From<RequestError>>(
+        &self,
+        work: impl Future<Output = Result<T, E>>,
+    ) -> Result<T, E> {
         let stuck = async {
             while Instant::now() < self.end() {
                 tokio::time::sleep_until(self.end()).await;
@@ -189,7 +190,7 @@ impl Patience {
             done = work => done,
             () = stuck => {
                 let message = "nothing moved for too long: is a quorum of members up, with room on their disks?";
-                Err(CallError::local(Reason::Stalled, message).into())
+                Err(RequestError::local(Reason::Stalled, message).into())
             }
         }
     }
@@ -219,7 +220,7 @@ impl Checkpoints {
         self
     }
 
-    fn service(&self) -> CheckpointsClient<Channel> {
+    fn service(&self) -> CheckpointsClient<Transport> {
         CheckpointsClient::new(self.client.channels.states.clone()).max_decoding_message_size(LARGEST_MESSAGE)
     }
 
@@ -254,7 +255,7 @@ impl Checkpoints {
         let (mut pause, mut mismatches) = (FIRST_PAUSE, 0);
         loop {
             let error = match patience.bound(self.send(&wanted, &mut state, &patience)).await {
-                Err(CheckpointError::Call(error)) => error,
+                Err(CheckpointError::Request(error)) => error,
                 done => return done,
             };
             mismatches += u32::from(error.reason == Reason::Mismatch);
@@ -278,7 +279,7 @@ impl Checkpoints {
         let begin = SaveBegin { index, length: None, digest: Bytes::new(), offset: 0 };
         let sent = patience.bound(self.stream(begin, &mut state, &patience, &mut whole)).await;
         let mut error = match sent {
-            Err(CheckpointError::Call(error)) => error,
+            Err(CheckpointError::Request(error)) => error,
             done => return done,
         };
         // The state may have arrived completely, although the answer was lost.
@@ -291,7 +292,7 @@ impl Checkpoints {
                 break;
             }
             match patience.bound(self.send(&wanted, &mut std::io::Cursor::new([]), &patience)).await {
-                Err(CheckpointError::Call(again)) => error = again,
+                Err(CheckpointError::Request(again)) => error = again,
                 done => return done,
             }
         }
@@ -301,7 +302,7 @@ impl Checkpoints {
     /// Waits before a retry. Returns false if there should be none.
     async fn goes_on(
         &self,
-        error: &CallError,
+        error: &RequestError,
         patience: &Patience,
         pause: &mut Duration,
         mismatches: u32,
@@ -317,7 +318,7 @@ impl Checkpoints {
         true
     }
 
-    async fn standing(&self, wanted: &Checkpoint) -> Result<u64, CallError> {
+    async fn standing(&self, wanted: &Checkpoint) -> Result<u64, RequestError> {
         let request = ResumeRequest { checkpoint: Some(out(wanted)) };
         Ok(self.service().resume(request).await.map_err(failed)?.into_inner().bytes)
     }
@@ -410,15 +411,15 @@ impl Checkpoints {
     /// Returns the checkpoints that the log lists, ascending by index.
     ///
     /// # Errors
-    /// See [`CallError`].
-    pub async fn list(&self) -> Result<Vec<ListedCheckpoint>, CallError> {
+    /// See [`RequestError`].
+    pub async fn list(&self) -> Result<Vec<ListedCheckpoint>, RequestError> {
         let service = self.service();
         let call = |request| {
             let mut service = service.clone();
             async move { service.list(request).await }
         };
         let request = ListCheckpointsRequest { consistency: self.consistency.to_wire(&self.client.seen) };
-        let list = retry::until_answered(self.timeout, request, call).await?;
+        let list = retry::with_retries(self.client.timeout.min(self.timeout), request, call).await?;
         let listed = list.checkpoints.into_iter().map(|listed| {
             Ok(ListedCheckpoint { checkpoint: checkpoint(listed.checkpoint)?, here: listed.here })
         });
@@ -428,8 +429,8 @@ impl Checkpoints {
     /// Fetches the newest state; `None` if none was saved yet.
     ///
     /// # Errors
-    /// See [`CallError`].
-    pub async fn fetch_newest(&self) -> Result<Option<Fetched>, CallError> {
+    /// See [`RequestError`].
+    pub async fn fetch_newest(&self) -> Result<Option<Fetched>, RequestError> {
         match self.fetch(None).await {
             Ok(fetched) => Ok(Some(fetched)),
             Err(error) if error.reason == Reason::NoCheckpoint => Ok(None),
@@ -440,8 +441,8 @@ impl Checkpoints {
     /// Fetches the state at `index`, or the newest one.
     ///
     /// # Errors
-    /// See [`CallError`]; `Reason::NoCheckpoint` if there is none.
-    pub async fn fetch(&self, index: Option<u64>) -> Result<Fetched, CallError> {
+    /// See [`RequestError`]; `Reason::NoCheckpoint` if there is none.
+    pub async fn fetch(&self, index: Option<u64>) -> Result<Fetched, RequestError> {
         let patience = Patience::new(self.timeout);
         let mut pause = FIRST_PAUSE;
         loop {
@@ -462,7 +463,7 @@ impl Checkpoints {
         index: Option<u64>,
         digest: Bytes,
         offset: u64,
-    ) -> Result<(Checkpoint, Streaming<FetchCheckpointResponse>), CallError> {
+    ) -> Result<(Checkpoint, Streaming<FetchCheckpointResponse>), RequestError> {
         let consistency = self.consistency.to_wire(&self.client.seen);
         let request = FetchCheckpointRequest { index, digest, offset, consistency };
         let mut chunks = self.service().fetch(request).await.map_err(failed)?.into_inner();

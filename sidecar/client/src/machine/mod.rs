@@ -1,28 +1,35 @@
 //! Replicated state machines: the application says what its state is and what a command does to it, and every
 //! replica applies the same commands in the same order.
 
-mod follow;
+mod error;
 mod proposals;
+mod tasks;
 
-use crate::error::{AppendError, CallError, CheckpointError};
-use crate::{AppendOptions, Client, Consistency, Entry};
+pub use error::{ApplyError, ProposeError, ReplicaError};
+
+use crate::error::RequestError;
+use crate::retry::within;
+use crate::{AppendOptions, Client, Consistency, Entry, Reason};
 use bytes::Bytes;
 use proposals::Proposals;
 use std::fmt;
-use std::sync::{Arc, RwLock};
+use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
+use tokio::time::timeout_at;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// An application's state, and what commands do to it. It needs no locks.
+/// An application's state, and what commands do to it. It needs no locks. Its methods must not use their own replica.
 pub trait Machine: Send + Sync + 'static {
     /// The result of a command, which its proposer receives.
     type Output: Clone + Send + Sync + 'static;
 
     /// Applies an entry of the log and returns its result. The result may depend only on the state and the
-    /// entry: no clock, no randomness. A command that the application refuses has a result, too. A panic stops
-    /// the replica.
-    fn apply(&mut self, entry: &Entry) -> Self::Output;
+    /// entry: no clock, no randomness. A command that the application rejects has a result, too.
+    ///
+    /// # Errors
+    /// [`ApplyError::InvalidEntry`] skips the entry. [`ApplyError::Fatal`] and a panic stop the replica.
+    fn apply(&mut self, entry: &Entry) -> Result<Self::Output, ApplyError>;
 
     /// Returns the state as bytes. Queries go on meanwhile; no entry is applied.
     fn snapshot(&self) -> Vec<u8>;
@@ -39,67 +46,24 @@ pub trait Machine: Send + Sync + 'static {
 pub struct ReplicaOptions {
     /// After so many entries; `None`: not because of their number. Default: 10,000.
     pub checkpoint_every: Option<u64>,
-    /// After this time, if there is a new entry; `None`, the default: not because of time.
-    pub checkpoint_after: Option<Duration>,
+    /// After this time, if there is a new entry; `None`: not because of time. Default: 5 min.
+    pub checkpoint_interval: Option<Duration>,
 }
 
 impl Default for ReplicaOptions {
     fn default() -> Self {
-        ReplicaOptions { checkpoint_every: Some(10_000), checkpoint_after: None }
+        ReplicaOptions { checkpoint_every: Some(10_000), checkpoint_interval: Some(Duration::from_mins(5)) }
     }
-}
-
-/// Why a replica has stopped, or a query failed.
-#[derive(Clone, Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum ReplicaError {
-    /// A call to the log failed in a way that a retry cannot resolve.
-    #[error(transparent)]
-    Call(#[from] CallError),
-    /// A method of the machine panicked.
-    #[error("the replica has stopped: a method of its machine panicked")]
-    Panicked,
-    /// The machine cannot read the newest checkpoint.
-    #[error("the replica has stopped: its machine cannot restore checkpoint {index}: {message}")]
-    Restore {
-        /// Index of the checkpoint.
-        index: u64,
-        /// The machine's error.
-        message: String,
-    },
-}
-
-/// Why there is no result of a command.
-#[derive(Clone, Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum ProposeError {
-    /// The append failed.
-    #[error(transparent)]
-    Append(#[from] AppendError),
-    /// The command is in the log, but this replica has no result of it: it started from a later checkpoint, or
-    /// the command repeats one that was applied long ago.
-    #[error("the command is in the log at {index}, but its result is no longer known here")]
-    ResultLost {
-        /// The command's index.
-        index: u64,
-    },
-    /// The command is in the log, but the replica stopped before it was applied here.
-    #[error("the command is in the log at {index}, but was not applied here: {error}")]
-    Stopped {
-        /// The command's index.
-        index: u64,
-        /// Why the replica stopped.
-        error: ReplicaError,
-    },
 }
 
 /// A [`Machine`] that follows the log. Cheap to clone; it ends when the last clone is dropped.
 ///
 /// It starts from the newest checkpoint and applies every entry after it. The replica beside the leader saves
-/// checkpoints, so that the log can be trimmed.
+/// checkpoints, so that the log can be trimmed. In a log without one, it first saves an empty checkpoint at index 0, so that
+/// retention trims nothing before there is a real one.
 ///
 /// ```no_run
-/// use synod_client::{Client, Entry, machine::{Machine, Replica}};
+/// use synod_client::{Client, Entry, machine::{ApplyError, Machine, Replica}};
 ///
 /// /// Adds numbers.
 /// #[derive(Default)]
@@ -107,10 +71,10 @@ pub enum ProposeError {
 ///
 /// impl Machine for Sum {
 ///     type Output = i64;
-///     fn apply(&mut self, entry: &Entry) -> i64 {
-///         let number: i64 = std::str::from_utf8(&entry.payload).ok().and_then(|text| text.parse().ok()).unwrap_or(0);
-///         self.0 += number;
-///         self.0
+///     fn apply(&mut self, entry: &Entry) -> Result<i64, ApplyError> {
+///         let text = entry.text().map_err(ApplyError::invalid_entry)?;
+///         self.0 = self.0.wrapping_add(text.parse().map_err(ApplyError::invalid_entry)?);
+///         Ok(self.0)
 ///     }
 ///     fn snapshot(&self) -> Vec<u8> {
 ///         self.0.to_string().into_bytes()
@@ -133,7 +97,7 @@ pub struct Replica<M: Machine> {
     shared: Arc<Shared<M>>,
     started_at: u64,
     /// Ends the tasks when the last clone is dropped.
-    tasks: Arc<JoinSet<()>>,
+    tasks: Arc<DropGuard>,
 }
 
 impl<M: Machine> Clone for Replica<M> {
@@ -151,43 +115,75 @@ impl<M: Machine> fmt::Debug for Replica<M> {
 
 /// What the replica's tasks and callers share.
 struct Shared<M: Machine> {
-    /// A reader cannot poison this lock. If a writer panics, the state may be half changed, and is never shown.
+    /// Never poisoned: panics of the machine are caught under the lock.
     state: RwLock<State<M>>,
-    /// Index of the last applied entry. Also sent, unchanged, when the replica stops.
+    /// Index of the last applied entry.
     applied: watch::Sender<u64>,
+    /// Cancelled when the replica stops.
+    ended: CancellationToken,
 }
 
 struct State<M: Machine> {
     machine: M,
     applied: u64,
-    proposals: Proposals<M::Output>,
-    stopped: Option<ReplicaError>,
+    /// An error is the explanation of an invalid entry.
+    proposals: Proposals<Result<M::Output, String>>,
+    /// Once it is set, the machine may be half changed, and is never shown.
+    failure: Option<ReplicaError>,
 }
 
 impl<M: Machine> Shared<M> {
-    fn read<T>(&self, look: impl FnOnce(&State<M>) -> T) -> Result<T, ReplicaError> {
-        let state = self.state.read().map_err(|_| ReplicaError::Panicked)?;
-        state.stopped.clone().map_or_else(|| Ok(look(&state)), Err)
+    fn read<T>(&self, read: impl FnOnce(&State<M>) -> T) -> Result<T, ReplicaError> {
+        let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
+        state.failure.clone().map_or_else(|| Ok(read(&state)), Err)
     }
 
-    fn write<T>(&self, change: impl FnOnce(&mut State<M>) -> T) -> Result<T, ReplicaError> {
-        let mut state = self.state.write().map_err(|_| ReplicaError::Panicked)?;
-        state.stopped.clone().map_or_else(|| Ok(change(&mut state)), Err)
+    /// Changes the state. An error of `change` stops the replica before anyone can read the state.
+    fn write<T>(
+        &self,
+        change: impl FnOnce(&mut State<M>) -> Result<T, ReplicaError>,
+    ) -> Result<T, ReplicaError> {
+        let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
+        if let Some(error) = &state.failure {
+            return Err(error.clone());
+        }
+        change(&mut state).inspect_err(|error| {
+            state.failure = Some(error.clone());
+            self.ended.cancel();
+        })
     }
 
     /// Waits until the entry at `index` is applied.
     async fn reach(&self, index: u64) -> Result<(), ReplicaError> {
         let mut applied = self.applied.subscribe();
-        while self.read(|state| state.applied)? < index {
-            // The sender lives as long as `self`.
-            let _ = applied.changed().await;
-        }
-        Ok(())
+        self.ended.run_until_cancelled(applied.wait_for(|applied| *applied >= index)).await;
+        self.read(|_| ())
     }
 
+    /// Stops the replica, unless it has stopped already.
     fn stop(&self, error: ReplicaError) {
-        let _ = self.write(|state| state.stopped = Some(error));
-        self.applied.send_modify(|_| ());
+        drop(self.write(|_| Err::<(), _>(error)));
+    }
+}
+
+/// Retains new results for a proposal until it is dropped, also if its future is dropped halfway.
+struct Proposal<'a, M: Machine> {
+    shared: &'a Shared<M>,
+    applied: u64,
+}
+
+impl<M: Machine> Proposal<'_, M> {
+    fn begin(shared: &Shared<M>) -> Result<Proposal<'_, M>, ReplicaError> {
+        shared.write(|state| {
+            state.proposals.begin(state.applied);
+            Ok(Proposal { shared, applied: state.applied })
+        })
+    }
+}
+
+impl<M: Machine> Drop for Proposal<'_, M> {
+    fn drop(&mut self) {
+        self.shared.state.write().unwrap_or_else(PoisonError::into_inner).proposals.end(self.applied);
     }
 }
 
@@ -195,7 +191,8 @@ impl<M: Machine> Replica<M> {
     /// Starts a replica of `machine` with [`ReplicaOptions::default`].
     ///
     /// # Errors
-    /// Returns an error if the newest checkpoint cannot be fetched or restored.
+    /// Returns an error if the newest checkpoint cannot be fetched or restored; `Reason::Compacted` if the log was trimmed
+    /// without a checkpoint.
     pub async fn start(log: Client, machine: M) -> Result<Replica<M>, ReplicaError> {
         Self::start_with(log, machine, ReplicaOptions::default()).await
     }
@@ -209,14 +206,36 @@ impl<M: Machine> Replica<M> {
         machine: M,
         options: ReplicaOptions,
     ) -> Result<Replica<M>, ReplicaError> {
-        let state = State { machine, applied: 0, proposals: Proposals::default(), stopped: None };
-        let shared = Arc::new(Shared { state: RwLock::new(state), applied: watch::channel(0).0 });
-        let checkpoint = follow::restore(&log, &shared).await?;
-        let mut tasks = JoinSet::new();
-        let known = watch::channel(checkpoint).0;
-        tasks.spawn(follow::follow(log.clone(), shared.clone(), known.clone()));
-        tasks.spawn(follow::save(log.clone(), shared.clone(), known, options));
-        Ok(Replica { log, shared, started_at: checkpoint, tasks: Arc::new(tasks) })
+        if options.checkpoint_every == Some(0) || options.checkpoint_interval == Some(Duration::ZERO) {
+            let message = "checkpoint_every and checkpoint_interval must be positive; None turns either off";
+            return Err(RequestError::invalid_argument(message).into());
+        }
+        let state = State { machine, applied: 0, proposals: Proposals::default(), failure: None };
+        let ended = CancellationToken::new();
+        let shared = Arc::new(Shared {
+            state: RwLock::new(state),
+            applied: watch::channel(0).0,
+            ended: ended.clone(),
+        });
+        let (checkpoint, entries) = tasks::resume(&log, &shared).await?;
+        let newest = watch::channel(checkpoint).0;
+        let applier = tasks::apply(log.clone(), shared.clone(), newest.clone(), entries);
+        tokio::spawn(ended.clone().run_until_cancelled_owned(applier));
+        let saver = tasks::save(log.clone(), shared.clone(), newest, options);
+        tokio::spawn(ended.clone().run_until_cancelled_owned(saver));
+        Ok(Replica { log, shared, started_at: checkpoint, tasks: Arc::new(ended.drop_guard()) })
+    }
+
+    /// Sets the timeout of proposals and queries. Default: the client's. Other clones keep theirs.
+    #[must_use]
+    pub fn timeout(self, timeout: Duration) -> Replica<M> {
+        Replica { log: self.log.clone().timeout(timeout), ..self }
+    }
+
+    /// Stops this replica and its clones: every further use fails with `Reason::Closed`. The client stays open.
+    pub fn close(&self) {
+        self.shared
+            .stop(RequestError::local(Reason::Closed, "the replica is closed: start a new one").into());
     }
 
     /// Appends a command exactly once and returns the result of [`Machine::apply`] for it on this replica.
@@ -227,7 +246,7 @@ impl<M: Machine> Replica<M> {
         self.propose_with(command, AppendOptions::default()).await
     }
 
-    /// Like [`Replica::propose`], with options for the append.
+    /// Like [`Replica::propose`], with options for the append. The timeout also covers the wait for the result.
     ///
     /// # Errors
     /// See [`ProposeError`].
@@ -236,13 +255,17 @@ impl<M: Machine> Replica<M> {
         command: impl Into<Bytes>,
         options: AppendOptions,
     ) -> Result<M::Output, ProposeError> {
-        let waiting = follow::Waiting::new(&self.shared)?;
+        let deadline = within(options.timeout.unwrap_or(self.log.timeout));
+        let _proposal =
+            Proposal::begin(&self.shared).map_err(|error| ProposeError::Stopped { index: None, error })?;
         let index = self.log.append_with(vec![command.into()], options).await?.first_index;
-        let stopped = |error| ProposeError::Stopped { index, error };
-        self.shared.reach(index).await.map_err(stopped)?;
-        let result = self.shared.read(|state| state.proposals.result(index)).map_err(stopped)?;
-        drop(waiting);
-        result.ok_or(ProposeError::ResultLost { index })
+        // The result shows whether the entry was applied in time.
+        drop(timeout_at(deadline, self.shared.reach(index)).await);
+        match self.shared.read(|state| state.proposals.result(index)) {
+            Ok(Some(result)) => result.map_err(|message| ProposeError::InvalidEntry { index, message }),
+            Ok(None) => Err(ProposeError::ResultUnknown { index }),
+            Err(error) => Err(ProposeError::Stopped { index: Some(index), error }),
+        }
     }
 
     /// Returns what `ask` returns for the machine. The state includes every command whose proposal had returned
@@ -251,8 +274,15 @@ impl<M: Machine> Replica<M> {
     /// # Errors
     /// Returns an error if the log cannot be reached in time ([`Client::timeout`]) or the replica has stopped.
     pub async fn query<T>(&self, ask: impl FnOnce(&M) -> T) -> Result<T, ReplicaError> {
+        let deadline = within(self.log.timeout);
+        self.query_local(|_| ())?;
         let tail = self.log.tail(Consistency::Linearizable).await?;
-        self.shared.reach(tail).await?;
+        timeout_at(deadline, self.shared.reach(tail)).await.map_err(|_| {
+            RequestError::local(
+                Reason::Behind,
+                format!("this replica has not applied entry {tail} yet: try again"),
+            )
+        })??;
         self.query_local(ask)
     }
 
@@ -261,6 +291,9 @@ impl<M: Machine> Replica<M> {
     /// # Errors
     /// Returns an error if the replica has stopped.
     pub fn query_local<T>(&self, ask: impl FnOnce(&M) -> T) -> Result<T, ReplicaError> {
+        if self.log.binding.closed.is_cancelled() {
+            self.shared.stop(RequestError::closed().into());
+        }
         self.shared.read(|state| ask(&state.machine))
     }
 
@@ -278,15 +311,7 @@ impl<M: Machine> Replica<M> {
     pub async fn stopped(&self) -> ReplicaError {
         match self.shared.reach(u64::MAX).await {
             Err(error) => error,
-            Ok(()) => CallError::local(crate::Reason::Internal, "the log is full").into(),
+            Ok(()) => RequestError::local(Reason::Internal, "the log is full").into(),
         }
-    }
-}
-
-/// The part of a checkpoint's error that concerns the log: states are in memory and can always be read.
-fn of_call(error: CheckpointError) -> CallError {
-    match error {
-        CheckpointError::Call(error) => error,
-        CheckpointError::Io(error) => CallError::local(crate::Reason::Internal, error.to_string()),
     }
 }

@@ -1,18 +1,18 @@
 //! Reading backwards, page by page.
 
 use super::{Entry, ReadOptions, Source, log, sequential};
-use crate::error::CallError;
-use crate::retry::until_answered;
+use crate::error::RequestError;
+use crate::retry::with_retries;
+use crate::transport::Transport;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use synod_proto::v1::{ReadRequest, Reason};
-use tonic::transport::Channel;
 
 /// A read that returns the newest entries first.
 pub(super) struct Backwards {
-    channel: Channel,
+    channel: Transport,
     /// The highest index that this client has seen.
     seen: Arc<AtomicU64>,
     timeout: Duration,
@@ -27,7 +27,7 @@ pub(super) struct Backwards {
 }
 
 impl Source for Backwards {
-    async fn advance(&mut self) -> Result<Option<Entry>, CallError> {
+    async fn advance(&mut self) -> Result<Option<Entry>, RequestError> {
         if self.left == 0 {
             return Ok(None);
         }
@@ -42,7 +42,7 @@ impl Source for Backwards {
             && due != entry.index
         {
             let message = format!("the member gave entry {} where {due} was due", entry.index);
-            return Err(CallError::local(Reason::OutOfOrder, message));
+            return Err(RequestError::local(Reason::OutOfOrder, message));
         }
         self.due = Some(entry.index - 1);
         self.left -= 1;
@@ -52,7 +52,7 @@ impl Source for Backwards {
 
 impl Backwards {
     pub(super) fn new(
-        channel: Channel,
+        channel: Transport,
         seen: Arc<AtomicU64>,
         timeout: Duration,
         from: u64,
@@ -63,7 +63,7 @@ impl Backwards {
         Backwards { channel, seen, timeout, options, left, entries, next: from, due: None }
     }
 
-    async fn fetch(&mut self) -> Result<(), CallError> {
+    async fn fetch(&mut self) -> Result<(), RequestError> {
         // Only the first page needs the requested consistency. What comes before it is applied with it.
         let consistency = if self.due.is_some() {
             Some(sequential(self.next))
@@ -78,7 +78,7 @@ impl Backwards {
             let mut log = log.clone();
             async move { log.read(request).await }
         };
-        let read = until_answered(self.timeout, request, call).await?;
+        let read = with_retries(self.timeout, request, call).await?;
         self.seen.fetch_max(read.entries.first().map_or(0, |entry| entry.index), Ordering::Relaxed);
         self.entries = read.entries.into_iter().map(Entry::from).collect();
         self.next = read.next;

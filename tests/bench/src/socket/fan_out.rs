@@ -8,7 +8,7 @@ use serde::Serialize;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use synod_client::{Client, End};
+use synod_client::{Client, Until};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -32,7 +32,7 @@ pub(crate) struct Fan {
 
 /// Gets every entry up to the end, and counts them. Returns whether they came in order, without a gap.
 async fn read(client: Client, given: Arc<AtomicU64>, end: Arc<AtomicU64>) -> bool {
-    let mut entries = client.subscribe_until(1, End::Never);
+    let Ok(mut entries) = client.subscribe_until(1, Until::Never).await else { return false };
     let mut next = 1;
     while let Some(Ok(entry)) = entries.next().await {
         if entry.index != next {

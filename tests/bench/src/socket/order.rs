@@ -17,7 +17,7 @@ pub(super) async fn run(options: &Options) -> anyhow::Result<()> {
     let (mut under_way, mut indexes) = (FuturesOrdered::new(), Vec::new());
     for n in 0..10 * UNDER_WAY {
         let client = client.clone();
-        let patient = AppendOptions { timeout: Duration::from_secs(60), ..AppendOptions::default() };
+        let patient = AppendOptions { timeout: Some(Duration::from_secs(60)), ..AppendOptions::default() };
         let mut append = Box::pin(tokio::task::unconstrained(async move {
             client.append_with(vec![Bytes::from(n.to_string())], patient).await
         }));

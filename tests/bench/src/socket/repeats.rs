@@ -24,7 +24,8 @@ pub(super) async fn run(options: &Options) -> anyhow::Result<()> {
         let client = clients[usize::try_from(n % 3).unwrap_or(0)].clone();
         let name = format!("append {}", n % KEYS);
         let repeats = Repeats::Key(IdempotencyKey::new(name.clone()));
-        let how = AppendOptions { repeats, timeout: Duration::from_secs(60), ..AppendOptions::default() };
+        let how =
+            AppendOptions { repeats, timeout: Some(Duration::from_secs(60)), ..AppendOptions::default() };
         async move { client.append_with(vec![name.into()], how).await }
     });
     let began = Instant::now();

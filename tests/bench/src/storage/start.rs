@@ -101,7 +101,7 @@ pub(crate) async fn measure(cluster: &mut Cluster, entries: u64) -> anyhow::Resu
     let follower_seconds = began.elapsed().as_secs_f64();
     let everyone = 0..cluster.members.len();
     let began = cluster.restart(everyone)?;
-    let patient = AppendOptions { timeout: Duration::from_secs(60), ..AppendOptions::default() };
+    let patient = AppendOptions { timeout: Some(Duration::from_secs(60)), ..AppendOptions::default() };
     cluster.members[follower].client()?.append_with(vec!["first".into()], patient).await?;
     let cluster_seconds = began.elapsed().as_secs_f64();
     cluster.level().await?;

@@ -10,7 +10,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use synod_client::{
-    AppendError, AppendOptions, CallError, IdempotencyKey, MemberState, ReadOptions, Reason, Repeats, Role,
+    AppendError, AppendOptions, IdempotencyKey, MemberState, ReadOptions, Reason, Repeats, RequestError, Role,
 };
 
 /// How long a member is away, unless the others commit before. They may vote without it after two election
@@ -271,10 +271,10 @@ impl<'a> Run<'a> {
         let client = member.client().timeout(REQUEST);
         let status = client.status().await.map_err(|error| error.to_string())?;
         if matches!(status.state, MemberState::Fenced | MemberState::Halted | MemberState::Uninitialized) {
-            return Ok(Outcome::Fenced(status.why_not));
+            return Ok(Outcome::Fenced(status.reason));
         }
         if !status.ready {
-            return Err(status.why_not);
+            return Err(status.reason);
         }
         match self.read(self.victim).await {
             Err(error) if error.reason == Reason::Damaged => return Ok(Outcome::Degraded(error.message)),
@@ -308,12 +308,12 @@ impl<'a> Run<'a> {
         let payload = format!("append {:-<100}", self.appends);
         // With a session, the last WAL record could be that of its end.
         let repeats = Repeats::Key(IdempotencyKey::new(self.appends.to_string()));
-        let options = AppendOptions { timeout, repeats, ..AppendOptions::default() };
+        let options = AppendOptions { timeout: Some(timeout), repeats, ..AppendOptions::default() };
         let result =
             self.cluster.members[member].client().append_with(vec![payload.clone().into()], options).await;
         match &result {
             Ok(appended) => self.note(appended.first_index, payload),
-            Err(AppendError::Unknown(_)) => {}
+            Err(AppendError::OutcomeUnknown(_)) => {}
             Err(_) => drop(self.rejected.insert(payload)),
         }
         result.map(drop)
@@ -326,7 +326,7 @@ impl<'a> Run<'a> {
     }
 
     /// Reads the whole log linearizably, and checks it against everything that clients were told.
-    async fn read(&mut self, member: usize) -> Result<(), CallError> {
+    async fn read(&mut self, member: usize) -> Result<(), RequestError> {
         let client = self.cluster.members[member].client().timeout(REQUEST);
         let entries: Vec<_> = client.read(1, ReadOptions::default()).try_collect().await?;
         self.check(member, &entries);

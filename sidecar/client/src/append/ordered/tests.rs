@@ -10,14 +10,14 @@ use std::collections::BTreeMap;
 struct Session {
     last: u64,
     acknowledged: u64,
-    rows: BTreeMap<u64, (AppendRequest, Result<Appended, CallError>)>,
+    rows: BTreeMap<u64, (AppendRequest, Result<Appended, RequestError>)>,
 }
 
-fn refused(reason: Reason) -> CallError {
-    CallError::local(reason, reason.word()).of_append(reason.append_outcome())
+fn refused(reason: Reason) -> RequestError {
+    RequestError::local(reason, reason.word()).of_append(reason.append_outcome())
 }
 
-fn no_leader() -> CallError {
+fn no_leader() -> RequestError {
     refused(Reason::NoLeader)
 }
 
@@ -36,7 +36,7 @@ impl Log {
         self.opened
     }
 
-    fn apply(&mut self, request: &AppendRequest) -> Result<Appended, CallError> {
+    fn apply(&mut self, request: &AppendRequest) -> Result<Appended, RequestError> {
         let Some(Identity::Session(call)) = &request.identity else { panic!("a call without a session") };
         let Some(session) = self.sessions.get_mut(&call.session) else {
             return Err(refused(Reason::SessionExpired));
@@ -54,7 +54,7 @@ impl Log {
             return Err(refused(Reason::SequenceForgotten));
         }
         if call.sequence != session.last + 1 {
-            return Err(CallError { tail: Some(session.last + 1), ..refused(Reason::SequenceGap) });
+            return Err(RequestError { tail: Some(session.last + 1), ..refused(Reason::SequenceGap) });
         }
         session.last = call.sequence;
         session.acknowledged = session.acknowledged.max(call.acknowledged);
@@ -62,7 +62,7 @@ impl Log {
         let tail = self.entries.len() as u64;
         let outcome = if request.expected_index.is_some_and(|index| index != tail) {
             let error = refused(Reason::ExpectedIndex);
-            Err(CallError { tail: Some(tail), ..error })
+            Err(RequestError { tail: Some(tail), ..error })
         } else {
             self.entries.extend(request.entries.iter().cloned());
             let last_index = self.entries.len() as u64;
@@ -155,7 +155,7 @@ impl World {
             Action::Apply(at) => {
                 let Some(one) = self.pick(*at) else { return };
                 let outcome = self.log.apply(&one.request);
-                let failed = |error: CallError| match (error.reason, error.tail) {
+                let failed = |error: RequestError| match (error.reason, error.tail) {
                     (Reason::SequenceGap, Some(due)) => Attempt::OutOfTurn { due, error },
                     _ => Attempt::Failed(error),
                 };
@@ -243,10 +243,10 @@ impl World {
                     assert!(appended.first_index > last, "{:?} overtook an earlier call", told.payload);
                     last = appended.first_index;
                 }
-                Err(AppendError::Refused(error)) => {
+                Err(AppendError::NotAppended(error)) => {
                     assert!(places.is_empty(), "{:?} was refused ({error}) and stands", told.payload);
                 }
-                Err(AppendError::Unknown(_)) => {}
+                Err(AppendError::OutcomeUnknown(_)) => {}
                 Err(error) => panic!("{error}"),
             }
         }
@@ -304,7 +304,7 @@ fn a_filler_takes_the_place_of_what_timed_out() {
     assert_eq!((filler.expected_index, filler.entries.as_slice()), (Some(NEVER), &[Bytes::new()][..]));
     world.heal();
     let first = world.told[0].answer.as_mut().unwrap().try_recv().unwrap();
-    assert!(matches!(first, Err(AppendError::Unknown(_))), "{first:?}");
+    assert!(matches!(first, Err(AppendError::OutcomeUnknown(_))), "{first:?}");
     assert!(world.told[1].answer.as_mut().unwrap().try_recv().unwrap().is_ok());
 }
 
@@ -366,7 +366,7 @@ fn an_expired_session_duplicates_nothing() {
     for at in [1, 2] {
         let told = world.told[at].answer.as_mut().unwrap().try_recv().unwrap();
         assert!(
-            matches!(told, Err(AppendError::Unknown(ref e)) if e.reason == Reason::SessionExpired),
+            matches!(told, Err(AppendError::OutcomeUnknown(ref e)) if e.reason == Reason::SessionExpired),
             "{told:?}"
         );
     }

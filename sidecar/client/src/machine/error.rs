@@ -1,0 +1,72 @@
+//! The errors of state machines and their replicas.
+
+use crate::error::{AppendError, RequestError};
+
+/// Why [`super::Machine::apply`] has no result for an entry.
+#[derive(Debug)]
+pub enum ApplyError {
+    /// The entry cannot be parsed, and the state is unchanged. Every replica skips it and logs a warning.
+    ///
+    /// All replicas must agree on this. For an entry that a later version might understand, return [`ApplyError::Fatal`].
+    InvalidEntry(String),
+    /// The replica stops.
+    Fatal(Box<dyn std::error::Error + Send + Sync>),
+}
+
+impl ApplyError {
+    /// Returns [`ApplyError::InvalidEntry`] with this cause.
+    pub fn invalid_entry(cause: impl ToString) -> ApplyError {
+        ApplyError::InvalidEntry(cause.to_string())
+    }
+}
+
+/// Why a replica has stopped, or a query failed.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ReplicaError {
+    /// A request to the log failed, or the replica is closed (`Reason::Closed`).
+    #[error(transparent)]
+    Request(#[from] RequestError),
+    /// A method of the machine failed or panicked.
+    #[error("the replica has stopped: {method} failed at index {index}: {message}")]
+    MachineFailed {
+        /// `apply`, `snapshot` or `restore`.
+        method: &'static str,
+        /// Index of the entry or checkpoint.
+        index: u64,
+        /// The machine's error, or the message of its panic.
+        message: String,
+    },
+}
+
+/// Why there is no result of a command.
+#[derive(Clone, Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ProposeError {
+    /// The append failed.
+    #[error(transparent)]
+    Append(#[from] AppendError),
+    /// The command is in the log, and every replica skips it.
+    #[error("entry {index} is invalid, and was skipped: {message}")]
+    InvalidEntry {
+        /// The command's index.
+        index: u64,
+        /// The machine's explanation.
+        message: String,
+    },
+    /// The command is in the log, but this replica has no result of it: it had not applied it at the timeout, it restored a
+    /// later checkpoint, or the command repeats one that was applied long ago. Do not propose it again.
+    #[error("the command is in the log at {index}, but its result is not known here")]
+    ResultUnknown {
+        /// The command's index.
+        index: u64,
+    },
+    /// The replica has stopped.
+    #[error("{}: {error}", index.map_or("not appended".to_owned(), |index| format!("the command is in the log at {index}")))]
+    Stopped {
+        /// The command's index; `None` if it was not appended.
+        index: Option<u64>,
+        /// Why the replica stopped.
+        error: ReplicaError,
+    },
+}

@@ -1,0 +1,263 @@
+//! Subscriptions: their start and end are fixed when they are opened, and they resume after a disconnection.
+
+use super::{Entry, Page, Source, entries, log, tail};
+use crate::error::{RequestError, failed};
+use crate::retry::{FIRST_PAUSE, LONGEST_PAUSE, SILENCE, TRY, with_retries, within};
+use crate::transport::Transport;
+use futures::stream::{BoxStream, Stream, StreamExt};
+use std::fmt;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::task::{Context, Poll, ready};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use synod_proto::v1::subscribe_response::Event;
+use synod_proto::v1::{self, Reason, SubscribeRequest, SubscribeResponse, subscribe_request};
+use tokio::time::Instant;
+use tonic::{Request, Response, Status, Streaming};
+
+/// Where a subscription begins. An index can be converted into it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Start {
+    /// At this index, from 1.
+    Index(u64),
+    /// At the first entry that the member still has.
+    First,
+    /// After every entry that was acknowledged before the call.
+    Now,
+    /// After the position of this registered consumer.
+    Consumer(String),
+    /// At the first entry with this time or a later one, which may still have to be appended.
+    Time(SystemTime),
+}
+
+impl From<u64> for Start {
+    fn from(index: u64) -> Start {
+        Start::Index(index)
+    }
+}
+
+/// Returns microseconds since 1970, rounded up; 0 for earlier times.
+fn micros(time: SystemTime) -> u64 {
+    let nanos = time.duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos();
+    u64::try_from(nanos.div_ceil(1_000)).unwrap_or(u64::MAX)
+}
+
+/// Where a subscription ends.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Until {
+    /// Never.
+    #[default]
+    Never,
+    /// With the entry at this index.
+    Index(u64),
+    /// With the last entry that was acknowledged before the call.
+    Tail,
+}
+
+/// Options of a subscription.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SubscribeOptions {
+    /// Where it ends.
+    pub until: Until,
+    /// How long a disconnection may last before the subscription ends with its error.
+    /// `None` retries forever; [`crate::Client::connection_events`] reports the state
+    /// of the connection.
+    pub give_up_after: Option<Duration>,
+}
+
+/// Entries from a start on, followed by new ones. If the connection breaks, the subscription resumes after the last returned
+/// entry, without gaps or duplicates. It ends at its configured end, or with an error that a retry cannot resolve. Drop it to
+/// close it.
+///
+/// As a [`Stream`] it yields its error once and then ends; [`Subscription::recv`] keeps returning the error. Both are
+/// cancellation safe.
+pub struct Subscription {
+    entries: BoxStream<'static, Result<Entry, RequestError>>,
+    caught_up: Arc<AtomicBool>,
+    failure: Option<RequestError>,
+}
+
+impl Subscription {
+    /// Waits for the next entry; `None` at the configured end.
+    ///
+    /// # Errors
+    /// Returns the error that ended the subscription, such as `Reason::Compacted`, `Reason::OtherLog` or `Reason::Closed`.
+    pub async fn recv(&mut self) -> Result<Option<Entry>, RequestError> {
+        match &self.failure {
+            Some(error) => Err(error.clone()),
+            None => self.next().await.transpose(),
+        }
+    }
+
+    /// Returns whether the member has reported that every entry that it had at the start was delivered. The report arrives
+    /// while waiting for the entry after them.
+    pub fn caught_up(&self) -> bool {
+        self.caught_up.load(Ordering::Relaxed)
+    }
+}
+
+impl fmt::Debug for Subscription {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Subscription").field("failure", &self.failure).finish_non_exhaustive()
+    }
+}
+
+impl Stream for Subscription {
+    type Item = Result<Entry, RequestError>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let item = ready!(self.entries.as_mut().poll_next(context));
+        if let Some(Err(error)) = &item {
+            self.failure = Some(error.clone());
+        }
+        Poll::Ready(item)
+    }
+}
+
+/// The state of a subscription.
+struct Subscriber {
+    channel: Transport,
+    seen: Arc<AtomicU64>,
+    /// The first request. Once the next index is known, it replaces the start.
+    request: SubscribeRequest,
+    give_up_after: Option<Duration>,
+    /// While disconnected, when the subscription gives up.
+    give_up_at: Option<Instant>,
+    page: Page,
+    stream: Option<Streaming<SubscribeResponse>>,
+    caught_up: Arc<AtomicBool>,
+    pause: Duration,
+}
+
+impl Subscriber {
+    /// Waits before a reconnection, or returns the error if the disconnection has lasted too long.
+    async fn back_off(&mut self, error: RequestError) -> Result<(), RequestError> {
+        self.stream = None;
+        let wake = Instant::now() + self.pause;
+        if let Some(most) = self.give_up_after
+            && wake >= *self.give_up_at.get_or_insert_with(|| within(most))
+        {
+            return Err(error);
+        }
+        self.channel.binding.closed.run_until_cancelled(tokio::time::sleep_until(wake)).await;
+        self.pause = (self.pause * 2).min(LONGEST_PAUSE);
+        Ok(())
+    }
+
+    async fn message(&mut self) -> Result<Option<SubscribeResponse>, RequestError> {
+        let stream = match &mut self.stream {
+            Some(stream) => stream,
+            empty => {
+                let mut request = Request::new(self.request.clone());
+                if let Some(next) = self.page.next {
+                    request.get_mut().start = Some(subscribe_request::Start::From(next));
+                }
+                // The timeout is for the beginning of the response; the stream itself has no end.
+                request.set_timeout(TRY);
+                empty.insert(log(self.channel.clone()).subscribe(request).await.map_err(failed)?.into_inner())
+            }
+        };
+        match tokio::time::timeout(SILENCE, stream.message()).await {
+            Ok(message) => message.map_err(failed),
+            Err(_) => Err(RequestError::local(Reason::Transport, "the member sends nothing on the stream")),
+        }
+    }
+
+    fn accept(&mut self, SubscribeResponse { entries, event }: SubscribeResponse) {
+        (self.pause, self.give_up_at) = (FIRST_PAUSE, None);
+        if let Some(Event::CaughtUp(caught_up)) = event {
+            self.caught_up.store(true, Ordering::Relaxed);
+            // No entry has arrived yet, so the start is the end of the log; but a start by time may be further ahead.
+            if !matches!(self.request.start, Some(subscribe_request::Start::Time(_))) {
+                self.page.next.get_or_insert(caught_up.last_index + 1);
+            }
+        }
+        self.page.fill(entries, &self.seen);
+    }
+}
+
+impl Source for Subscriber {
+    async fn advance(&mut self) -> Result<Option<Entry>, RequestError> {
+        loop {
+            if self.channel.binding.closed.is_cancelled() {
+                return Err(RequestError::closed());
+            }
+            if let Some(entry) = self.page.pop()? {
+                return Ok(Some(entry));
+            }
+            match self.message().await {
+                Ok(Some(message)) => self.accept(message),
+                Ok(None) if self.request.end.is_some() => return Ok(None),
+                Ok(None) => {
+                    self.back_off(RequestError::local(Reason::Transport, "the member ended the stream"))
+                        .await?
+                }
+                // An accepted subscription waits for a free place.
+                Err(error) if error.is_resumable() || error.reason == Reason::Subscribers => {
+                    self.back_off(error).await?
+                }
+                Err(error) => return Err(error),
+            }
+        }
+    }
+}
+
+/// Opens a subscription within `timeout`. Its first message, which a member sends at once, fixes the start.
+pub(crate) async fn subscribe(
+    channel: Transport,
+    seen: Arc<AtomicU64>,
+    timeout: Duration,
+    start: Start,
+    options: SubscribeOptions,
+) -> Result<Subscription, RequestError> {
+    use subscribe_request::Start as Wire;
+    let deadline = within(timeout);
+    let (start, next) = match start {
+        Start::Index(0) => return Err(RequestError::invalid_argument("start is 0, but indexes begin at 1")),
+        Start::Index(index) => (Wire::From(index), Some(index)),
+        Start::First => (Wire::FirstRetained(v1::FirstRetained {}), None),
+        Start::Now => (Wire::Now(v1::Now {}), None),
+        Start::Consumer(name) => (Wire::Consumer(name), None),
+        Start::Time(time) => (Wire::Time(synod_proto::timestamp(micros(time))), None),
+    };
+    let end = match options.until {
+        Until::Never => None,
+        Until::Index(index) => Some(index),
+        Until::Tail => Some(tail(&channel, timeout, None).await?.last_index),
+    };
+    let request = SubscribeRequest { start: Some(start), end: end.map(subscribe_request::End::Until) };
+    let open = |request| {
+        let mut log = log(channel.clone());
+        async move {
+            let mut stream = log.subscribe(request).await?.into_inner();
+            let first = tokio::time::timeout_at(deadline, stream.message()).await;
+            let first = first.map_err(|_| Status::deadline_exceeded("no first message"))??;
+            Ok(Response::new((stream, first)))
+        }
+    };
+    let left = deadline.saturating_duration_since(Instant::now());
+    let (stream, first) = with_retries(left, request.clone(), open).await?;
+    let caught_up = Arc::new(AtomicBool::new(false));
+    let mut subscriber = Subscriber {
+        channel,
+        seen,
+        request,
+        give_up_after: options.give_up_after,
+        give_up_at: None,
+        page: Page { next, ..Page::default() },
+        stream: Some(stream),
+        caught_up: caught_up.clone(),
+        pause: FIRST_PAUSE,
+    };
+    let entries = match first {
+        Some(message) => {
+            subscriber.accept(message);
+            entries(subscriber)
+        }
+        None => futures::stream::empty().boxed(),
+    };
+    Ok(Subscription { entries, caught_up, failure: None })
+}
