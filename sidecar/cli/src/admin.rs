@@ -2,7 +2,7 @@
 
 use super::connect::{DataDir, parse_cluster, parse_digest, parse_member, print_json};
 use super::failure::{Undecided, Unprinted, say_done};
-use super::seconds;
+use super::units;
 use anyhow::{Context, bail};
 use bytes::Bytes;
 use clap::{Args, Subcommand};
@@ -51,10 +51,10 @@ pub(super) struct Initialize {
     #[arg(long = "member", required = true, value_parser = parse_founder, value_name = "ID=NAME")]
     members: Vec<(u64, String)>,
     /// The time between two heartbeats, in milliseconds; at least 20.
-    #[arg(long, default_value_t = 100)]
+    #[arg(long, default_value_t = 100, value_name = "MS", value_parser = units::millis::<u32>)]
     heartbeat_ms: u32,
     /// How long members wait for a silent leader, in milliseconds; ten heartbeats to 60,000.
-    #[arg(long, default_value_t = 1_000)]
+    #[arg(long, default_value_t = 1_000, value_name = "MS", value_parser = units::millis::<u32>)]
     election_timeout_ms: u32,
     /// Let the leader answer reads under a lease, without a round to its peers.
     #[arg(long)]
@@ -93,7 +93,7 @@ pub(super) struct Change {
     expected_version: Option<u64>,
     /// How long to repeat the request while the member has not caught up, or an earlier change is not in force yet, such
     /// as 30s or 5m.
-    #[arg(long, default_value_t = 60, value_name = "TIME", value_parser = seconds)]
+    #[arg(long, default_value_t = 60, value_name = "TIME", value_parser = units::wait)]
     timeout: u64,
 }
 
@@ -126,25 +126,25 @@ pub(super) struct ChangeSettings {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(0..=20))]
     clock_drift_percent: Option<u32>,
     /// The time between two heartbeats, in milliseconds; at least 20.
-    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "MS", value_parser = units::positive_millis::<u32>)]
     heartbeat_ms: Option<u32>,
     /// How long members wait for a silent leader, in milliseconds; ten heartbeats to 60,000.
-    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "MS", value_parser = units::positive_millis::<u32>)]
     election_timeout_ms: Option<u32>,
     /// How many sessions, answers and keys the log remembers, together.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     session_rows: Option<u32>,
-    /// How long a session may be idle before it expires, in milliseconds.
-    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(1..))]
+    /// How long a session may be idle before it expires, in milliseconds or with a unit, such as 10m.
+    #[arg(long, value_name = "MS", value_parser = units::positive_millis::<u64>)]
     session_idle_ms: Option<u64>,
     /// Keep so many of the newest entries; 0: all.
     #[arg(long, value_name = "N")]
     retain_entries: Option<u64>,
-    /// Keep so many bytes of the newest entries; 0: all.
-    #[arg(long, value_name = "BYTES")]
+    /// Keep so many bytes of the newest entries, such as 10GiB; 0: all.
+    #[arg(long, value_name = "SIZE", value_parser = units::bytes)]
     retain_bytes: Option<u64>,
-    /// Keep entries that are younger than so many milliseconds; 0: all.
-    #[arg(long, value_name = "MS")]
+    /// Keep entries that are younger than this, in milliseconds or with a unit, such as 7d; 0: all.
+    #[arg(long, value_name = "MS", value_parser = units::millis::<u64>)]
     retain_age_ms: Option<u64>,
     /// Raise the format level by one, once every member runs a version that reads it. It never falls, and older versions
     /// can no longer start on the log. Ask the leader.

@@ -4,7 +4,7 @@ use super::Format;
 use super::connect::{Member, Socket, print_json, takes_part};
 use super::failure::{Unprinted, complain, say};
 use super::show::{bytes_bar, print, table};
-use super::{patience, stop_signal};
+use super::{stop_signal, units};
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use comfy_table::presets;
@@ -40,7 +40,7 @@ struct At {
     #[command(flatten)]
     socket: Socket,
     /// Give up a transfer that makes no progress for so long, such as 2m.
-    #[arg(long, default_value_t = 120, value_name = "TIME", value_parser = patience)]
+    #[arg(long, default_value_t = 120, value_name = "TIME", value_parser = units::timeout)]
     timeout: u64,
     /// text for people, json for programs.
     #[arg(short, long, value_enum, default_value_t = Format::Text)]

@@ -1,7 +1,7 @@
 //! How the commands find a member on this machine.
 
 use super::failure::Failed;
-use super::patience;
+use super::units;
 use anyhow::Context;
 use clap::Args;
 use std::io::ErrorKind;
@@ -20,20 +20,28 @@ use tonic::transport::Channel;
 /// A member's socket.
 #[derive(Clone, Debug, Args)]
 pub(super) struct Socket {
-    /// The member's socket.
-    #[arg(long, env = "SYNOD_SOCKET", default_value = "/run/synod/synod.sock", value_name = "PATH")]
+    /// The member's socket: a path, or unix://PATH.
+    #[arg(long, env = "SYNOD_SOCKET", default_value = "/run/synod/synod.sock", value_name = "PATH", value_parser = parse_socket)]
     pub(super) socket: PathBuf,
+    /// Fail with OTHER_LOG unless the log has this id, which `status` shows as the cluster. Store it with any index that a
+    /// script keeps: after a restore, the same index is another entry.
+    #[arg(long, env = "SYNOD_LOG_ID", value_name = "UUID")]
+    log_id: Option<String>,
 }
 
 impl Socket {
     /// A client whose calls are tried for so long.
     pub(super) fn client(&self, timeout: Duration) -> anyhow::Result<Client> {
-        Ok(Client::connect(&self.socket)?.timeout(timeout))
+        let client = Client::connect(&self.socket)?.timeout(timeout);
+        Ok(match &self.log_id {
+            Some(id) => client.with_log_id(id)?,
+            None => client,
+        })
     }
 
     /// The error of a call, with what to do if no member answers.
     pub(super) fn explain(&self, error: impl Into<anyhow::Error>) -> anyhow::Error {
-        explain(error.into(), &self.socket)
+        explain(error.into(), &self.socket, "Name it with --socket or SYNOD_SOCKET")
     }
 }
 
@@ -43,7 +51,7 @@ pub(super) struct Member {
     #[command(flatten)]
     pub(super) socket: Socket,
     /// How long to try, such as 30s or 5m.
-    #[arg(long, default_value_t = 10, value_name = "TIME", value_parser = patience)]
+    #[arg(long, default_value_t = 10, value_name = "TIME", value_parser = units::timeout)]
     timeout: u64,
 }
 
@@ -66,21 +74,19 @@ pub(super) async fn takes_part(client: &Client, socket: &Socket) -> anyhow::Resu
     client.tail(Consistency::Sequential).await.map(drop).map_err(|error| socket.explain(error))
 }
 
-fn explain(error: anyhow::Error, socket: &Path) -> anyhow::Error {
+fn explain(error: anyhow::Error, socket: &Path, advice: &str) -> anyhow::Error {
     match Failed::of(&error) {
-        Failed::Silent => error.context(silent(socket)),
+        Failed::Silent => error.context(silent(socket, advice)),
         _ => error,
     }
 }
 
-/// Why no member answers on a socket, and what to do.
-fn silent(path: &Path) -> String {
+/// Why no member answers on a socket, and what to do. `advice` says how to name another one.
+fn silent(path: &Path, advice: &str) -> String {
     let path_shown = path.display();
     match UnixStream::connect(path).map_err(|error| error.kind()) {
         Err(ErrorKind::NotFound) => {
-            format!(
-                "there is no socket at {path_shown}: does a member run here? Name it with --socket or SYNOD_SOCKET"
-            )
+            format!("there is no socket at {path_shown}: does a member run here? {advice}")
         }
         Err(ErrorKind::PermissionDenied) => {
             format!("this user may not open {path_shown}: join the group that the file belongs to")
@@ -114,8 +120,15 @@ impl DataDir {
     }
 
     pub(super) fn explain(&self, status: Status) -> anyhow::Error {
-        explain(synod_client::wire::error(&status).into(), &self.data_dir.join(ADMIN_SOCKET))
+        let advice =
+            "Name its data directory with --data-dir or SYNOD_DATA_DIR; under `synod dev` that is DIR/dev-0";
+        explain(synod_client::wire::error(&status).into(), &self.data_dir.join(ADMIN_SOCKET), advice)
     }
+}
+
+/// The path of a socket, also in the form of `SYNOD_ENDPOINT`.
+pub(super) fn parse_socket(text: &str) -> Result<PathBuf, std::convert::Infallible> {
+    Ok(synod_client::socket_path(Path::new(text)).to_owned())
 }
 
 /// A member id: 16 hexadecimal digits.

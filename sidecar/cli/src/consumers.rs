@@ -3,7 +3,7 @@
 use super::connect::{Member, print_json};
 use super::failure::{Unprinted, say};
 use super::show::{print, table};
-use super::{Format, any_seconds};
+use super::{Format, units};
 use anyhow::Context;
 use clap::{Args, Subcommand};
 use comfy_table::presets;
@@ -55,7 +55,7 @@ pub(super) struct Register {
     #[arg(long, value_name = "INDEX")]
     index: Option<u64>,
     /// Remove it automatically when it was silent for so long, 10s or more; 0: never.
-    #[arg(long, value_name = "TIME", value_parser = any_seconds)]
+    #[arg(long, value_name = "TIME", value_parser = units::seconds)]
     expiry: Option<u64>,
 }
 

@@ -1,8 +1,8 @@
-//! `append`, `tail`, `read` and `subscribe`.
+//! `append`, `tail` and `read`.
 
 use super::connect::{Member, Socket, takes_part};
 use super::failure::{BeyondTail, Unprinted};
-use super::{Format, patience};
+use super::{Format, units};
 use anyhow::{Context, bail};
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
@@ -15,17 +15,15 @@ use std::path::PathBuf;
 use std::pin::Pin;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use synod_client::{
-    AppendOptions as HowToAppend, Appended, CallError, Client, Consistency, End, Entry, IdempotencyKey,
-    NewEntry, ReadOptions as How, Reason, Repeats, Start,
+    AppendOptions as HowToAppend, Appended, Client, Consistency, Entry, IdempotencyKey, NewEntry,
+    ReadOptions as How, Reason, Repeats, RequestError, Start, Until,
 };
-use synod_member::shown::{self, ShownEntry};
+use synod_member::shown::ShownEntry;
 use synod_paxos::{Time, limits};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 
 /// Lines and bytes of standard input that are appended together, with their headers.
 const BATCH: (usize, usize) = (2_048, 512 << 10);
-/// Entries that are printed before a consumer's position moves on.
-const CHUNK: usize = 256;
 /// Longer lines are not read to their end.
 const LONGEST_LINE: u64 = 4 << 20;
 
@@ -49,7 +47,7 @@ pub(super) struct AppendOptions {
     #[arg(long = "header", value_name = "NAME=VALUE", value_parser = header)]
     headers: Vec<(String, String)>,
     /// How long to try each append, such as 30s or 5m.
-    #[arg(long, default_value_t = 10, value_name = "TIME", value_parser = patience)]
+    #[arg(long, default_value_t = 10, value_name = "TIME", value_parser = units::timeout)]
     timeout: u64,
     /// text: the index of each entry. json: an object a line.
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
@@ -89,12 +87,6 @@ impl AppendOptions {
         }
         Ok(self.entries.iter().map(|entry| Bytes::from(entry.clone())).collect())
     }
-}
-
-/// A time as it is given.
-fn time(text: &str) -> Result<SystemTime, String> {
-    let time = shown::read_time(text).ok_or("a time is given as RFC 3339 has it: 2026-12-01T09:30:00Z")?;
-    UNIX_EPOCH.checked_add(Duration::from_micros(time.0)).ok_or_else(|| "that is too far ahead".to_owned())
 }
 
 /// A header as it is given: its name, and behind the first '=' its value.
@@ -144,7 +136,7 @@ pub(super) async fn append(options: AppendOptions) -> anyhow::Result<()> {
             // A session for one append would be two entries more in the log.
             None => Repeats::Minted,
         };
-        let how = HowToAppend { expected_index, timeout, repeats, ..HowToAppend::default() };
+        let how = HowToAppend { expected_index, timeout: Some(timeout), repeats, ..HowToAppend::default() };
         let appended = append_once(&client, with_headers(entries, &headers), how).await;
         let appended = appended.map_err(|error| options.socket.explain(error))?;
         let printed = tell(&mut std::io::stdout().lock(), &appended, options.output, true);
@@ -153,7 +145,12 @@ pub(super) async fn append(options: AppendOptions) -> anyhow::Result<()> {
             Unprinted(format!("the entries are in the log at {first_index} to {last_index}"))
         });
     }
-    let how = HowToAppend { expected_index, timeout, repeats: Repeats::Session, ..HowToAppend::default() };
+    let how = HowToAppend {
+        expected_index,
+        timeout: Some(timeout),
+        repeats: Repeats::Session,
+        ..HowToAppend::default()
+    };
     append_lines(&client, how, &headers, options.output).await
 }
 
@@ -164,7 +161,7 @@ async fn append_once(
     how: HowToAppend,
 ) -> Result<Appended, synod_client::AppendError> {
     match client.append_entries(entries.clone(), how.clone()).await {
-        Err(synod_client::AppendError::Refused(error))
+        Err(synod_client::AppendError::NotAppended(error))
             if error.reason == synod_client::Reason::TooManyKeys
                 && matches!(how.repeats, Repeats::Minted) =>
         {
@@ -299,8 +296,8 @@ pub(super) struct TailOptions {
     /// Begin at this index; the first is 1.
     #[arg(long, value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
     from: Option<u64>,
-    /// Begin at the first entry of this time or later, such as 2026-12-01T09:30:00Z.
-    #[arg(long, value_name = "TIME", conflicts_with_all = ["from", "count"], value_parser = time)]
+    /// Begin at the first entry of this time or later: an age such as 1h, a date in UTC, or 2026-12-01T09:30:00Z.
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["from", "count"], value_parser = units::time)]
     since: Option<SystemTime>,
     /// Continue with new entries.
     #[arg(short, long)]
@@ -309,7 +306,7 @@ pub(super) struct TailOptions {
     #[arg(long, value_enum, default_value_t = Freshness::Linearizable)]
     consistency: Freshness,
     /// How old the view may be, in milliseconds; stale-bounded only.
-    #[arg(long, default_value_t = 1_000, value_name = "MS")]
+    #[arg(long, default_value_t = 1_000, value_name = "MS", value_parser = units::millis::<u32>)]
     max_staleness: u32,
     /// text: index and entry, with invisible characters escaped. json: an object a line.
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
@@ -332,8 +329,8 @@ pub(super) async fn tail(options: TailOptions) -> anyhow::Result<()> {
     let last = bounds.last_index;
     let form = if options.raw { Form::Raw } else { Form::As(options.output) };
     if let Some(since) = options.since {
-        let end = if options.follow { End::Never } else { End::Index(last) };
-        return print(client.subscribe_until(Start::Time(since), end), form).await;
+        let end = if options.follow { Until::Never } else { Until::Index(last) };
+        return print(client.subscribe_until(Start::Time(since), end).await?, form).await;
     }
     let mut from = options.from.unwrap_or_else(|| {
         // There may be fewer entries than asked for, because the log was trimmed.
@@ -342,7 +339,7 @@ pub(super) async fn tail(options: TailOptions) -> anyhow::Result<()> {
     loop {
         let limit = (last + 1).saturating_sub(from);
         let entries = match options.follow {
-            true => client.subscribe(from).boxed(),
+            true => futures::stream::once(client.subscribe(from)).try_flatten().boxed(),
             false if limit == 0 => return Ok(()),
             false => {
                 // This member has applied what was asked for just now.
@@ -353,7 +350,7 @@ pub(super) async fn tail(options: TailOptions) -> anyhow::Result<()> {
         let mut entries = entries.peekable();
         match Pin::new(&mut entries).peek().await {
             // The log was trimmed since its bounds were asked for.
-            Some(Err(CallError { reason: Reason::Compacted, first_index: Some(first), .. }))
+            Some(Err(RequestError { reason: Reason::Compacted, first_index: Some(first), .. }))
                 if options.from.is_none() && *first > from =>
             {
                 from = *first;
@@ -400,7 +397,7 @@ pub(super) async fn read(options: ReadOptions) -> anyhow::Result<()> {
 
 /// How entries are printed.
 #[derive(Clone, Copy, Debug)]
-enum Form {
+pub(super) enum Form {
     Raw,
     As(Format),
 }
@@ -424,7 +421,7 @@ fn escaped(bytes: &[u8]) -> String {
 }
 
 async fn print(
-    mut entries: impl Stream<Item = Result<Entry, CallError>> + Unpin,
+    mut entries: impl Stream<Item = Result<Entry, RequestError>> + Unpin,
     form: Form,
 ) -> anyhow::Result<()> {
     while let Some(entry) = entries.try_next().await? {
@@ -435,7 +432,7 @@ async fn print(
     Ok(())
 }
 
-fn write_entry(out: &mut impl Write, entry: &Entry, form: Form) -> std::io::Result<()> {
+pub(super) fn write_entry(out: &mut impl Write, entry: &Entry, form: Form) -> std::io::Result<()> {
     match form {
         Form::Raw => {
             out.write_all(&entry.payload)?;
@@ -449,47 +446,6 @@ fn write_entry(out: &mut impl Write, entry: &Entry, form: Form) -> std::io::Resu
             writeln!(out, "{}", serde_json::to_string(&shown)?)
         }
     }
-}
-
-#[derive(Clone, Debug, Args)]
-pub(super) struct SubscribeOptions {
-    #[command(flatten)]
-    member: Member,
-    /// The consumer; it is registered if there is none of that name.
-    #[arg(long, value_name = "NAME")]
-    consumer: String,
-    /// text: index and entry, with invisible characters escaped. json: an object a line.
-    #[arg(short, long, value_enum, default_value_t = Format::Text)]
-    output: Format,
-    /// Print the bytes of each entry as they are and a newline, and nothing else.
-    #[arg(long, conflicts_with = "output")]
-    raw: bool,
-}
-
-/// Prints what a consumer is not done with, then live. What was printed is done with: after a crash the last entries come
-/// again, and none is left out.
-pub(super) async fn subscribe(options: SubscribeOptions) -> anyhow::Result<()> {
-    let client = options.member.client()?;
-    let (consumers, name) = (client.consumers(), options.consumer.as_str());
-    let form = if options.raw { Form::Raw } else { Form::As(options.output) };
-    let done = consumers.register(name).await.map_err(|error| options.member.explain(error))?;
-    let mut chunks = client.subscribe(done + 1).ready_chunks(CHUNK);
-    while let Some(chunk) = chunks.next().await {
-        let mut last = None;
-        {
-            let mut out = std::io::stdout().lock();
-            for entry in chunk {
-                let entry = entry?;
-                write_entry(&mut out, &entry, form)?;
-                last = Some(entry.index);
-            }
-            out.flush()?;
-        }
-        if let Some(last) = last {
-            consumers.advance(name, last).await.map_err(|error| options.member.explain(error))?;
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]

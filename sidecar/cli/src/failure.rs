@@ -4,7 +4,7 @@ use anyhow::Context;
 use serde::Serialize;
 use std::fmt::Display;
 use std::io::Write;
-use synod_client::{AppendError, CallError, CheckpointError, MemberState, Reason};
+use synod_client::{AppendError, CheckpointError, MemberState, Reason, RequestError};
 
 /// How a command ended that did not succeed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,12 +61,12 @@ pub(super) struct Shown {
 }
 
 /// The failed call that led to an error.
-fn call(error: &anyhow::Error) -> Option<&CallError> {
+fn call(error: &anyhow::Error) -> Option<&RequestError> {
     error.chain().find_map(|cause| match cause.downcast_ref() {
-        Some(AppendError::Refused(error) | AppendError::Unknown(error)) => Some(error),
+        Some(AppendError::NotAppended(error) | AppendError::OutcomeUnknown(error)) => Some(error),
         Some(AppendError::UnexpectedIndex { .. }) => None,
         None => match cause.downcast_ref() {
-            Some(CheckpointError::Call(error)) => Some(error),
+            Some(CheckpointError::Request(error)) => Some(error),
             _ => cause.downcast_ref(),
         },
     })
@@ -76,7 +76,7 @@ impl Failed {
     /// What an error means.
     pub(super) fn of(error: &anyhow::Error) -> Failed {
         let is_unknown = |cause: &(dyn std::error::Error + 'static)| {
-            matches!(cause.downcast_ref(), Some(AppendError::Unknown(_)))
+            matches!(cause.downcast_ref(), Some(AppendError::OutcomeUnknown(_)))
         };
         match call(error) {
             _ if error.is::<Unprinted>() => Failed::Unprinted,
@@ -110,7 +110,7 @@ impl Shown {
     pub(super) fn new(error: &anyhow::Error) -> Shown {
         let shown = Shown { outcome: Failed::of(error).word(), message: whole(error), ..Shown::default() };
         if let Some(call) = call(error) {
-            let CallError { tail, first_index, checkpoint, fencing_epoch, state, .. } = *call;
+            let RequestError { tail, first_index, checkpoint, fencing_epoch, state, .. } = *call;
             let (reason, state) = (Some(call.reason.word()), state.map(MemberState::word));
             return Shown { reason, state, tail, first_index, checkpoint, fencing_epoch, ..shown };
         }

@@ -14,6 +14,8 @@ mod recover;
 mod role;
 mod run;
 mod show;
+mod subscribe;
+mod units;
 mod wait;
 
 use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
@@ -21,7 +23,6 @@ use failure::{Failed, Shown, complain, whole};
 use std::io::Write;
 use std::process::ExitCode;
 use std::time::Duration;
-use synod_paxos::types::parse_span;
 
 /// How long a member that has stopped may take to close its disk.
 const CLOSING: Duration = Duration::from_secs(5);
@@ -49,8 +50,9 @@ enum Command {
     Tail(entries::TailOptions),
     /// Print entries by their indexes.
     Read(entries::ReadOptions),
-    /// Print the entries that a consumer has not processed, then new ones, and advance its position.
-    Subscribe(entries::SubscribeOptions),
+    /// Print the entries that a consumer has not processed, then new ones; or pass them to a command, and advance the
+    /// consumer when it succeeds.
+    Subscribe(subscribe::Options),
     /// Save, fetch and list checkpoints: the application's state at an index.
     #[command(subcommand)]
     Checkpoint(checkpoints::Command),
@@ -104,36 +106,6 @@ fn wants_json() -> bool {
         .collect();
     words.iter().any(|word| word == "-ojson" || word == "--output=json")
         || words.windows(2).any(|pair| matches!(pair[0].as_str(), "-o" | "--output") && pair[1] == "json")
-}
-
-/// Longest time on the command line, in seconds: a year.
-const YEAR: u64 = 31_536_000;
-
-/// Reads a time on the command line as seconds: `90`, `90s`, `5m` or `2h`.
-fn any_seconds(text: &str) -> Result<u64, String> {
-    let spelt = || parse_span(text).filter(|span| span.subsec_millis() == 0).map(|span| span.as_secs());
-    let total = text.parse().ok().or_else(spelt);
-    total.ok_or_else(|| "write seconds, or a time such as 90s, 5m or 2h".to_string())
-}
-
-/// Reads how long to wait, in seconds, at most a year.
-fn seconds(text: &str) -> Result<u64, String> {
-    let total = any_seconds(text)?;
-    if total <= YEAR { Ok(total) } else { Err("the longest time is a year".into()) }
-}
-
-/// Reads the time between two repeats, in seconds, at least one. A very long one means never.
-fn interval(text: &str) -> Result<u64, String> {
-    any_seconds(text).and_then(not_zero)
-}
-
-/// Reads how long a member may take to answer, in seconds, at least one.
-fn patience(text: &str) -> Result<u64, String> {
-    seconds(text).and_then(not_zero)
-}
-
-fn not_zero(time: u64) -> Result<u64, String> {
-    if time == 0 { Err("at least 1 second".into()) } else { Ok(time) }
 }
 
 /// How to print.
@@ -204,7 +176,7 @@ async fn dispatch(command: Command) -> anyhow::Result<()> {
         Command::Append(options) => entries::append(options).await,
         Command::Tail(options) => entries::tail(options).await,
         Command::Read(options) => entries::read(options).await,
-        Command::Subscribe(options) => entries::subscribe(options).await,
+        Command::Subscribe(options) => subscribe::run(options).await,
         Command::Checkpoint(command) => checkpoints::run(command).await,
         Command::Consumers(command) => consumers::run(command).await,
         Command::Status(options) => show::status(options).await,

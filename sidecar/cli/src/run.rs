@@ -1,7 +1,7 @@
 //! `synod-sidecar run`.
 
 use super::connect::{parse_cluster, parse_name};
-use super::{interval, stop_signal};
+use super::{stop_signal, units};
 use crate::logs::{LogFormat, start_logging};
 use anyhow::Context;
 use clap::Args;
@@ -26,7 +26,7 @@ pub(super) struct Options {
     #[arg(long, env = "SYNOD_DATA_DIR", default_value = "/data", value_name = "DIR")]
     data_dir: PathBuf,
     /// Where applications connect; at most 107 bytes.
-    #[arg(long, env = "SYNOD_SOCKET", default_value = "/run/synod/synod.sock", value_name = "PATH")]
+    #[arg(long, env = "SYNOD_SOCKET", default_value = "/run/synod/synod.sock", value_name = "PATH", value_parser = super::connect::parse_socket)]
     socket: PathBuf,
     /// The socket file's mode, in octal.
     #[arg(long, env = "SYNOD_SOCKET_MODE", default_value = "0660", value_parser = parse_mode, value_name = "MODE")]
@@ -86,14 +86,14 @@ pub(super) struct Options {
     cluster_id: Option<synod_paxos::ClusterId>,
     /// Refuse appends while less than this many bytes are free on the disk. By default a quarter of the disk, from 16 to
     /// 64 MiB.
-    #[arg(long, env = "SYNOD_DISK_RESERVE", value_name = "BYTES")]
+    #[arg(long, env = "SYNOD_DISK_RESERVE", value_name = "SIZE", value_parser = units::bytes)]
     disk_reserve: Option<u64>,
     /// Use this election timing instead of the log's own, in milliseconds: for a log under whose timing no member can
     /// lead. Give it to every member, change the settings, and start the members without it (docs/settings.md).
     #[arg(long, env = "SYNOD_ELECTION_OVERRIDE", value_parser = parse_election, value_name = "HEARTBEAT:TIMEOUT")]
     election_override: Option<ElectionSettings>,
     /// Time between two checks of the whole log, which find and heal damage, such as 6h.
-    #[arg(long, env = "SYNOD_SCRUB_EVERY", default_value_t = 21_600, value_name = "TIME", value_parser = interval)]
+    #[arg(long, env = "SYNOD_SCRUB_EVERY", default_value_t = 21_600, value_name = "TIME", value_parser = units::interval)]
     scrub_every: u64,
     /// How fast that check reads, in MiB a second.
     #[arg(long, env = "SYNOD_SCRUB_RATE", default_value_t = 16, value_name = "MIB", value_parser = clap::value_parser!(u64).range(1..=100_000))]

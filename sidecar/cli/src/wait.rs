@@ -2,7 +2,7 @@
 
 use super::connect::{DataDir, Socket};
 use super::failure::{complain, whole};
-use super::{patience, seconds};
+use super::units;
 use anyhow::{anyhow, bail};
 use clap::{Args, ValueEnum};
 use std::time::Duration;
@@ -33,7 +33,7 @@ pub(super) struct WaitOptions {
     #[arg(long = "for", value_enum, default_value_t = What::Ready)]
     what: What,
     /// How long to wait, such as 30s or 5m; 0: look once.
-    #[arg(long, default_value_t = 60, value_name = "TIME", value_parser = seconds)]
+    #[arg(long, default_value_t = 60, value_name = "TIME", value_parser = units::wait)]
     timeout: u64,
 }
 
@@ -66,7 +66,7 @@ pub(super) struct ProbeOptions {
     #[arg(long)]
     ready: bool,
     /// How long an answer may take, such as 3s.
-    #[arg(long, default_value_t = 3, value_name = "TIME", value_parser = patience)]
+    #[arg(long, default_value_t = 3, value_name = "TIME", value_parser = units::timeout)]
     timeout: u64,
 }
 

@@ -404,7 +404,10 @@ async fn entries_are_escaped() {
     assert_eq!(at(socket, &["append", "--file", file.to_str().unwrap()]), "2\n");
     let reads = |expected: &[&str]| {
         let mut reader = binary();
-        reader.args(["subscribe", "--consumer", "c", "--socket"]).arg(socket).stdout(Stdio::piped());
+        reader
+            .args(["subscribe", "--consumer", "c", "--auto-advance", "--socket"])
+            .arg(socket)
+            .stdout(Stdio::piped());
         let mut reader = reader.spawn().unwrap();
         let lines = BufReader::new(reader.stdout.take().unwrap()).lines().take(expected.len());
         let lines: Vec<String> = lines.map(Result::unwrap).collect();

@@ -4,6 +4,7 @@
 mod bad_input;
 mod catch_up;
 mod checkpoints;
+mod cli_misuse;
 mod client;
 mod cluster;
 mod commands;

@@ -1,7 +1,8 @@
 //! The members of a dev cluster: processes of their own, each at a loopback address of its own.
 
-use super::links::{Links, MEMBER_PORT, PROXY_PORT};
-use super::{Fault, Options};
+use super::backup::Backup;
+use super::links::{Link, Links, MEMBER_PORT, PROXY_PORT};
+use super::{Options, Target};
 use anyhow::{Context, bail};
 use bytes::Bytes;
 use rustix::process::{Pid, Signal, kill_process};
@@ -11,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::time::Duration;
 use synod_client::wire::channel;
-use synod_client::{Client, MemberState, Status};
+use synod_client::{Client, MemberState, Role, Status};
 use synod_member::member::ADMIN_SOCKET;
 use synod_proto::admin::v1::admin_client::AdminClient;
 use synod_proto::admin::v1::{GenesisMember, InitializeRequest};
@@ -21,6 +22,21 @@ use tokio::time::Instant;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(10);
+/// Timeout of a request for a member's role.
+const ROLE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// What a fault does to one member.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Action {
+    Kill,
+    Start,
+    Pause,
+    Resume,
+    Cut,
+    Heal,
+    /// Delays its links by so many milliseconds each way.
+    Slow(u32),
+}
 
 /// One member, running or not.
 #[derive(Debug, Default)]
@@ -37,6 +53,8 @@ pub(super) struct Cluster {
     log: String,
     members: Vec<Mutex<Member>>,
     links: Links,
+    /// Locked for the whole of a backup or restore.
+    backup: Mutex<Option<Backup>>,
 }
 
 /// A member, as `synod dev show` tells of it.
@@ -69,6 +87,9 @@ pub(super) enum Refused {
         /// What it is.
         is: &'static str,
     },
+    /// No member has the role.
+    #[error("no running member is a {0} now: try again after the election, or give a member's number")]
+    NoRole(Target),
     /// The system refused.
     #[error("member {number}: {source}")]
     System {
@@ -98,13 +119,62 @@ impl Cluster {
             log: options.log.clone(),
             members: (0..count).map(|_| Mutex::default()).collect(),
             links: Links::open(options.replicas).await.context("no loopback addresses can be had")?,
+            backup: Mutex::default(),
         };
-        for number in 0..count {
-            let mut member = cluster.members[number].lock().await;
-            member.child =
-                Some(cluster.spawn(number).with_context(|| format!("member {number} cannot start"))?);
-        }
+        cluster.start_all().await?;
         Ok(cluster)
+    }
+
+    /// Starts the members that do not run, and repairs all links.
+    async fn start_all(&self) -> anyhow::Result<()> {
+        for (number, member) in self.members.iter().enumerate() {
+            self.links.change(number, |link| *link = Link::default());
+            let mut member = member.lock().await;
+            if member.child.is_none() {
+                member.child =
+                    Some(self.spawn(number).with_context(|| format!("member {number} cannot start"))?);
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes a backup from the members that run, which restart for it.
+    pub(super) async fn backup(&self) -> anyhow::Result<()> {
+        let mut backup = self.backup.lock().await;
+        let sources: Vec<PathBuf> =
+            self.stop().await.into_iter().map(|number| self.data_dir(number)).collect();
+        let taken = tokio::task::block_in_place(|| Backup::take(&sources, &self.dir));
+        self.start_all().await?;
+        *backup = Some(taken?);
+        self.form().await
+    }
+
+    /// Replaces the log by the backup, under a new id.
+    pub(super) async fn restore(&self) -> anyhow::Result<()> {
+        let backup = self.backup.lock().await;
+        let backup = backup.as_ref().context("there is no backup: take one with `synod dev backup`")?;
+        self.stop().await;
+        let targets: Vec<PathBuf> = (0..self.members.len()).map(|number| self.data_dir(number)).collect();
+        tokio::task::block_in_place(|| backup.restore(&targets))?;
+        self.start_all().await?;
+        self.form().await
+    }
+
+    /// Returns the number of a member. Of several that claim to lead, the one with the newest epoch is the leader.
+    pub(super) async fn resolve(&self, target: Target) -> Result<usize, Refused> {
+        let role = match target {
+            Target::Number(number) => return Ok(number),
+            Target::Leader => Role::Leader,
+            Target::Follower => Role::Follower,
+        };
+        let mut found = None;
+        for member in self.show().await.iter().filter(|member| member.state == "running") {
+            let Ok(client) = Client::connect(&member.socket) else { continue };
+            let status =
+                client.timeout(ROLE_TIMEOUT).status().await.ok().filter(|status| status.role == role);
+            found = found.max(status.map(|status| (status.fencing_epoch, member.number)));
+        }
+        found.map(|(_, number)| number).ok_or(Refused::NoRole(target))
     }
 
     fn socket(&self, number: usize) -> PathBuf {
@@ -145,51 +215,35 @@ impl Cluster {
     }
 
     /// Carries a fault out.
-    pub(super) async fn hurt(&self, fault: Fault) -> Result<(), Refused> {
-        match fault {
-            Fault::Kill(super::Member { number }) => {
-                let mut member = self.member(number)?.lock().await;
+    pub(super) async fn hurt(&self, number: usize, action: Action) -> Result<(), Refused> {
+        let mut member = self.member(number)?.lock().await;
+        match action {
+            Action::Kill => {
                 let mut child = member.child.take().ok_or(Refused::State { number, is: "does not run" })?;
                 member.is_paused = false;
-                child.kill().await.map_err(|source| Refused::System { number, source })
+                child.kill().await.map_err(|source| Refused::System { number, source })?;
             }
-            Fault::Start(super::Member { number }) => {
-                let mut member = self.member(number)?.lock().await;
-                if member.child.is_some() {
-                    return Err(Refused::State { number, is: "runs already" });
-                }
+            Action::Start if member.child.is_some() => {
+                return Err(Refused::State { number, is: "runs already" });
+            }
+            Action::Start => {
                 member.child = Some(self.spawn(number).map_err(|source| Refused::System { number, source })?);
-                Ok(())
             }
-            Fault::Pause(super::Member { number }) => {
-                let mut member = self.member(number)?.lock().await;
+            Action::Pause => {
                 member.signal(number, Signal::STOP)?;
                 member.is_paused = true;
-                Ok(())
             }
-            Fault::Resume(super::Member { number }) => {
-                let mut member = self.member(number)?.lock().await;
+            Action::Resume => {
                 member.signal(number, Signal::CONT)?;
                 member.is_paused = false;
-                Ok(())
             }
-            Fault::Cut(super::Member { number }) => {
-                self.member(number)?;
-                self.links.change(number, |link| link.is_cut = true);
-                Ok(())
+            Action::Cut => self.links.change(number, |link| link.is_cut = true),
+            Action::Heal => self.links.change(number, |link| *link = Link::default()),
+            Action::Slow(by) => {
+                self.links.change(number, |link| link.delay = Duration::from_millis(u64::from(by)))
             }
-            Fault::Heal(super::Member { number }) => {
-                self.member(number)?;
-                self.links.change(number, |link| *link = super::links::Link::default());
-                Ok(())
-            }
-            Fault::Slow { member: super::Member { number }, by } => {
-                self.member(number)?;
-                self.links.change(number, |link| link.delay = Duration::from_millis(u64::from(by)));
-                Ok(())
-            }
-            Fault::Show => Ok(()),
         }
+        Ok(())
     }
 
     /// The members as they are.
@@ -271,20 +325,23 @@ impl Cluster {
         Ok(())
     }
 
-    /// Ends all members, and waits for them.
-    pub(super) async fn stop(&self) {
+    /// Ends all members, and waits for them. Returns the numbers of those that closed their disks.
+    pub(super) async fn stop(&self) -> Vec<usize> {
+        let mut children = Vec::new();
         for (number, member) in self.members.iter().enumerate() {
-            let member = member.lock().await;
+            let member = std::mem::take(&mut *member.lock().await);
             for signal in [Signal::CONT, Signal::TERM] {
                 // One that does not run any more needs no word.
                 drop(member.signal(number, signal));
             }
+            children.extend(member.child.map(|child| (number, child)));
         }
-        for member in &self.members {
-            if let Some(child) = &mut member.lock().await.child {
-                // How it ended does not matter any more.
-                drop(child.wait().await);
+        let mut closed = Vec::new();
+        for (number, mut child) in children {
+            if child.wait().await.is_ok_and(|status| status.success()) {
+                closed.push(number);
             }
         }
+        closed
     }
 }

@@ -1,7 +1,7 @@
 //! Faults on command: HTTP on the cluster's control socket, for any program, and the commands that use it.
 
-use super::cluster::{Cluster, Refused};
-use super::{Fault, Member};
+use super::cluster::{Action, Cluster, Refused};
+use super::{Fault, Member, Target};
 use anyhow::{Context, bail};
 use axum::Router;
 use axum::extract::{Path as Segments, State};
@@ -13,12 +13,25 @@ use std::sync::Arc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{UnixListener, UnixStream};
 
-/// Serves `POST /members/N/FAULT`, `POST /members/N/slow/MS` and `GET /members`.
+/// Serves `POST /members/N/FAULT`, `POST /members/N/slow/MS`, `POST /backup`, `POST /restore` and `GET /members`. N may be
+/// `leader` or `follower`; the response then has the member's number.
 pub(super) async fn serve(listener: UnixListener, cluster: Arc<Cluster>) {
     let router = Router::new()
         .route("/members", get(show))
         .route("/members/{number}/{fault}", post(hurt))
         .route("/members/{number}/slow/{by}", post(slow))
+        .route(
+            "/backup",
+            post(async |State(cluster): State<Arc<Cluster>>| {
+                detached(async move { cluster.backup().await }).await
+            }),
+        )
+        .route(
+            "/restore",
+            post(async |State(cluster): State<Arc<Cluster>>| {
+                detached(async move { cluster.restore().await }).await
+            }),
+        )
         .with_state(cluster);
     if let Err(error) = axum::serve(listener, router).await {
         tracing::error!(%error, "the control socket ended");
@@ -32,39 +45,58 @@ async fn show(State(cluster): State<Arc<Cluster>>) -> Response {
     }
 }
 
+/// Runs `work` to its end even if the caller disconnects: it stops all members in between.
+async fn detached(work: impl Future<Output = anyhow::Result<()>> + Send + 'static) -> Response {
+    match tokio::spawn(work).await.unwrap_or_else(|error| Err(error.into())) {
+        Ok(()) => StatusCode::NO_CONTENT.into_response(),
+        Err(error) => (StatusCode::CONFLICT, format!("{error:#}\n")).into_response(),
+    }
+}
+
 async fn hurt(
     State(cluster): State<Arc<Cluster>>,
-    Segments((number, name)): Segments<(usize, String)>,
+    Segments((target, name)): Segments<(String, String)>,
 ) -> Response {
-    let member = Member { number };
-    let fault = match name.as_str() {
-        "kill" => Fault::Kill(member),
-        "start" => Fault::Start(member),
-        "pause" => Fault::Pause(member),
-        "resume" => Fault::Resume(member),
-        "cut" => Fault::Cut(member),
-        "heal" => Fault::Heal(member),
-        "slow" => Fault::Slow { member, by: 100 },
+    let action = match name.as_str() {
+        "kill" => Action::Kill,
+        "start" => Action::Start,
+        "pause" => Action::Pause,
+        "resume" => Action::Resume,
+        "cut" => Action::Cut,
+        "heal" => Action::Heal,
+        "slow" => Action::Slow(100),
         _ => {
             let message = format!("{name} is no fault: kill, start, pause, resume, cut, heal or slow\n");
             return (StatusCode::NOT_FOUND, message).into_response();
         }
     };
-    answer(cluster.hurt(fault).await)
+    apply(&cluster, &target, action).await
 }
 
 async fn slow(
     State(cluster): State<Arc<Cluster>>,
-    Segments((number, by)): Segments<(usize, u32)>,
+    Segments((target, by)): Segments<(String, u32)>,
 ) -> Response {
-    answer(cluster.hurt(Fault::Slow { member: Member { number }, by }).await)
+    apply(&cluster, &target, Action::Slow(by)).await
 }
 
-fn answer(done: Result<(), Refused>) -> Response {
-    let Err(why) = done else { return StatusCode::NO_CONTENT.into_response() };
+async fn apply(cluster: &Cluster, target: &str, action: Action) -> Response {
+    let target = match target.parse() {
+        Ok(target) => target,
+        Err(message) => return (StatusCode::BAD_REQUEST, message).into_response(),
+    };
+    let applied = async {
+        let number = cluster.resolve(target).await?;
+        cluster.hurt(number, action).await.map(|()| number)
+    };
+    let why = match applied.await {
+        Ok(_) if matches!(target, Target::Number(_)) => return StatusCode::NO_CONTENT.into_response(),
+        Ok(number) => return format!("{number}\n").into_response(),
+        Err(why) => why,
+    };
     let code = match &why {
         Refused::NoMember { .. } => StatusCode::NOT_FOUND,
-        Refused::State { .. } => StatusCode::CONFLICT,
+        Refused::State { .. } | Refused::NoRole(_) => StatusCode::CONFLICT,
         Refused::System { .. } => StatusCode::INTERNAL_SERVER_ERROR,
     };
     (code, format!("{why}\n")).into_response()
@@ -74,13 +106,15 @@ fn answer(done: Result<(), Refused>) -> Response {
 pub(super) async fn call(socket: &Path, fault: Fault) -> anyhow::Result<()> {
     let (method, path) = match fault {
         Fault::Show => ("GET", "/members".to_owned()),
-        Fault::Kill(Member { number }) => ("POST", format!("/members/{number}/kill")),
-        Fault::Start(Member { number }) => ("POST", format!("/members/{number}/start")),
-        Fault::Pause(Member { number }) => ("POST", format!("/members/{number}/pause")),
-        Fault::Resume(Member { number }) => ("POST", format!("/members/{number}/resume")),
-        Fault::Cut(Member { number }) => ("POST", format!("/members/{number}/cut")),
-        Fault::Heal(Member { number }) => ("POST", format!("/members/{number}/heal")),
-        Fault::Slow { member: Member { number }, by } => ("POST", format!("/members/{number}/slow/{by}")),
+        Fault::Backup => ("POST", "/backup".to_owned()),
+        Fault::Restore => ("POST", "/restore".to_owned()),
+        Fault::Kill(Member { target }) => ("POST", format!("/members/{target}/kill")),
+        Fault::Start(Member { target }) => ("POST", format!("/members/{target}/start")),
+        Fault::Pause(Member { target }) => ("POST", format!("/members/{target}/pause")),
+        Fault::Resume(Member { target }) => ("POST", format!("/members/{target}/resume")),
+        Fault::Cut(Member { target }) => ("POST", format!("/members/{target}/cut")),
+        Fault::Heal(Member { target }) => ("POST", format!("/members/{target}/heal")),
+        Fault::Slow { member: Member { target }, by } => ("POST", format!("/members/{target}/slow/{by}")),
     };
     let stream = UnixStream::connect(socket).await;
     let mut stream = stream.with_context(|| format!("no dev cluster runs in {}", socket.display()))?;

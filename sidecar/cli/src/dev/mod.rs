@@ -1,5 +1,6 @@
 //! `dev`: a whole cluster on this machine, to write and test applications with, and its faults on command.
 
+mod backup;
 mod cluster;
 mod control;
 mod links;
@@ -7,12 +8,15 @@ mod links;
 use super::failure::{complain, say};
 use super::stop_signal;
 use crate::logs::{LogFormat, start_logging};
-use anyhow::Context;
+use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use cluster::Cluster;
+use std::fmt;
 use std::path::{Path, PathBuf};
+use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
+use synod_member::storage::{self, StorageError};
 
 /// The control socket's name in the directory.
 const CONTROL: &str = "control.sock";
@@ -60,19 +64,63 @@ enum Fault {
     Slow {
         #[command(flatten)]
         member: Member,
-        /// The delay each way, in milliseconds.
-        #[arg(long, default_value_t = 100, value_name = "MS", value_parser = clap::value_parser!(u32).range(..=60_000))]
+        /// The delay each way, in milliseconds or with a unit; at most 1m.
+        #[arg(long, default_value_t = 100, value_name = "MS", value_parser = parse_delay)]
         by: u32,
     },
+    /// Remember the log as it is now, until the cluster ends. All members restart, and all faults end.
+    Backup,
+    /// Replace the log by the backup, under a new log id, as a real restore does. All members restart, and all faults end.
+    Restore,
     /// Show the members and their faults, as JSON.
     Show,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Args)]
 struct Member {
-    /// The member's number, from 0.
-    #[arg(value_name = "N")]
-    number: usize,
+    /// The member's number, from 0; or `leader`, or `follower`.
+    #[arg(value_name = "MEMBER")]
+    target: Target,
+}
+
+/// The member that a fault is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Target {
+    Number(usize),
+    Leader,
+    Follower,
+}
+
+impl FromStr for Target {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Target, String> {
+        match text {
+            "leader" => Ok(Target::Leader),
+            "follower" => Ok(Target::Follower),
+            _ => text
+                .strip_prefix("dev-")
+                .unwrap_or(text)
+                .parse()
+                .map(Target::Number)
+                .map_err(|_| "write a member's number, from 0, or `leader` or `follower`".to_owned()),
+        }
+    }
+}
+
+impl fmt::Display for Target {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Target::Number(number) => number.fmt(f),
+            Target::Leader => f.write_str("leader"),
+            Target::Follower => f.write_str("follower"),
+        }
+    }
+}
+
+fn parse_delay(text: &str) -> Result<u32, String> {
+    let millis = crate::units::millis(text)?;
+    if millis <= 60_000 { Ok(millis) } else { Err("at most 1m".to_owned()) }
 }
 
 pub(super) async fn run(options: Options) -> anyhow::Result<()> {
@@ -94,6 +142,13 @@ async fn serve(options: Options) -> anyhow::Result<()> {
             (temporary.path().to_owned(), Some(temporary))
         }
     };
+    if matches!(storage::check_empty(&dir), Err(StorageError::NotEmpty { .. } | StorageError::InUse { .. })) {
+        let dir = dir.display();
+        bail!(
+            "{dir} is the data directory of one member, but --dir takes a directory that contains those of all members. To run \
+             it: mkdir cluster && mv {dir} cluster/dev-0 && synod dev --dir cluster --replicas 1"
+        );
+    }
     std::fs::create_dir_all(&dir).with_context(|| format!("{} cannot be made", dir.display()))?;
     // First of all: a second cluster in the same directory is refused before it touches anything.
     let (listener, bound) = synod_member::server::listen::unix(&dir.join(CONTROL), 0o600).await?;
@@ -152,7 +207,7 @@ fn tell(dir: &Path, replicas: u8, kept: bool) {
     drop(say(format_args!(
         "A cluster of {replicas} runs. Its sockets:\n{sockets}\n\
          Try, in another terminal:\n  export SYNOD_SOCKET={}\n  {synod} append hello\n  {synod} tail -f\n\n\
-         Hurt it (kill, start, pause, resume, cut, heal, slow):\n  export SYNOD_DEV_DIR={place}\n  {synod} dev kill 1\n\
+         Hurt it (kill, start, pause, resume, cut, heal, slow):\n  export SYNOD_DEV_DIR={place}\n  {synod} dev kill leader\n\
          Ctrl-C ends the cluster; {end}.",
         socket(0)
     )));

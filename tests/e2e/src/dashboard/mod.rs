@@ -136,7 +136,8 @@ impl Consumer {
         let (seen, cluster) = (Arc::clone(&stopping), test.cluster.clone());
         let (namespace, pod) = (test.namespace.clone(), pod.to_owned());
         let thread = std::thread::spawn(move || {
-            let arguments = ["synod-sidecar", "subscribe", "--consumer", "billing", "--raw"];
+            let arguments =
+                ["synod-sidecar", "subscribe", "--consumer", "billing", "--raw", "--auto-advance"];
             while !seen.load(Ordering::SeqCst) {
                 // The member may not run, which is part of the story.
                 if let Ok(exec) = cluster.exec_on_node(&namespace, &pod, "synod", &arguments) {

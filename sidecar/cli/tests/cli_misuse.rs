@@ -1,0 +1,108 @@
+//! What a newcomer types: `subscribe` with a command, units, and errors that say what to do.
+
+use crate::common::{Cluster, binary};
+use serde_json::Value;
+use std::io::{BufRead, BufReader};
+use std::path::Path;
+use std::process::{Output, Stdio};
+use synod_client::{Client, Consistency, Reason};
+
+fn synod(socket: &Path, arguments: &[&str]) -> Output {
+    binary().env("SYNOD_SOCKET", socket).args(arguments).output().unwrap()
+}
+
+fn stdout(output: &Output) -> &str {
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    std::str::from_utf8(&output.stdout).unwrap()
+}
+
+fn stderr(output: &Output) -> &str {
+    assert!(!output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
+    std::str::from_utf8(&output.stderr).unwrap()
+}
+
+async fn position(client: &Client) -> u64 {
+    client.consumers().get("c", Consistency::Linearizable).await.unwrap().index
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_consumer_advances_only_after_its_command_succeeded() {
+    let cluster = Cluster::of(1).await;
+    let (socket, client) = (&cluster.members[0].socket, cluster.members[0].client());
+    stdout(&synod(socket, &["append", "a", "b", "poison", "d"]));
+
+    let mut printing = binary();
+    printing.env("SYNOD_SOCKET", socket).args(["subscribe", "--consumer", "c"]).stdout(Stdio::piped());
+    let mut printing = printing.stderr(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(printing.stdout.take().unwrap()).lines();
+    assert_eq!(lines.nth(3).unwrap().unwrap(), "4\td");
+    // It would have advanced before it prints this one.
+    client.append("e").await.unwrap();
+    assert_eq!(lines.next().unwrap().unwrap(), "5\te");
+    printing.kill().unwrap();
+    assert!(stderr(&printing.wait_with_output().unwrap()).contains("--auto-advance"));
+    assert_eq!(position(&client).await, 0);
+
+    let script = r#"payload="$(cat)"; echo "$SYNOD_INDEX $payload"; [ "$payload" != poison ]"#;
+    for delivered in ["1 a\n2 b\n3 poison\n", "3 poison\n"] {
+        let output = synod(socket, &["subscribe", "--consumer", "c", "--", "sh", "-c", script]);
+        assert!(stderr(&output).contains("sh failed on entry 3"), "{output:?}");
+        assert_eq!((output.stdout, position(&client).await), (delivered.into(), 2));
+    }
+    let output = synod(socket, &["subscribe", "--consumer", "c", "--", "/no/such/program"]);
+    assert!(stderr(&output).contains("cannot be started"), "{output:?}");
+    let batches = [
+        "subscribe",
+        "--consumer",
+        "c",
+        "--batch",
+        "2",
+        "--raw",
+        "--",
+        "sh",
+        "-c",
+        "cat; [ $SYNOD_INDEX -lt 5 ]",
+    ];
+    assert_eq!((synod(socket, &batches).stdout, position(&client).await), ("poison\nd\ne\n".into(), 4));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn options_take_units_and_errors_name_the_right_one() {
+    let cluster = Cluster::of(1).await;
+    let member = &cluster.members[0];
+    let target = format!("unix://{}", member.socket.display());
+    assert_eq!(stdout(&synod(Path::new(&target), &["append", "a"])), "1\n");
+    for (since, entries) in [("1h", "1\ta\n"), ("2020-01-01", "1\ta\n"), ("2200-01-01", "")] {
+        assert_eq!(stdout(&synod(&member.socket, &["tail", "--since", since])), entries, "{since}");
+    }
+    let settings = member.admin(&["settings", "--retain-age-ms", "7d", "--retain-bytes", "1GiB"]);
+    let settings = serde_json::from_str::<Value>(stdout(&settings)).unwrap().to_string();
+    assert!(settings.contains(":604800000") && settings.contains(":1073741824"), "{settings}");
+    let rows = member.admin(&["settings", "--session-rows", "5000000"]);
+    assert!(stderr(&rows).contains("session rows must be between 16 and 1000000"), "{rows:?}");
+    let nowhere = synod(&member.socket, &["admin", "settings", "--data-dir", "/nowhere"]);
+    assert!(stderr(&nowhere).contains("--data-dir") && !stderr(&nowhere).contains("--socket"), "{nowhere:?}");
+
+    stdout(&synod(&member.socket, &["tail", "--log-id", &cluster.cluster_id.to_string()]));
+    assert!(stderr(&synod(&member.socket, &["append", "b", "--log-id", "other"])).contains("OTHER_LOG"));
+
+    let dev = synod(&member.socket, &["dev", "--dir", member.data_dir.to_str().unwrap()]);
+    assert!(stderr(&dev).contains("is the data directory of one member"), "{dev:?}");
+    assert!(!member.data_dir.join("dev-0").exists());
+}
+
+/// A member whose volume was replaced is about to join the same log, so that a bound client must not give up.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_without_a_log_is_not_another_log() {
+    let mut cluster = Cluster::of(1).await;
+    let client = cluster.members[0].client();
+    client.append("a").await.unwrap();
+    let member = &mut cluster.members[0];
+    member.kill();
+    std::fs::remove_dir_all(&member.data_dir).unwrap();
+    member.start();
+    assert_eq!(client.status().await.unwrap().log_id, None);
+    let error =
+        client.timeout(std::time::Duration::from_secs(1)).tail(Consistency::Sequential).await.unwrap_err();
+    assert_eq!(error.reason, Reason::NotActive);
+}
