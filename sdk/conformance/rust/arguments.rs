@@ -7,35 +7,40 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
-use synod_client::{Checkpoint, Consistency, Consumer, End, Entry, NewEntry, Start};
+use synod_client::{Checkpoint, Consistency, Consumer, Entry, NewEntry, Start, Until};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
 /// The arguments of all calls.
 #[derive(Debug, Default, Deserialize)]
-#[serde(default)]
+#[serde(default, deny_unknown_fields)]
 pub(crate) struct Arguments {
+    pub(crate) client: Option<String>,
+    pub(crate) log_id: Option<String>,
+    pub(crate) socket: Option<String>,
+    pub(crate) cancel_after_ms: Option<u64>,
     pub(crate) entries: Vec<Payload>,
     pub(crate) key: Option<String>,
     pub(crate) minted_at: Option<u64>,
     pub(crate) expected_index: Option<u64>,
     pub(crate) fence: Option<u64>,
     pub(crate) timeout_ms: Option<u64>,
-    pub(crate) from: u64,
+    pub(crate) from: Option<u64>,
     pub(crate) limit: Option<u64>,
     pub(crate) reverse: bool,
     pub(crate) consistency: Fresh,
     pub(crate) start: From,
-    pub(crate) end: Option<Until>,
+    pub(crate) end: Option<End>,
     pub(crate) take: Option<usize>,
     pub(crate) count: usize,
-    pub(crate) stream: u64,
+    pub(crate) stream: Option<u64>,
     pub(crate) name: String,
     pub(crate) index: Option<u64>,
     pub(crate) expiry_ms: Option<u64>,
     pub(crate) state: Option<Payload>,
     pub(crate) size: usize,
     pub(crate) checkpoint_every: Option<u64>,
+    pub(crate) checkpoint_interval_ms: Option<u64>,
     pub(crate) local: bool,
     pub(crate) command: Value,
 }
@@ -53,11 +58,11 @@ impl Arguments {
         }
     }
 
-    pub(crate) fn end(&self) -> End {
+    pub(crate) fn until(&self) -> Until {
         match self.end {
-            None => End::Never,
-            Some(Until::Tail) => End::Tail,
-            Some(Until::Index(index)) => End::Index(index),
+            None => Until::Never,
+            Some(End::Tail) => Until::Tail,
+            Some(End::Index(index)) => Until::Index(index),
         }
     }
 }
@@ -128,7 +133,7 @@ pub(crate) enum From {
 impl std::convert::From<From> for Start {
     fn from(start: From) -> Start {
         match start {
-            From::First => Start::FirstRetained,
+            From::First => Start::First,
             From::Now => Start::Now,
             From::Index(index) => Start::Index(index),
             From::Consumer(name) => Start::Consumer(name),
@@ -139,7 +144,7 @@ impl std::convert::From<From> for Start {
 
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Until {
+pub(crate) enum End {
     Tail,
     Index(u64),
 }

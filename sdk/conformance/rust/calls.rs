@@ -1,101 +1,31 @@
 //! Makes the suite's calls with the SDK.
 
-use crate::arguments::{self, Arguments};
-use crate::kv::Store;
+use crate::arguments::{self, Arguments, Payload};
+use crate::machine::TestMachine;
+use crate::problem::Problem;
 use futures::{StreamExt, TryStreamExt};
 use serde_json::{Value, json};
 use std::collections::HashMap;
 use std::io::Cursor;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use synod_client::machine::{ProposeError, Replica, ReplicaError, ReplicaOptions};
+use synod_client::machine::{Replica, ReplicaOptions};
 use synod_client::{
-    AppendError, AppendOptions, CallError, CheckpointError, Client, ConnectionEvent, IdempotencyKey,
-    ReadOptions, RegisterOptions, Repeats, SubscribeOptions, Subscription,
+    AppendOptions, Client, ConnectionEvent, IdempotencyKey, NewEntry, ReadOptions, RegisterOptions, Repeats,
+    Subscription,
 };
 
-/// A failed call, as the suite names it.
-#[derive(Debug)]
-pub(crate) enum Problem {
-    Usage(String),
-    Call(Box<CallError>),
-    Append(Box<AppendError>),
-    Other(String),
-}
-
-impl Problem {
-    pub(crate) fn to_json(&self) -> Value {
-        let (kind, error) = match self {
-            Problem::Usage(message) => return json!({"kind": "usage", "message": message}),
-            Problem::Other(message) => return json!({"kind": "call", "message": message}),
-            Problem::Call(error) => ("call", error.as_ref()),
-            Problem::Append(error) => match error.as_ref() {
-                AppendError::UnexpectedIndex { tail } => {
-                    let metadata = json!({"tail": tail});
-                    let message = error.to_string();
-                    return json!({"kind": "unexpected_index", "reason": "EXPECTED_INDEX", "message": message, "metadata": metadata});
-                }
-                AppendError::Refused(error) => ("refused", error),
-                AppendError::Unknown(error) => ("unknown", error),
-            },
-        };
-        let metadata = json!({
-            "tail": error.tail,
-            "first_index": error.first_index,
-            "checkpoint": error.checkpoint,
-            "fencing_epoch": error.fencing_epoch,
-        });
-        json!({"kind": kind, "reason": error.reason.word(), "message": error.message, "metadata": metadata})
-    }
-}
-
-impl From<CallError> for Problem {
-    fn from(error: CallError) -> Problem {
-        Problem::Call(Box::new(error))
-    }
-}
-
-impl From<AppendError> for Problem {
-    fn from(error: AppendError) -> Problem {
-        Problem::Append(Box::new(error))
-    }
-}
-
-impl From<CheckpointError> for Problem {
-    fn from(error: CheckpointError) -> Problem {
-        match error {
-            CheckpointError::Call(error) => error.into(),
-            other => Problem::Other(other.to_string()),
-        }
-    }
-}
-
-impl From<ReplicaError> for Problem {
-    fn from(error: ReplicaError) -> Problem {
-        match error {
-            ReplicaError::Call(error) => error.into(),
-            other => Problem::Other(other.to_string()),
-        }
-    }
-}
-
-impl From<ProposeError> for Problem {
-    fn from(error: ProposeError) -> Problem {
-        match error {
-            ProposeError::Append(error) => error.into(),
-            other => Problem::Other(other.to_string()),
-        }
-    }
-}
-
-type Stream = Arc<tokio::sync::Mutex<Subscription>>;
+/// A subscription, and whether it was closed. Closing one is dropping it.
+type Stream = Arc<tokio::sync::Mutex<Option<Subscription>>>;
 
 #[derive(Default)]
 struct State {
     events: Vec<&'static str>,
-    streams: HashMap<u64, Stream>,
-    opened: u64,
-    replica: Option<Replica<Store>>,
+    /// Entries to append at the next lost connection.
+    on_lost: Option<Vec<NewEntry>>,
+    clients: HashMap<String, Client>,
+    streams: Vec<Stream>,
+    replica: Option<Replica<TestMachine>>,
 }
 
 /// The client, and what calls leave open.
@@ -107,17 +37,21 @@ pub(crate) struct Adapter {
 
 impl Adapter {
     pub(crate) fn new(client: Client) -> Adapter {
-        let state = Arc::new(Mutex::new(State::default()));
         let mut events = client.connection_events();
-        let adapter = Adapter { client, state };
-        let told = adapter.clone();
+        let adapter = Adapter { client, state: Arc::default() };
+        let listener = adapter.clone();
         tokio::spawn(async move {
             while let Some(event) = events.next().await {
-                told.state().events.push(match event {
+                listener.state().events.push(match event {
                     ConnectionEvent::Connected => "connected",
                     ConnectionEvent::Lost => "lost",
                     _ => "unreachable",
                 });
+                let entries = listener.state().on_lost.take_if(|_| event == ConnectionEvent::Lost);
+                if let Some(entries) = entries {
+                    // The case reads the log to see the result.
+                    drop(listener.client.append_entries(entries, AppendOptions::default()).await);
+                }
             }
         });
         adapter
@@ -131,81 +65,106 @@ impl Adapter {
         self.client.close().await;
     }
 
-    fn client(&self, arguments: &Arguments) -> Client {
-        match arguments.timeout() {
-            Some(timeout) => self.client.clone().timeout(timeout),
+    fn client(&self, arguments: &Arguments) -> Result<Client, Problem> {
+        let client = match &arguments.client {
+            Some(name) => {
+                self.state().clients.get(name).cloned().ok_or_else(|| Problem::usage("no such client"))?
+            }
             None => self.client.clone(),
-        }
+        };
+        Ok(arguments.timeout().into_iter().fold(client, Client::timeout))
     }
 
     pub(crate) async fn call(&self, call: &str, arguments: Value) -> Result<Value, Problem> {
         let arguments = if arguments.is_null() { json!({}) } else { arguments };
-        let arguments: Arguments =
-            serde_json::from_value(arguments).map_err(|error| Problem::Usage(error.to_string()))?;
-        match call.split_once('_').map_or(call, |(group, _)| group) {
-            "append" => self.append(&arguments).await,
-            "read" | "subscribe" => self.read(call, &arguments).await,
-            "consumer" | "consumers" => self.consumer(call, &arguments).await,
-            "checkpoint" | "checkpoints" => self.checkpoint(call, &arguments).await,
-            "machine" => self.machine(call, arguments).await,
-            _ => self.cluster(call, &arguments).await,
+        let arguments: Arguments = serde_json::from_value(arguments).map_err(Problem::usage)?;
+        let result = async {
+            match call.split_once('_').map_or(call, |(group, _)| group) {
+                "append" => self.append(&arguments).await,
+                "client" | "on" => self.connection(call, &arguments).await,
+                "read" | "subscribe" => self.read(call, &arguments).await,
+                "consumer" | "consumers" => self.consumer(call, &arguments).await,
+                "checkpoint" | "checkpoints" => self.checkpoint(call, &arguments).await,
+                "machine" => self.machine(call, &arguments).await,
+                _ => self.cluster(call, &arguments).await,
+            }
+        };
+        within(arguments.cancel_after_ms.map(Duration::from_millis), result)
+            .await
+            .ok_or(Problem::Cancelled)?
+    }
+
+    async fn connection(&self, call: &str, arguments: &Arguments) -> Result<Value, Problem> {
+        match call {
+            "client_open" => {
+                let client = arguments.socket.as_ref().map_or_else(Client::connect_from_env, Client::connect);
+                let client = client.and_then(|client| {
+                    arguments.log_id.iter().try_fold(client, |client, id| client.with_log_id(id))
+                });
+                let client =
+                    arguments.timeout().into_iter().fold(client.map_err(Problem::usage)?, Client::timeout);
+                self.state().clients.insert(arguments.name.clone(), client);
+            }
+            "client_close" => self.client(arguments)?.close().await,
+            "on_connection" => {
+                self.state().on_lost = Some(arguments.entries.iter().map(Payload::entry).collect())
+            }
+            _ => return unknown(call),
         }
+        Ok(json!({}))
     }
 
     async fn append(&self, arguments: &Arguments) -> Result<Value, Problem> {
-        let mut options = AppendOptions {
-            expected_index: arguments.expected_index,
-            fence: arguments.fence,
-            ..AppendOptions::default()
+        let Arguments { expected_index, fence, minted_at, .. } = *arguments;
+        let repeats = match (&arguments.key, minted_at) {
+            (Some(key), _) => Repeats::Key(
+                minted_at.into_iter().fold(IdempotencyKey::new(key.clone()), IdempotencyKey::minted_at),
+            ),
+            (None, Some(_)) => return Err(Problem::usage("only a key has a minted_at")),
+            (None, None) => Repeats::Session,
         };
-        if let Some(timeout) = arguments.timeout() {
-            options.timeout = timeout;
-        }
-        if let Some(key) = &arguments.key {
-            let key = IdempotencyKey::new(key.clone());
-            options.repeats = Repeats::Key(match arguments.minted_at {
-                Some(index) => key.minted_at(index),
-                None => key,
-            });
-        }
-        let entries = arguments.entries.iter().map(arguments::Payload::entry).collect();
-        let done = self.client.append_entries(entries, options).await?;
+        let options = AppendOptions { expected_index, fence, repeats, timeout: None };
+        let entries = arguments.entries.iter().map(Payload::entry).collect();
+        let done = self.client(arguments)?.append_entries(entries, options).await?;
         let count = done.last_index - done.first_index + 1;
         Ok(json!({"first_index": done.first_index, "count": count, "repeated": done.repeated}))
     }
 
     async fn read(&self, call: &str, arguments: &Arguments) -> Result<Value, Problem> {
-        let open = || {
-            let options = SubscribeOptions { end: arguments.end(), ..SubscribeOptions::default() };
-            self.client.subscribe_with(arguments.start.clone(), options)
-        };
+        let client = self.client(arguments)?;
+        let open = client.subscribe_until(arguments.start.clone(), arguments.until());
+        let stream = |number: u64| self.state().streams.get(usize::try_from(number).ok()?).cloned();
         match call {
             "read" => {
                 let Arguments { limit, reverse, consistency, .. } = *arguments;
                 let options = ReadOptions { limit, reverse, consistency: consistency.into() };
-                let entries = self.client(arguments).read(arguments.from, options);
-                entries_of(entries.map_ok(arguments::entry).try_collect().await?)
+                let entries: Vec<Value> =
+                    client.read(arguments.from, options).map_ok(arguments::entry).try_collect().await?;
+                Ok(json!({"entries": entries}))
             }
-            "subscribe" => {
-                let entries = open().take(arguments.take.unwrap_or(usize::MAX)).map_ok(arguments::entry);
-                entries_of(within(arguments, entries.try_collect()).await??)
-            }
+            "subscribe" => take(&mut open.await?, arguments.take.unwrap_or(usize::MAX), arguments).await,
             "subscribe_open" => {
+                let stream = Arc::new(tokio::sync::Mutex::new(Some(open.await?)));
                 let mut state = self.state();
-                state.opened += 1;
-                let number = state.opened;
-                state.streams.insert(number, Arc::new(tokio::sync::Mutex::new(open())));
-                Ok(json!({"stream": number}))
+                state.streams.push(stream);
+                Ok(json!({"stream": state.streams.len() - 1}))
             }
             "subscribe_take" => {
-                let stream = self.state().streams.get(&arguments.stream).cloned();
-                let stream = stream.ok_or_else(|| Problem::Usage("there is no such stream".into()))?;
-                let mut stream = stream.lock().await;
-                let entries = stream.by_ref().take(arguments.count).map_ok(arguments::entry);
-                entries_of(within(arguments, entries.try_collect()).await??)
+                let stream =
+                    arguments.stream.and_then(stream).ok_or_else(|| Problem::usage("no such stream"))?;
+                match stream.lock().await.as_mut() {
+                    Some(subscription) => take(subscription, arguments.count, arguments).await,
+                    None => Ok(json!({"entries": []})),
+                }
             }
             "subscribe_close" => {
-                drop(self.state().streams.remove(&arguments.stream));
+                let streams = match arguments.stream {
+                    Some(number) => stream(number).into_iter().collect(),
+                    None => self.state().streams.clone(),
+                };
+                for stream in streams {
+                    *stream.lock().await = None;
+                }
                 Ok(json!({}))
             }
             _ => unknown(call),
@@ -213,7 +172,7 @@ impl Adapter {
     }
 
     async fn cluster(&self, call: &str, arguments: &Arguments) -> Result<Value, Problem> {
-        let (client, consistency) = (self.client(arguments), arguments.consistency.into());
+        let (client, consistency) = (self.client(arguments)?, arguments.consistency.into());
         match call {
             "tail" => Ok(json!({"index": client.tail(consistency).await?})),
             "bounds" => {
@@ -224,19 +183,20 @@ impl Adapter {
                 let status = client.status().await?;
                 let word = |name: String| name.to_lowercase();
                 let (state, role) = (word(format!("{:?}", status.state)), word(format!("{:?}", status.role)));
-                Ok(json!({"state": state, "role": role, "member": status.name}))
+                Ok(json!({"state": state, "role": role, "member": status.name, "log_id": status.log_id}))
             }
             "role" => match client.watch_role().try_next().await? {
                 Some(role) => Ok(json!({"leads": role.leads, "fencing_epoch": role.fencing_epoch})),
                 None => Err(Problem::Other("the stream ended without a role".into())),
             },
+            "log_id" => Ok(json!({"log_id": client.log_id().await?})),
             "events" => Ok(json!(self.state().events)),
             _ => unknown(call),
         }
     }
 
     async fn consumer(&self, call: &str, arguments: &Arguments) -> Result<Value, Problem> {
-        let consumers = self.client(arguments).consumers();
+        let consumers = self.client(arguments)?.consumers();
         let (name, index) = (arguments.name.clone(), arguments.index.unwrap_or(0));
         match call {
             "consumer_register" => {
@@ -265,7 +225,7 @@ impl Adapter {
     }
 
     async fn checkpoint(&self, call: &str, arguments: &Arguments) -> Result<Value, Problem> {
-        let mut checkpoints = self.client.checkpoints().consistency(arguments.consistency.into());
+        let mut checkpoints = self.client(arguments)?.checkpoints().consistency(arguments.consistency.into());
         if let Some(timeout) = arguments.timeout() {
             checkpoints = checkpoints.timeout(timeout);
         }
@@ -298,33 +258,34 @@ impl Adapter {
         }
     }
 
-    async fn machine(&self, call: &str, arguments: Arguments) -> Result<Value, Problem> {
+    async fn machine(&self, call: &str, arguments: &Arguments) -> Result<Value, Problem> {
         if call == "machine_start" {
-            let mut options = ReplicaOptions::default();
-            options.checkpoint_every = arguments.checkpoint_every.or(options.checkpoint_every);
-            let replica = Replica::start_with(self.client.clone(), Store::default(), options).await?;
+            let defaults = ReplicaOptions::default();
+            let options = ReplicaOptions {
+                checkpoint_every: arguments.checkpoint_every.or(defaults.checkpoint_every),
+                checkpoint_interval: arguments
+                    .checkpoint_interval_ms
+                    .map(Duration::from_millis)
+                    .or(defaults.checkpoint_interval),
+            };
+            let client = self.client(arguments)?;
+            let replica = Replica::start_with(client.clone(), TestMachine::new(client), options).await?;
             let checkpoint = replica.started_at();
             self.state().replica = Some(replica);
             return Ok(json!({"checkpoint": checkpoint}));
         }
-        let replica = self.state().replica.clone();
-        let replica = replica.ok_or_else(|| Problem::Usage("no machine runs".into()))?;
+        let replica = self.state().replica.clone().ok_or_else(|| Problem::usage("no machine runs"))?;
+        let replica = arguments.timeout().into_iter().fold(replica, Replica::timeout);
         match call {
-            "machine_propose" => {
-                let mut options = AppendOptions::default();
-                options.timeout = arguments.timeout().unwrap_or(options.timeout);
-                let result = replica.propose_with(arguments.command.to_string(), options).await?;
-                Ok(json!({"result": result}))
-            }
+            "machine_propose" => Ok(json!({"result": replica.propose(arguments.command.to_string()).await?})),
             "machine_query" => {
-                let key = arguments.key.unwrap_or_default();
-                let ask = |store: &Store| store.0.get(&key).cloned();
+                let ask = |machine: &TestMachine| machine.get(arguments.key.as_deref().unwrap_or_default());
                 let value =
                     if arguments.local { replica.query_local(ask)? } else { replica.query(ask).await? };
                 Ok(json!({"value": value}))
             }
             "machine_stop" => {
-                self.state().replica = None;
+                replica.close();
                 Ok(json!({}))
             }
             _ => unknown(call),
@@ -332,19 +293,29 @@ impl Adapter {
     }
 }
 
-fn entries_of(entries: Vec<Value>) -> Result<Value, Problem> {
-    Ok(json!({"entries": entries}))
+/// Takes `count` entries, fewer if the subscription ends.
+async fn take(
+    subscription: &mut Subscription,
+    count: usize,
+    arguments: &Arguments,
+) -> Result<Value, Problem> {
+    let mut entries = Vec::new();
+    while entries.len() < count {
+        let entry = within(arguments.timeout(), subscription.recv()).await.ok_or(Problem::Timeout)??;
+        let Some(entry) = entry else { break };
+        entries.push(arguments::entry(entry));
+    }
+    Ok(json!({"entries": entries, "caught_up": subscription.caught_up()}))
 }
 
 fn unknown(call: &str) -> Result<Value, Problem> {
-    Err(Problem::Usage(format!("there is no call {call}")))
+    Err(Problem::usage(format!("there is no call {call}")))
 }
 
-async fn within<T>(arguments: &Arguments, work: impl Future<Output = T>) -> Result<T, Problem> {
-    match arguments.timeout() {
-        None => Ok(work.await),
-        Some(timeout) => tokio::time::timeout(timeout, work)
-            .await
-            .map_err(|_| Problem::Other("the entries did not arrive in time".into())),
+/// Drops `work` after `limit`.
+async fn within<T>(limit: Option<Duration>, work: impl Future<Output = T>) -> Option<T> {
+    match limit {
+        None => Some(work.await),
+        Some(limit) => tokio::time::timeout(limit, work).await.ok(),
     }
 }

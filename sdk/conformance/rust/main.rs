@@ -5,8 +5,11 @@ mod calls;
 #[allow(dead_code, reason = "the example has a command line, too")]
 #[path = "../../../sidecar/client/examples/kv.rs"]
 mod kv;
+mod machine;
+mod problem;
 
-use calls::{Adapter, Problem};
+use calls::Adapter;
+use problem::Problem;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::io::Write;

@@ -1,9 +1,14 @@
-//! The cases as they are written in `cases.json`.
+//! The cases as they are written in `cases.json` and `contract.json`.
 
 use anyhow::{Context, bail};
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
 use std::time::Duration;
+
+/// The cases of the API and of the cluster's faults.
+pub(crate) const API: &str = include_str!("../cases.json");
+/// The cases of the caller's mistakes, of limits and of life cycles (docs: sdk-contract.md).
+pub(crate) const CONTRACT: &str = include_str!("../contract.json");
 
 /// One case: steps that are carried out in their order.
 #[derive(Debug)]
@@ -11,6 +16,10 @@ pub(crate) struct Case {
     pub(crate) group: String,
     /// The group wants a cluster of its own.
     pub(crate) is_fresh: bool,
+    /// The case wants a cluster that no other case uses.
+    pub(crate) is_alone: bool,
+    /// It waits for a minute or so, and runs only on request.
+    pub(crate) is_slow: bool,
     pub(crate) name: String,
     /// Whether the member behind the adapter's socket leads when the case begins; none: either way.
     pub(crate) own_leads: Option<bool>,
@@ -60,7 +69,7 @@ pub(crate) fn parse(text: &str) -> anyhow::Result<Vec<Case>> {
     let mut names = BTreeSet::new();
     for group in list(&file, "groups")? {
         let title = string(group, "group")?;
-        let is_fresh = group.get("fresh_cluster").and_then(Value::as_bool).unwrap_or(false);
+        let is_fresh = group["fresh_cluster"] == true;
         for case in list(group, "cases").with_context(|| format!("in the group {title}"))? {
             let name = string(case, "name").with_context(|| format!("in the group {title}"))?;
             let steps = list(case, "steps")?.iter().map(step).collect::<anyhow::Result<_>>();
@@ -69,7 +78,8 @@ pub(crate) fn parse(text: &str) -> anyhow::Result<Vec<Case>> {
                 bail!("two cases have the name {name:?}");
             }
             let own_leads = case.get("own_leads").and_then(Value::as_bool);
-            cases.push(Case { group: title.clone(), is_fresh, name, own_leads, steps });
+            let (is_alone, is_slow) = (case["fresh_cluster"] == true, case["slow"] == true);
+            cases.push(Case { group: title.clone(), is_fresh, is_alone, is_slow, name, own_leads, steps });
         }
     }
     Ok(cases)
@@ -130,8 +140,9 @@ mod tests {
 
     #[test]
     fn the_own_cases_can_be_read() {
-        let cases = parse(include_str!("../cases.json")).expect("cases.json is well formed");
-        assert!(cases.iter().all(|case| !case.steps.is_empty()));
+        for file in [API, CONTRACT] {
+            assert!(parse(file).expect("well formed").iter().all(|case| !case.steps.is_empty()));
+        }
     }
 
     #[test]

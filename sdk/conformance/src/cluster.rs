@@ -108,8 +108,10 @@ impl Cluster {
 
     /// A fault of `synod dev`, at the member that is meant: `own`, `leader`, or `follower`, which is not the own one.
     pub(crate) fn fault(&self, fault: &str, member: &str) -> anyhow::Result<()> {
-        if fault == "heal_all" {
-            return self.heal();
+        match fault {
+            "heal_all" => return self.heal(),
+            "backup" | "restore" => return self.run(&["dev", fault], Path::new("")).map(drop),
+            _ => {}
         }
         let number = match member {
             "own" => OWN,

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `{"$text": 5}` | the text `xxxxx` |
 //! | `{"$times": 3, "of": V}` in a list | V three times, with `{i}` in its texts as 0, 1 and 2 |
+//! | `{"$fields": 2, "name": "h{f}", "of": V}` | an object with the fields `h0` and `h1`, each V |
 //! | `{n}` in a text | the number of a repeated call, from 0 |
 //! | `"$x"`, `"$x+1"`, `"$x-1"` | a value that an answer gave, or a number computed with it |
 
@@ -34,6 +35,11 @@ fn replaced(value: &Value, mark: &str, number: u64) -> anyhow::Result<Value> {
                 }
             }
             Value::Array(list)
+        }
+        Value::Object(fields) if fields.contains_key("$fields") => {
+            let count = value["$fields"].as_u64().context("`$fields` is a number")?;
+            let name = value["name"].as_str().context("`$fields` needs a `name`")?;
+            (0..count).map(|field| (name.replace("{f}", &field.to_string()), value["of"].clone())).collect()
         }
         Value::Object(fields) => match fields.get("$text") {
             Some(length) => {

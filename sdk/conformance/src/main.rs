@@ -12,12 +12,15 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Instant;
 
-const USAGE: &str = "usage: conformance [--cases FILE] [--only TEXT] [--list] -- ADAPTER [ARGUMENT...]
+const USAGE: &str =
+    "usage: conformance [--cases FILE] [--contract] [--only TEXT] [--slow] [--list] -- ADAPTER [ARGUMENT...]
 
 Starts `synod dev` and the adapter, and runs each case through it.
 
   --cases FILE  other cases than the program's own
+  --contract    only the cases of the SDK contract
   --only TEXT   only cases whose group or name has this text; may be repeated
+  --slow        also the cases that wait for a minute
   --list        print the names of the cases
 
 The program `synod` is $SYNOD, or the one on PATH.";
@@ -27,6 +30,8 @@ The program `synod` is $SYNOD, or the one on PATH.";
 struct Options {
     cases: Option<PathBuf>,
     only: Vec<String>,
+    contract: bool,
+    slow: bool,
     list: bool,
     adapter: Vec<String>,
 }
@@ -40,6 +45,8 @@ impl Options {
             match argument.as_str() {
                 "--cases" => options.cases = Some(value()?.into()),
                 "--only" => options.only.push(value()?),
+                "--contract" => options.contract = true,
+                "--slow" => options.slow = true,
                 "--list" => options.list = true,
                 "--" => {
                     options.adapter = arguments.collect();
@@ -69,13 +76,15 @@ fn main() -> ExitCode {
 /// Whether every case passed.
 fn work() -> anyhow::Result<bool> {
     let options = Options::parse(std::env::args().skip(1))?;
-    let text = match &options.cases {
+    let mut cases = match &options.cases {
         Some(path) => {
-            std::fs::read_to_string(path).with_context(|| format!("{} cannot be read", path.display()))?
+            let text = std::fs::read_to_string(path);
+            cases::parse(&text.with_context(|| format!("{} cannot be read", path.display()))?)?
         }
-        None => include_str!("../cases.json").to_owned(),
+        None if options.contract => cases::parse(cases::CONTRACT)?,
+        None => cases::parse(cases::API)?.into_iter().chain(cases::parse(cases::CONTRACT)?).collect(),
     };
-    let mut cases = cases::parse(&text)?;
+    cases.retain(|case| options.slow || !case.is_slow);
     let wanted = |case: &cases::Case| {
         options
             .only

@@ -20,16 +20,17 @@ pub(crate) fn all(cases: &[Case], command: &[String]) -> anyhow::Result<Vec<Stri
     let mut cluster = Cluster::start()?;
     let mut adapter = Adapter::start(command, cluster.own_socket())?;
     let mut failed = Vec::new();
-    let mut group = "";
+    let mut previous: Option<&Case> = None;
     for case in cases {
-        if case.group != group {
-            group = &case.group;
-            println!("\n{group}");
-            if case.is_fresh {
-                adapter.stop();
-                cluster = Cluster::start()?;
-                adapter = Adapter::start(command, cluster.own_socket())?;
-            }
+        let is_first_of_group = previous.is_none_or(|previous| previous.group != case.group);
+        if is_first_of_group {
+            println!("\n{}", case.group);
+        }
+        let needs_cluster = case.is_alone || is_first_of_group && case.is_fresh;
+        if previous.replace(case).is_some_and(|previous| previous.is_alone || needs_cluster) {
+            adapter.stop();
+            cluster = Cluster::start()?;
+            adapter = Adapter::start(command, cluster.own_socket())?;
         }
         let begin = Instant::now();
         let outcome = one(case, &mut cluster, &mut adapter);

@@ -32,6 +32,23 @@ fn typescript() {
     conforms(&root().join("sdk/typescript/conformance"));
 }
 
+/// The cases that wait for a minute, in all languages at once.
+#[test]
+#[ignore = "suite: interop"]
+fn slow_cases() {
+    let scripts =
+        ["go", "python", "typescript"].map(|language| root().join("sdk").join(language).join("conformance"));
+    std::thread::scope(|scope| {
+        for adapter in scripts.into_iter().chain([env!("CARGO_BIN_EXE_conformance-rust").into()]) {
+            let mut runner = Command::new(env!("CARGO_BIN_EXE_conformance"));
+            runner
+                .args(["--slow", "--only", "more bytes in flight", "--only", "not read for a minute", "--"])
+                .arg(adapter);
+            scope.spawn(move || succeeds(&mut runner));
+        }
+    });
+}
+
 /// What is a language's own: its SDK's tests, its format and what its linters say.
 fn is_sound(language: &str) {
     succeeds(&mut Command::new(root().join("sdk").join(language).join("check")));

@@ -1,6 +1,8 @@
 //! The SDKs and the recipes, against members of this build.
 
+mod contract;
 mod languages;
+mod misuse;
 mod recipes;
 mod testing;
 

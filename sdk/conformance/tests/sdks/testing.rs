@@ -13,7 +13,7 @@ mod rates;
 const NEVER: Duration = Duration::from_secs(2);
 
 async fn append_within(log: &Client, timeout: Duration) -> Result<u64, AppendError> {
-    let options = AppendOptions { timeout, ..AppendOptions::default() };
+    let options = AppendOptions { timeout: Some(timeout), ..AppendOptions::default() };
     log.append_with(vec!["entry".into()], options).await.map(|appended| appended.first_index)
 }
 
@@ -74,4 +74,17 @@ async fn the_rates_have_a_table() {
     let table = rates::table(&cluster, Duration::from_millis(100)).await.expect("the rates");
     let figures: Vec<f64> = table.split('|').filter_map(|cell| cell.trim().parse().ok()).skip(2).collect();
     assert!(figures.len() == 9 && figures.iter().all(|rate| *rate > 0.0), "{table}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: sdk"]
+async fn a_fault_finds_the_leader() {
+    let cluster = Cluster::start_with(synod(), 3).await.expect("a cluster");
+    let leader = cluster.leader().await.expect("a leader");
+    let mut kill = std::process::Command::new(synod());
+    let output =
+        kill.args(["dev", "kill", "leader", "--dir"]).arg(cluster.directory()).output().expect("it runs");
+    assert_eq!(String::from_utf8_lossy(&output.stdout), format!("{leader}\n"));
+    cluster.restart(leader).await.expect("it was killed");
+    assert!(cluster.restore().await.expect_err("no backup").to_string().contains("synod dev backup"));
 }
