@@ -10,6 +10,7 @@ use serde::Serialize;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
+use std::sync::Arc;
 use std::time::Duration;
 use synod_client::wire::channel;
 use synod_client::{Client, MemberState, Role, Status};
@@ -18,6 +19,7 @@ use synod_proto::admin::v1::admin_client::AdminClient;
 use synod_proto::admin::v1::{GenesisMember, InitializeRequest};
 use tokio::process::{Child, Command};
 use tokio::sync::Mutex;
+use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -54,7 +56,7 @@ pub(super) struct Cluster {
     members: Vec<Mutex<Member>>,
     links: Links,
     /// Locked for the whole of a backup or restore.
-    backup: Mutex<Option<Backup>>,
+    backup: Mutex<Option<Arc<Backup>>>,
 }
 
 /// A member, as `synod dev show` tells of it.
@@ -143,19 +145,21 @@ impl Cluster {
         let mut backup = self.backup.lock().await;
         let sources: Vec<PathBuf> =
             self.stop().await.into_iter().map(|number| self.data_dir(number)).collect();
-        let taken = tokio::task::block_in_place(|| Backup::take(&sources, &self.dir));
+        let dir = self.dir.clone();
+        // Not `block_in_place`: it would retire this thread, and members end with the thread that started them.
+        let taken = spawn_blocking(move || Backup::take(&sources, &dir)).await?;
         self.start_all().await?;
-        *backup = Some(taken?);
+        *backup = Some(Arc::new(taken?));
         self.form().await
     }
 
     /// Replaces the log by the backup, under a new id.
     pub(super) async fn restore(&self) -> anyhow::Result<()> {
         let backup = self.backup.lock().await;
-        let backup = backup.as_ref().context("there is no backup: take one with `synod dev backup`")?;
+        let backup = backup.clone().context("there is no backup: take one with `synod dev backup`")?;
         self.stop().await;
         let targets: Vec<PathBuf> = (0..self.members.len()).map(|number| self.data_dir(number)).collect();
-        tokio::task::block_in_place(|| backup.restore(&targets))?;
+        spawn_blocking(move || backup.restore(&targets)).await??;
         self.start_all().await?;
         self.form().await
     }
