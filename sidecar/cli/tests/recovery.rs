@@ -255,26 +255,28 @@ async fn leader_can_use_its_fence_after_a_recovery_and_in_a_new_log() {
     let plan = planned(&cluster, 0, &ids[..1]).await;
     admin(&cluster.members[0]).recover(order(&cluster, &plan, uuid::Uuid::new_v4())).await.unwrap();
     cluster.members[0].ready().await;
-    let mut roles = client.watch_role();
-    let mut next_leadership = async || loop {
-        let role = roles.try_next().await.unwrap().unwrap();
+    let next_leadership = async |roles: &mut synod_client::Leaderships| loop {
+        let role = roles.try_next().await?.unwrap();
         if role.leads {
-            return role.fencing_epoch;
+            return Ok::<_, synod_client::RequestError>(role.fencing_epoch);
         }
     };
+    let mut roles = client.watch_role();
     let fenced = |fence| {
         let options = synod_client::AppendOptions { fence: Some(fence), ..Default::default() };
         let client = synod_client::Client::connect(&socket).unwrap();
         async move { client.append_with(vec!["led".into()], options).await.is_ok() }
     };
-    let recovered = next_leadership().await;
+    let recovered = next_leadership(&mut roles).await.unwrap();
     assert!(old < 1 << 44 && recovered >> 44 == 1, "{old} {recovered}");
     assert!(fenced(recovered).await && !fenced(recovered - (1 << 44)).await);
 
     destroy(&mut cluster.members[0]);
     cluster.members[0].start();
     cluster.form().await;
-    assert!(fenced(next_leadership().await).await);
+    assert_eq!(next_leadership(&mut roles).await.unwrap_err().reason, synod_client::Reason::OtherLog);
+    let mut roles = cluster.members[0].client().watch_role();
+    assert!(fenced(next_leadership(&mut roles).await.unwrap()).await);
 }
 
 /// A restore drill without Kubernetes: copies of all volumes run in another namespace, with the original's peers.
