@@ -1,21 +1,28 @@
-// A key-value store that every replica has a copy of: `node store.js set greeting hello`, then `node store.js get greeting`.
+// A replicated key-value store: `node store.js set greeting hello`, then `node store.js get greeting`.
 import { pathToFileURL } from "node:url";
 import { Client, type Entry } from "@synod/client";
-import { Replica, type StateMachine } from "@synod/client/machine";
+import { InvalidEntryError, Replica, type StateMachine } from "@synod/client/machine";
 
-export type Command = { set: [key: string, value: string] } | { delete: string };
+/** Parses `{"set": [key, value]}` or `{"delete": key}`. Any program can append anything, so every replica skips the rest. */
+function parse({ text }: Entry): [key: string, value?: string] {
+  try {
+    const { set, delete: key } = JSON.parse(text);
+    if (Array.isArray(set) && set.length === 2 && set.every((part) => typeof part === "string")) return set as [string, string];
+    if (typeof key === "string") return [key];
+  } catch {}
+  throw new InvalidEntryError("expected a set or delete command in JSON");
+}
 
 export class Store implements StateMachine {
   values = new Map<string, string>();
 
-  /** Gives the value before. */
+  /** Returns the previous value. */
   apply(entry: Entry): string | undefined {
-    const command = JSON.parse(entry.text) as Command;
-    const key = "set" in command ? command.set[0] : command.delete;
-    const before = this.values.get(key);
-    if ("set" in command) this.values.set(key, command.set[1]);
-    else this.values.delete(key);
-    return before;
+    const [key, value] = parse(entry);
+    const previous = this.values.get(key);
+    if (value === undefined) this.values.delete(key);
+    else this.values.set(key, value);
+    return previous;
   }
 
   snapshot(): string {
@@ -23,19 +30,15 @@ export class Store implements StateMachine {
   }
 
   restore(state: Buffer): void {
-    this.values = new Map(JSON.parse(state.toString()) as Array<[string, string]>);
+    this.values = new Map(JSON.parse(state.toString()));
   }
 }
 
-async function main([action, key = "", value = ""]: string[]): Promise<void> {
-  const log = new Client();
-  const store = await Replica.start(log, new Store());
-  const propose = (command: Command): Promise<string | undefined> => store.propose(JSON.stringify(command));
-  if (action === "set") console.log("before:", await propose({ set: [key, value] }));
-  else if (action === "delete") console.log("before:", await propose({ delete: key }));
+if (import.meta.url === pathToFileURL(process.argv[1] ?? "").href) {
+  const [action, key = "", value = ""] = process.argv.slice(2);
+  await using log = new Client();
+  await using store = await Replica.start(log, new Store());
+  if (action === "set") console.log("before:", await store.propose(JSON.stringify({ set: [key, value] })));
+  else if (action === "delete") console.log("before:", await store.propose(JSON.stringify({ delete: key })));
   else console.log(await store.query(({ values }) => values.get(key)));
-  await store.stop();
-  await log.close();
 }
-
-if (import.meta.url === pathToFileURL(process.argv[1] ?? "").href) await main(process.argv.slice(2));

@@ -1,202 +1,171 @@
-/** Checkpoints: the application's state at an index, in and out. */
+/** Checkpoints: saving and fetching the application's state at an index. */
 import { createHash } from "node:crypto";
-import { status as Code } from "@grpc/grpc-js";
-import type { Channel, Incoming } from "./connect.js";
-import { toBuffer } from "./entry.js";
-import { isResumable, local, type SynodError } from "./errors.js";
-import { type CallOptions, type FreshOptions, type Seen, whole } from "./read.js";
-import { FIRST_PAUSE, LONGEST_PAUSE, now, sleep, TRY, timer, untilAnswered } from "./retry.js";
+import type { Channel, ResponseStream } from "./connect.js";
+import {
+  CONSISTENCY_OPTIONS,
+  type Consistency,
+  type ConsistencyOptions,
+  REQUEST_OPTIONS,
+  type RequestOptions,
+} from "./context.js";
+import { isRetryable, localError, type SynodError, transportError } from "./errors.js";
+import { retry } from "./retry.js";
+import * as validate from "./validate.js";
+import { Notifier, now, onAbort, type Signals, timer } from "./wait.js";
 import { toNumber } from "./wire/codec.js";
 import type * as wire from "./wire/messages.js";
 
-/** How long a transfer may make no progress by default. */
-const PATIENCE = 120_000;
-/** Bytes of one message; a member takes up to 1 MiB. */
-const CHUNK = 512 << 10;
-/** What a member takes, checks and hands on in a millisecond at least, in bytes: a large state may take its time. */
-const SLOWEST = (8 << 20) / 1_000;
-/** How long an open stream waits for its reader. */
-const UNREAD = 1_000;
-/** How often a state is sent again that arrived as another: a member's crash may have damaged the part that it kept. */
-const MISMATCHES = 2;
+/** The default for how long a transfer may make no progress, in milliseconds. */
+const STALL_TIMEOUT = 120_000;
+/** Bytes per message; a member accepts up to 1 MiB. */
+const CHUNK_BYTES = 512 << 10;
+/** The lowest expected rate, in bytes per millisecond, at which a member verifies and replicates a state. */
+const MIN_RATE = (8 << 20) / 1_000;
+/** Milliseconds for which the stream of a fetch stays open without a reader. */
+const UNREAD_TIMEOUT = 1_000;
+/** Retries after MISMATCH: a crash of the member may have damaged the part that it had received. */
+const MISMATCH_RETRIES = 2;
 
-/** A state that was saved. */
+/** A saved state. */
 export interface Checkpoint {
-  /** Every entry up to it is in the state. */
+  /** The last index that the state includes. */
   index: number;
-  /** Bytes of the state. */
+  /** The size of the state in bytes. */
   size: number;
-  /** SHA-256 of the state, in hexadecimal. */
+  /** The SHA-256 of the state, in hexadecimal. */
   sha256: string;
 }
 
-/** A state that is on its way out: its chunks come when they are iterated over. */
-export interface Fetched extends Checkpoint, AsyncIterable<Buffer> {
+/** A checkpoint whose state is transferred, in chunks, when it is iterated. */
+export interface CheckpointDownload extends Checkpoint, AsyncIterable<Buffer> {
   /** The whole state. */
   bytes(): Promise<Buffer>;
 }
 
-function out({ index, size, sha256 }: Checkpoint): wire.Checkpoint {
-  return { index, length: size, digest: Buffer.from(sha256, "hex") };
+type ChunkStream = ResponseStream<wire.FetchCheckpointResponse>;
+
+function decodeCheckpoint(checkpoint: wire.Checkpoint | null | undefined): Checkpoint {
+  if (!checkpoint) throw localError("INTERNAL", "the member's response names no checkpoint");
+  const { index, length, digest } = checkpoint;
+  return { index: toNumber(index), size: toNumber(length), sha256: Buffer.from(digest ?? []).toString("hex") };
 }
 
-function of(named: wire.Checkpoint | null | undefined): Checkpoint {
-  if (!named) throw local("INTERNAL", "the member named no checkpoint");
-  return { index: toNumber(named.index), size: toNumber(named.length), sha256: Buffer.from(named.digest ?? []).toString("hex") };
-}
+/** A retry policy whose deadline moves with each chunk. */
+class Transfer {
+  readonly signals: Signals;
+  deadline = 0;
+  readonly #timeout: number;
+  #mismatches = 0;
 
-/** When something last moved, and how long nothing may. */
-class Patience {
-  #end = 0;
-  readonly span: number;
-
-  constructor(span: number, size = 0) {
-    this.span = span + size / SLOWEST;
-    this.note();
+  constructor(channel: Channel, { timeout = STALL_TIMEOUT, signal }: RequestOptions, size = 0) {
+    this.signals = [signal, channel.context.closed];
+    this.#timeout = timeout + size / MIN_RATE;
+    this.extend();
   }
 
-  note(): void {
-    this.#end = now() + this.span;
+  extend(): void {
+    this.deadline = now() + this.#timeout;
   }
 
-  get left(): number {
-    return this.#end - now();
-  }
+  readonly shouldRetry = (error: SynodError): boolean => {
+    if (error.reason === "MISMATCH") this.#mismatches += 1;
+    return isRetryable(error) && this.#mismatches <= MISMATCH_RETRIES;
+  };
 }
 
 /**
- * Checkpoints: the application's state at an index, kept by every member beside the log. The log is trimmed up to the newest
- * one and never past it. A transfer that is cut goes on where it broke off, until no byte has moved for its timeout (two
- * minutes by default).
+ * The application's state at an index, stored by every member. The log is never trimmed past the newest checkpoint. An
+ * interrupted transfer resumes; its `timeout` is the time without progress after which it fails, two minutes by default.
  */
 export class Checkpoints {
   readonly #channel: Channel;
-  readonly #seen: Seen;
 
   /** @internal */
-  constructor(channel: Channel, seen: Seen) {
-    [this.#channel, this.#seen] = [channel, seen];
+  constructor(channel: Channel) {
+    this.#channel = channel;
   }
 
   /**
-   * Saves a state that has every entry up to `index` in it. It resolves when a quorum of members has the state on disk and the
-   * log names it. Saving the same state again does no harm. Fails with `SUPERSEDED` if there is a newer checkpoint.
+   * Saves a copy of a state that includes every entry up to `index`. Resolves when a quorum has it on disk and the log lists it.
+   * It is idempotent. Fails with `SUPERSEDED` if there is a newer checkpoint.
    */
-  async save(index: number, state: string | Uint8Array, options: CallOptions = {}): Promise<Checkpoint> {
-    const bytes = toBuffer(state);
-    const sha256 = createHash("sha256").update(bytes).digest("hex");
-    const wanted = { index: whole(index, "index"), size: bytes.length, sha256 };
-    const patience = new Patience(options.timeout ?? PATIENCE, bytes.length);
-    let mismatches = 0;
-    return this.#persist(
-      patience,
-      options.signal,
-      async () => {
-        const timeout = Math.min(TRY, patience.left);
-        const found = await this.#channel.call(
-          "Checkpoints/Resume",
-          { checkpoint: out(wanted) },
-          { timeout, signal: options.signal },
-        );
-        return this.#send(wanted, bytes, toNumber(found.bytes), patience, options.signal);
-      },
-      (error) => {
-        if (error.reason === "MISMATCH") mismatches += 1;
-        return mismatches > MISMATCHES;
-      },
-    );
-  }
-
-  /** Tries until it succeeds, cannot succeed, or nothing has moved for too long. */
-  async #persist<T>(
-    patience: Patience,
-    signal: AbortSignal | undefined,
-    attempt: () => Promise<T>,
-    isHopeless: (error: SynodError) => boolean = () => false,
-  ): Promise<T> {
-    for (let pause = FIRST_PAUSE; ; pause = Math.min(pause * 2, LONGEST_PAUSE)) {
-      try {
-        return await attempt();
-      } catch (thrown) {
-        signal?.throwIfAborted();
-        const error = thrown as SynodError;
-        const wait = error.retryAfter ?? pause;
-        if (!isResumable(error) || isHopeless(error) || wait >= patience.left) throw error;
-        await sleep(wait, signal);
-      }
-    }
-  }
-
-  /** One Save, of what the member lacks. */
-  #send(
-    wanted: Checkpoint,
-    bytes: Buffer,
-    offset: number,
-    patience: Patience,
-    signal: AbortSignal | undefined,
-  ): Promise<Checkpoint> {
-    return new Promise((resolve, reject) => {
-      const end = (error: unknown, answer?: wire.SaveCheckpointResponse): void => {
-        clearInterval(watch);
-        signal?.removeEventListener("abort", abort);
-        if (error) reject(error);
-        else resolve(of(answer?.checkpoint));
-      };
-      const call = this.#channel.send("Checkpoints/Save", end);
-      const abort = (): void => {
-        end(signal?.reason);
-        call.cancel();
-      };
-      const watch = setInterval(() => {
-        if (patience.left > 0) return;
-        end(local("STALLED", "nothing moved for too long: is a quorum of members up, with space on their disks?"));
-        call.cancel();
-      }, 1_000);
-      signal?.addEventListener("abort", abort, { once: true });
-      // The call's answer tells of what goes wrong.
-      call.on("error", () => undefined);
-      const { index, length, digest } = out(wanted);
-      call.write({ begin: { index: index ?? 0, length: length ?? 0, digest: digest ?? null, offset } });
-      const feed = (): void => {
-        while (offset < bytes.length) {
-          const chunk = bytes.subarray(offset, offset + CHUNK);
-          offset += chunk.length;
-          patience.note();
-          if (!call.write({ chunk })) return void call.once("drain", feed);
-        }
-        call.end({ finish: { length: length ?? 0, digest: digest ?? null } });
-      };
-      feed();
+  async save(index: number, state: string | Uint8Array, options?: RequestOptions): Promise<Checkpoint> {
+    validate.integer(index, "index");
+    const bytes = validate.bytes(state, "state");
+    const checked = validate.options(options, REQUEST_OPTIONS);
+    this.#channel.context.throwIfClosing();
+    const checkpoint = { index, length: bytes.length, digest: createHash("sha256").update(bytes).digest() };
+    const transfer = new Transfer(this.#channel, checked, bytes.length);
+    return retry(transfer, async (timeout) => {
+      const { response } = await this.#channel.unary("Checkpoints/Resume", { checkpoint }, timeout, checked.signal);
+      return this.#upload(checkpoint, bytes, toNumber(response.bytes), transfer);
     });
   }
 
-  /** The checkpoints that the log names, ascending by index. */
-  async list({ timeout = PATIENCE, signal, consistency }: FreshOptions = {}): Promise<Checkpoint[]> {
-    const request = { consistency: this.#seen.wire(consistency) };
-    const answer = await untilAnswered(timeout, signal, (left) =>
-      this.#channel.call("Checkpoints/List", request, { timeout: left, signal }),
-    );
-    return (answer.checkpoints ?? []).map(({ checkpoint }) => of(checkpoint));
+  /** Sends the state from `offset` on, in one Save request. */
+  async #upload(checkpoint: Required<wire.Checkpoint>, bytes: Buffer, offset: number, transfer: Transfer): Promise<Checkpoint> {
+    const finished = new Notifier();
+    let outcome: { error: SynodError | undefined; response: wire.SaveCheckpointResponse | undefined } | undefined;
+    const call = this.#channel.clientStream("Checkpoints/Save", (error, response) => {
+      outcome = { error, response };
+      finished.notify();
+    });
+    // The callback receives every error.
+    call.on("error", () => undefined);
+    const write = (): void => {
+      while (offset < bytes.length) {
+        const chunk = bytes.subarray(offset, offset + CHUNK_BYTES);
+        offset += chunk.length;
+        transfer.extend();
+        if (!call.write({ chunk })) return void call.once("drain", write);
+      }
+      call.end({ finish: { length: checkpoint.length, digest: checkpoint.digest } });
+    };
+    try {
+      call.write({ begin: { ...checkpoint, offset } });
+      write();
+      while (!outcome && now() < transfer.deadline) await finished.wait(transfer.signals, transfer.deadline - now());
+    } finally {
+      call.off("drain", write).cancel();
+    }
+    if (!outcome) throw localError("STALLED", "the transfer made no progress: is a quorum running, with free disk space?");
+    if (outcome.error) throw outcome.error;
+    return decodeCheckpoint(outcome.response?.checkpoint);
   }
 
-  /** The state at `index`, or the newest. Fails with `NO_CHECKPOINT` if there is none. */
-  async fetch(index?: number, options: FreshOptions = {}): Promise<Fetched> {
-    const { signal, consistency } = options;
-    const request = { index: index === undefined ? null : whole(index, "index"), consistency: this.#seen.wire(consistency) };
-    const patience = new Patience(options.timeout ?? PATIENCE);
-    const [checkpoint, chunks] = await this.#persist(patience, signal, () => this.#open(request, signal));
-    // A stream that no one reads ends soon; reading it later opens another one.
-    const unread = timer(UNREAD, () => chunks.cancel(), false);
-    const stream = (): AsyncGenerator<Buffer> => {
-      clearTimeout(unread);
-      return this.#chunks(checkpoint, chunks, options);
+  /** Returns the checkpoints that the log lists, ordered by index. */
+  async list(options?: ConsistencyOptions): Promise<Checkpoint[]> {
+    const { consistency, ...rest } = validate.options(options, CONSISTENCY_OPTIONS);
+    const request = { consistency: this.#channel.context.encodeConsistency(consistency) };
+    const { checkpoints } = await this.#channel.request("Checkpoints/List", request, rest);
+    return (checkpoints ?? []).map(({ checkpoint }) => decodeCheckpoint(checkpoint));
+  }
+
+  /** Returns the checkpoint at `index`, by default the newest. Fails with `NO_CHECKPOINT` if there is none. */
+  async fetch(index?: number, options?: ConsistencyOptions): Promise<CheckpointDownload> {
+    const request = { index: index === undefined ? null : validate.integer(index, "index") };
+    const checked = validate.options(options, CONSISTENCY_OPTIONS);
+    this.#channel.context.throwIfClosing();
+    const transfer = new Transfer(this.#channel, checked);
+    const [checkpoint, opened] = await retry(transfer, () => this.#open(request, checked.consistency, transfer));
+    // The first reader takes over the stream, if it comes soon. Any other opens a new one.
+    let unread: ChunkStream | undefined = opened;
+    const takeStream = (): ChunkStream | undefined => {
+      const stream = unread;
+      unread = undefined;
+      clearTimeout(expiry);
+      removeListener();
+      return stream;
     };
+    const expiry = timer(UNREAD_TIMEOUT, () => takeStream()?.cancel());
+    const removeListener = onAbort(transfer.signals, () => takeStream()?.cancel());
+    const chunks = (): AsyncGenerator<Buffer> => this.#download(checkpoint, takeStream, checked);
     return {
       ...checkpoint,
-      [Symbol.asyncIterator]: stream,
+      [Symbol.asyncIterator]: chunks,
       bytes: async () => {
         const parts: Buffer[] = [];
-        for await (const part of stream()) parts.push(part);
+        for await (const part of chunks()) parts.push(part);
         return Buffer.concat(parts);
       },
     };
@@ -204,57 +173,55 @@ export class Checkpoints {
 
   async #open(
     request: wire.FetchCheckpointRequest,
-    signal: AbortSignal | undefined,
-  ): Promise<[Checkpoint, Incoming<wire.FetchCheckpointResponse>]> {
-    const chunks = this.#channel.listen("Checkpoints/Fetch", request);
+    consistency: Consistency | undefined,
+    transfer: Transfer,
+  ): Promise<[Checkpoint, ChunkStream]> {
+    const encoded = this.#channel.context.encodeConsistency(consistency);
+    const stream = this.#channel.serverStream("Checkpoints/Fetch", { ...request, consistency: encoded });
     try {
-      return [of((await chunks.next(signal))?.checkpoint), chunks];
+      return [decodeCheckpoint((await stream.next(transfer.signals, transfer.deadline - now()))?.checkpoint), stream];
     } catch (error) {
-      chunks.cancel();
+      stream.cancel();
       throw error;
     }
   }
 
-  /** The state's bytes; the last ones come only if the whole has the SHA-256 that the log names. */
-  async *#chunks(
-    wanted: Checkpoint,
-    first: Incoming<wire.FetchCheckpointResponse>,
-    options: FreshOptions,
+  /** The chunks of a state. The last one is delivered only if the whole has the SHA-256 that the log lists. */
+  async *#download(
+    { index, size, sha256 }: Checkpoint,
+    takeStream: () => ChunkStream | undefined,
+    options: ConsistencyOptions,
   ): AsyncGenerator<Buffer> {
-    const { signal, timeout = PATIENCE, consistency } = options;
-    const patience = new Patience(timeout, wanted.size);
+    const transfer = new Transfer(this.#channel, options, size);
     const hash = createHash("sha256");
-    let chunks: Incoming<wire.FetchCheckpointResponse> | undefined = first;
+    let stream = takeStream();
     let offset = 0;
-    const next = async (): Promise<Buffer> => {
+    const nextChunk = async (): Promise<Buffer> => {
       try {
-        if (!chunks) {
-          const digest = Buffer.from(wanted.sha256, "hex");
-          const request = { index: wanted.index, digest, offset, consistency: this.#seen.wire(consistency) };
-          [, chunks] = await this.#open(request, signal);
-        }
-        const chunk = (await chunks.next(signal))?.chunk;
-        if (!chunk?.length) throw local("TRANSPORT", "the stream ended before the state", undefined, Code.UNAVAILABLE);
+        stream ??= (await this.#open({ index, digest: Buffer.from(sha256, "hex"), offset }, options.consistency, transfer))[1];
+        const chunk = (await stream.next(transfer.signals, transfer.deadline - now()))?.chunk;
+        if (!chunk?.length) throw transportError("the stream ended before the state was complete");
         return chunk as Buffer;
       } catch (error) {
-        chunks?.cancel();
-        chunks = undefined;
+        stream?.cancel();
+        stream = undefined;
         throw error;
       }
     };
     try {
-      while (offset < wanted.size) {
-        const chunk = await this.#persist(patience, signal, next);
-        patience.note();
+      while (offset < size) {
+        // The time that the reader spends on a chunk does not count.
+        transfer.extend();
+        const chunk = await retry(transfer, nextChunk);
         hash.update(chunk);
         offset += chunk.length;
-        if (offset > wanted.size || (offset === wanted.size && hash.copy().digest("hex") !== wanted.sha256)) {
-          throw local("DAMAGED", "the bytes that came do not have the SHA-256 that the log names: fetch them again");
+        if (offset > size || (offset === size && hash.digest("hex") !== sha256)) {
+          throw localError("DAMAGED", "the received state does not have the SHA-256 that the log lists: fetch it again");
         }
         yield chunk;
       }
     } finally {
-      chunks?.cancel();
+      stream?.cancel();
     }
   }
 }

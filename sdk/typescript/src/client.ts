@@ -1,189 +1,241 @@
 /** The client of one member's socket. */
 import { Appender, type AppendOptions } from "./append/appender.js";
-import type { Appended } from "./append/job.js";
+import type { AppendResult } from "./append/job.js";
 import { Checkpoints } from "./checkpoints.js";
 import { Channel, type ConnectionEvent, socketPath } from "./connect.js";
 import { Consumers } from "./consumers.js";
-import type { Entry, NewEntry } from "./entry.js";
-import {
-  type CallOptions,
-  Following,
-  type FreshOptions,
-  type ReadOptions,
-  read,
-  Seen,
-  type Start,
-  type SubscribeOptions,
-  subscribe,
-  whole,
-} from "./read.js";
-import { PATIENCE, untilAnswered } from "./retry.js";
-import { type Leadership, watchRole } from "./role.js";
-import { field, toId, toNumber, wordOf } from "./wire/codec.js";
+import { CONSISTENCY_OPTIONS, type ConsistencyOptions, Context, REQUEST_OPTIONS, type RequestOptions } from "./context.js";
+import { type Entry, type NewEntry, validateEntries, validateEntry } from "./entry.js";
+import { messageOf, noClusterError, warn } from "./errors.js";
+import { type ReadOptions, read } from "./read.js";
+import { type RoleWatch, watchRole } from "./role.js";
+import { type Start, type SubscribeOptions, type Subscription, subscribe } from "./subscription.js";
+import * as validate from "./validate.js";
+import { enumName, field, toId, toNumber } from "./wire/codec.js";
 
-/** How to connect. */
+const DEFAULT_TIMEOUT = 30_000;
+
+/** The options of a client. */
 export interface ClientOptions {
-  /** The path of a member's socket; by default what `SYNOD_SOCKET` says, which the operator sets. */
+  /** The path or `unix://` address of a member's socket; by default `SYNOD_SOCKET`, which the operator sets. */
   socket?: string | undefined;
-  /** Milliseconds that calls other than appends are tried, all tries together; 30 s by default. */
+  /** The default timeout of every request, in milliseconds; 30,000 by default. */
   timeout?: number | undefined;
+  /** A stored result of `logId()`. By default the client binds to the log of its first response. */
+  logId?: string | undefined;
 }
 
-/** Where the log begins and ends, at the member that was asked. */
+function validateLogId(value: unknown, name: string): string {
+  const logId = validate.string(value, name);
+  if (!/^[!-~]{1,256}$/.test(logId))
+    throw new RangeError(`${name} must be a value that logId() returned: printable ASCII, not empty`);
+  return logId;
+}
+
+const CLIENT_OPTIONS = { socket: socketPath, timeout: validate.positiveDuration, logId: validateLogId };
+
+function socketFromEnvironment(): string {
+  const path = process.env["SYNOD_SOCKET"];
+  if (path !== undefined) return socketPath(path, "SYNOD_SOCKET");
+  throw new TypeError("SYNOD_SOCKET is not set: in a pod the operator sets it; elsewhere pass the option socket");
+}
+
+/** The range of the log at the client's member. */
 export interface Bounds {
-  /** The first index that can be read; one more than `lastIndex` if there is none. */
+  /** The first index that can be read; `lastIndex + 1` if there is none. */
   firstIndex: number;
   /** The last index; 0 if the log is empty. */
   lastIndex: number;
 }
 
-/** What a member knows of itself and its cluster. */
+/** What a member knows about itself and its cluster. */
 export interface Status {
   /** Its id, as `synod` commands print it. */
   member: string;
-  /** Its name: the pod's. */
+  /** The name of its pod. */
   name: string;
-  /** Whether it takes part: only an `ACTIVE` one does. */
-  state: "UNSPECIFIED" | "UNINITIALIZED" | "JOINING" | "RECOVERING" | "ACTIVE" | "FENCED" | "REMOVED" | "HALTED";
-  /** What it does. */
-  role: "UNSPECIFIED" | "NONE" | "LEARNER" | "FOLLOWER" | "CANDIDATE" | "LEADER";
+  /** Only an `active` member serves requests. */
+  state: "unspecified" | "uninitialized" | "joining" | "recovering" | "active" | "fenced" | "removed" | "halted";
+  role: "unspecified" | "none" | "learner" | "follower" | "candidate" | "leader";
   /** The id of the leader, if it is known. */
   leader: string | undefined;
   /** The newest leadership that it has applied. */
   fencingEpoch: number;
   /** The last index that it has applied. */
   lastIndex: number;
-  /** Whether it is ready to serve. */
+  /** Whether it is active and has caught up since its start. */
   ready: boolean;
-  /** The program's version. */
+  /** Why it is not ready; empty if it is. */
+  reason: string;
+  /** The version of its program. */
   version: string;
+  /** The id of the member's log, which may differ from the client's; undefined if it belongs to no cluster. */
+  logId: string | undefined;
 }
 
 /**
- * A connection to one member's socket, to be shared by everything in a process. It connects with the first call, and again
- * when the connection breaks.
+ * A client of one member's socket, to be shared by a whole process. It connects at the first request, and reconnects.
+ *
+ * Arguments are validated and copied before a method returns. An invalid one is a TypeError or RangeError: methods that return
+ * a promise reject with it, the others throw it. A failed request is a SynodError.
  */
 export class Client implements AsyncDisposable {
-  readonly #calls: Channel;
-  readonly #appends: Channel;
-  readonly #states: Channel;
-  readonly #appender: Appender;
-  readonly #seen = new Seen();
-  readonly #patience: number;
-  readonly #listeners = new Set<(event: ConnectionEvent) => void>();
-  #closed: Promise<void> | undefined;
   /** Durable named positions that hold back trimming. */
   readonly consumers: Consumers;
-  /** The application's state at an index, in and out. */
+  /** Saved states of the application. */
   readonly checkpoints: Checkpoints;
+  readonly #context: Context;
+  readonly #requests: Channel;
+  readonly #channels: Channel[] = [];
+  readonly #appender: Appender;
+  readonly #listeners = new Set<(event: ConnectionEvent) => unknown>();
+  #closing: Promise<void> | undefined;
 
-  constructor({ socket = process.env["SYNOD_SOCKET"], timeout = PATIENCE }: ClientOptions = {}) {
-    const path = socketPath(socket);
-    const tell = (event: ConnectionEvent): void => {
-      for (const listener of this.#listeners) listener(event);
-    };
-    // Appends and states have their own connections, so that no reader can hold them up.
-    [this.#calls, this.#appends, this.#states] = [new Channel(path, tell), new Channel(path, tell), new Channel(path, tell)];
-    this.#patience = timeout;
-    this.#appender = new Appender(this.#appends, this.#seen);
-    this.consumers = new Consumers(this.#calls, this.#seen, timeout);
-    this.checkpoints = new Checkpoints(this.#states, this.#seen);
+  constructor(options?: ClientOptions) {
+    const { socket = socketFromEnvironment(), timeout = DEFAULT_TIMEOUT, logId } = validate.options(options, CLIENT_OPTIONS);
+    this.#context = new Context(timeout, logId);
+    // Appends and checkpoints have their own connections, so that readers cannot delay them.
+    this.#requests = this.#addChannel(socket);
+    this.#appender = new Appender(this.#addChannel(socket));
+    this.checkpoints = new Checkpoints(this.#addChannel(socket));
+    this.consumers = new Consumers(this.#requests);
+  }
+
+  #addChannel(socket: string): Channel {
+    const channel = new Channel(socket, this.#context, (event) => this.#emit(event));
+    this.#channels.push(channel);
+    return channel;
+  }
+
+  /** Calls the listeners outside of the gRPC library's callback, so that they can neither re-enter nor break it. */
+  #emit(event: ConnectionEvent): void {
+    for (const listener of this.#listeners) {
+      Promise.resolve(event)
+        .then(listener)
+        .catch((error: unknown) => warn(`a connection listener failed: ${messageOf(error)}`));
+    }
+  }
+
+  /** The default timeout of every request, in milliseconds. */
+  get timeout(): number {
+    return this.#context.timeout;
   }
 
   /**
-   * Appends an entry exactly once. It tries again until the timeout (10 s by default), whatever happens in between: another
-   * leader, a broken connection, a restart of the member. All appends of a client without a key are in the log in the order in
-   * which they were called, also if no call waits for the one before.
+   * Appends an entry exactly once. It retries until the timeout, across a change of the leader, a broken connection or a restart
+   * of the member. A client's appends without a key enter the log in the order of the calls, also if they are not awaited.
    *
-   * It fails with an UnexpectedIndexError or a NotAppendedError if nothing was appended, and with an UnknownOutcomeError if
-   * that is unknown.
+   * Fails with UnexpectedIndexError or NotAppendedError if nothing was appended, and with OutcomeUnknownError if that is
+   * unknown. A cancelled append may have been appended.
    */
-  append(entry: NewEntry, options: AppendOptions = {}): Promise<Appended> {
-    return this.#appender.append([entry], options);
+  async append(entry: NewEntry, options?: AppendOptions): Promise<AppendResult> {
+    return this.#appender.append([validateEntry(entry, "entry")], options);
   }
 
-  /** Appends entries at consecutive indexes, all or none: at most 4,096 entries and 1 MiB. */
-  appendMany(entries: readonly NewEntry[], options: AppendOptions = {}): Promise<Appended> {
-    return this.#appender.append(entries, options);
-  }
-
-  /** Entries from index `from` on, up to the limit or the end of the log. */
-  read(from = 1, options: ReadOptions = {}): AsyncGenerator<Entry, void, undefined> {
-    whole(from, "from", options.reverse ? 0 : 1);
-    if (options.limit !== undefined) whole(options.limit, "limit");
-    return read(this.#calls, this.#seen, options.timeout ?? this.#patience, from, options);
+  /** Appends entries at consecutive indexes, all or none: at most 4,096 entries and 1 MiB. Fails as `append` does. */
+  async appendMany(entries: readonly NewEntry[], options?: AppendOptions): Promise<AppendResult> {
+    return this.#appender.append(validateEntries(entries, "entries"), options);
   }
 
   /**
-   * Entries from `start` on, then live. After a break it goes on after the last entry that it gave: it never skips and never
-   * repeats one. It fails only if trying again cannot help.
+   * The entries from index `from` to the end of the log. By default it starts at the first retained entry; with `reverse`, by
+   * default or from 0, at the last one. The first request is sent when the result is iterated.
    */
-  subscribe(start: Start = 1, options: SubscribeOptions = {}): AsyncGenerator<Entry, void, undefined> {
-    return subscribe(this.#following(start, options));
+  read(from?: number, options?: ReadOptions): AsyncGenerator<Entry, void, undefined> {
+    return read(this.#requests, from, options);
   }
 
-  #following(start: Start, options: SubscribeOptions): Following {
-    if (typeof start === "number") whole(start, "start", 1);
-    if (typeof options.end === "number") whole(options.end, "end", 1);
-    return new Following(this.#calls, this.#seen, start, options);
+  /**
+   * Subscribes to the entries from `start` on, including future ones. Resolves when the member has accepted the subscription; its
+   * start and end are then fixed. It reconnects by itself, and never skips or repeats an entry.
+   */
+  subscribe(start: Start = "first", options?: SubscribeOptions): Promise<Subscription> {
+    return subscribe(this.#requests, start, options);
   }
 
-  /** Where the log begins and ends. */
-  async bounds({ timeout = this.#patience, signal, consistency }: FreshOptions = {}): Promise<Bounds> {
-    const request = { consistency: this.#seen.wire(consistency) };
-    const answer = await untilAnswered(timeout, signal, (left) =>
-      this.#calls.call("Log/Tail", request, { timeout: left, signal }),
+  /** The range of the log. */
+  async bounds(options?: ConsistencyOptions): Promise<Bounds> {
+    const { consistency, ...rest } = validate.options(options, CONSISTENCY_OPTIONS);
+    const response = await this.#requests.request(
+      "Log/Tail",
+      { consistency: this.#context.encodeConsistency(consistency) },
+      rest,
     );
-    const lastIndex = toNumber(answer.lastIndex);
-    this.#seen.note(lastIndex);
-    return { firstIndex: toNumber(answer.firstIndex), lastIndex };
+    const lastIndex = toNumber(response.lastIndex);
+    this.#context.observeIndex(lastIndex);
+    return { firstIndex: toNumber(response.firstIndex), lastIndex };
   }
 
   /** The last index; 0 if the log is empty. */
-  async tail(options?: FreshOptions): Promise<number> {
+  async tail(options?: ConsistencyOptions): Promise<number> {
     return (await this.bounds(options)).lastIndex;
   }
 
-  /** From now on this client's `sequential` reads show at least `index`: for an index that came from another process. */
+  /** Makes this client's `sequential` reads include at least `index`: for an index of this log from another process. */
   notBefore(index: number): void {
-    this.#seen.note(whole(index, "index"));
+    this.#context.observeIndex(validate.integer(index, "index"));
   }
 
-  /** What the member knows of itself and its cluster. It answers in every state. */
-  async status({ timeout = this.#patience, signal }: CallOptions = {}): Promise<Status> {
-    const answer = await untilAnswered(timeout, signal, (left) =>
-      this.#calls.call("Cluster/Status", {}, { timeout: left, signal }),
+  /**
+   * The id of the log to which the client is bound; an unbound client asks the member. Store it with any index that you keep
+   * outside the log, and pass it to the next client: after a restore, that client's requests fail with `OTHER_LOG`.
+   */
+  async logId(options?: RequestOptions): Promise<string> {
+    const checked = validate.options(options, REQUEST_OPTIONS);
+    return this.#requests.withRetries(checked, async (timeout) => {
+      if (this.#context.logId === undefined) await this.#requests.unary("Cluster/Status", {}, timeout, checked.signal);
+      if (this.#context.logId === undefined) throw noClusterError();
+      return this.#context.logId;
+    });
+  }
+
+  /** What the member knows about itself and its cluster. It responds in every state, and whichever log it has. */
+  async status(options?: RequestOptions): Promise<Status> {
+    const checked = validate.options(options, REQUEST_OPTIONS);
+    const { response, logId } = await this.#requests.withRetries(checked, (timeout) =>
+      this.#requests.unary("Cluster/Status", {}, timeout, checked.signal),
     );
     return {
-      member: toId(answer.member ?? 0),
-      name: answer.name ?? "",
-      state: wordOf("MemberState", "MEMBER_STATE_", answer.state) as Status["state"],
-      role: wordOf("Role", "ROLE_", answer.role) as Status["role"],
-      leader: toId(field(answer, "leader")),
-      fencingEpoch: toNumber(answer.fencingEpoch),
-      lastIndex: toNumber(answer.lastIndex),
-      ready: answer.ready ?? false,
-      version: answer.version ?? "",
+      member: toId(response.member ?? 0),
+      name: response.name ?? "",
+      state: enumName("MemberState", "MEMBER_STATE_", response.state).toLowerCase() as Status["state"],
+      role: enumName("Role", "ROLE_", response.role).toLowerCase() as Status["role"],
+      leader: toId(field(response, "leader")),
+      fencingEpoch: toNumber(response.fencingEpoch),
+      lastIndex: toNumber(response.lastIndex),
+      ready: response.ready ?? false,
+      reason: response.reason ?? "",
+      version: response.version ?? "",
+      logId,
     };
   }
 
-  /** Whether the member leads, now and whenever that changes: for work that only one replica should do. */
-  watchRole({ signal }: Pick<CallOptions, "signal"> = {}): AsyncGenerator<Leadership, never, undefined> {
-    return watchRole(this.#calls, signal);
+  /** Watches whether the member leads, for work that only one replica should do. The signal ends the watch with its reason. */
+  watchRole(options?: Pick<RequestOptions, "signal">): RoleWatch {
+    return watchRole(this.#requests, options);
   }
 
-  /** Tells what becomes of the connections to the member, for a log line or a probe. Gives a function that ends it. */
-  onConnection(listener: (event: ConnectionEvent) => void): () => void {
+  /**
+   * Calls `listener` when a connection to the member changes. It may call the client; if it throws or rejects, the process
+   * emits a warning. Returns a function that removes the listener.
+   */
+  onConnection(listener: (event: ConnectionEvent) => unknown): () => void {
+    if (typeof listener !== "function") throw validate.wrongType("listener", "a function", listener);
     this.#listeners.add(listener);
     return () => void this.#listeners.delete(listener);
   }
 
-  /** Waits until everything that was appended is answered, at most for the client's timeout; then closes the connections. */
+  /**
+   * Waits for the appends in flight, at most for the client's timeout, and closes the connections. Whatever still waits, and every
+   * later request, fails with `CLOSED`.
+   */
   close(): Promise<void> {
-    this.#closed ??= this.#appender.close(this.#patience).then(() => {
-      for (const channel of [this.#calls, this.#appends, this.#states]) channel.close();
-    });
-    return this.#closed;
+    this.#closing ??= this.#context
+      .close(() => this.#appender.close())
+      .then(() => {
+        for (const channel of this.#channels) channel.close();
+      });
+    return this.#closing;
   }
 
   [Symbol.asyncDispose](): Promise<void> {

@@ -1,28 +1,30 @@
-/** gRPC over a Unix socket. */
+/** gRPC over a Unix socket. Every request but Status carries the client's log id. */
 import { resolve } from "node:path";
 import type { ClientDuplexStream, ClientReadableStream, ClientWritableStream, ServiceError } from "@grpc/grpc-js";
-import { status as Code, connectivityState, credentials, Client as Grpc, Metadata } from "@grpc/grpc-js";
-import { fromStatus, local, type SynodError } from "./errors.js";
-import { SILENCE, TRY, timer } from "./retry.js";
+import { connectivityState, credentials, Client as Grpc, Metadata } from "@grpc/grpc-js";
+import type { Context, LogCheck, RequestOptions } from "./context.js";
+import { deadlineError, fromStatus, type SynodError, transportError } from "./errors.js";
+import { ATTEMPT_TIMEOUT, retry } from "./retry.js";
+import * as validate from "./validate.js";
+import { Notifier, now, onAbort, type Signals, throwIfAborted } from "./wait.js";
 import { type Method, method, type Request, type Response } from "./wire/codec.js";
 
-/** Why a call fails whose client is closed. */
-export const CLOSED = "the client is closed";
+const LOG_ID_HEADER = "synod-log";
+/** The kernel's limit on the path of a socket, in bytes. */
+const MAX_PATH_BYTES = 107;
+/** Messages of a stream that are buffered for its reader; flow control then stops the member. */
+const BUFFERED_MESSAGES = 4;
+/** A member sends a heartbeat on a stream every 10 s, so a stream that is silent for this long is broken. */
+const SILENCE_TIMEOUT = 30_000;
 
-/** The kernel's bound on a socket's path, in bytes. */
-const PATH_BYTES = 107;
-/** Messages of a stream that wait for their reader here; then the member waits. */
-const KEPT_MESSAGES = 4;
-
-const OPTIONS = {
-  // Each of a client's connections is its own, so that no stream holds up another.
+const GRPC_OPTIONS = {
+  // Channels do not share a connection, so that the streams of one cannot delay another.
   "grpc.use_local_subchannel_pool": 1,
   "grpc.enable_http_proxy": 0,
   "grpc.enable_retries": 0,
   "grpc.service_config_disable_resolution": 1,
   "grpc.initial_reconnect_backoff_ms": 20,
   "grpc.max_reconnect_backoff_ms": 500,
-  // A connection with calls under way on which nothing came for so long is asked whether the member is there.
   "grpc.keepalive_time_ms": 10_000,
   "grpc.keepalive_timeout_ms": 5_000,
   "grpc.max_receive_message_length": 8 << 20,
@@ -30,188 +32,192 @@ const OPTIONS = {
 };
 
 /**
- * What became of a connection to the member. A client has up to three, each made with the first call that needs it: for
- * appends, for checkpoints, and for all other calls.
+ * A change of a connection to the member. A client has up to three, each opened by the first request that needs it: for
+ * appends, for checkpoints, and for all other requests.
  */
 export type ConnectionEvent = "connected" | "lost" | "unreachable";
 
-/** The path of a member's socket, if a socket can have it. */
-export function socketPath(path: string | undefined): string {
-  if (path === undefined) {
-    throw new TypeError("SYNOD_SOCKET is not set: in a pod the operator sets it; elsewhere give a member's socket");
-  }
+/** Validates the path or `unix://` address of a socket, and returns its absolute path. */
+export function socketPath(value: unknown, name: string): string {
+  const given = validate.string(value, name).replace(/^unix:(\/\/)?/, "");
+  if (given === "" || given.includes("\0")) throw new RangeError(`${name} must be the path of a member's socket`);
+  const path = resolve(given);
   const bytes = Buffer.byteLength(path);
-  if (bytes === 0 || bytes > PATH_BYTES) {
-    throw new RangeError(`${path} is ${bytes} bytes long: a socket's path has between 1 and ${PATH_BYTES} bytes`);
+  if (bytes > MAX_PATH_BYTES) {
+    throw new RangeError(`${name} must have at most ${MAX_PATH_BYTES} bytes, but ${path} has ${bytes}`);
   }
-  return resolve(path);
+  return path;
 }
 
-/** How a single try of a call is made. */
-export interface Try {
-  timeout: number;
-  signal?: AbortSignal | undefined;
+/** The log id in the headers of a response; undefined if the member belongs to no cluster. */
+export function logIdOf(headers: Metadata | undefined): string | undefined {
+  return headers?.get(LOG_ID_HEADER)[0]?.toString();
 }
 
-/** One connection, which is made with the first call, and again when it breaks. */
+/** The error of a request that failed with this status. A response without a message has its headers there. */
+export function toError(status: ServiceError, check: LogCheck): SynodError {
+  return check(logIdOf(status.metadata)) ?? fromStatus(status);
+}
+
+/** A response, and the log that it came from. */
+interface Reply<M extends Method> {
+  response: Response<M>;
+  logId: string | undefined;
+}
+
+/** One connection, which is opened by the first request, and again after it breaks. */
 export class Channel {
+  readonly context: Context;
   readonly #grpc: Grpc;
-  readonly #streams = new Set<Incoming<unknown>>();
-  #isClosed = false;
 
-  constructor(path: string, tell: (event: ConnectionEvent) => void) {
-    this.#grpc = new Grpc(`unix:${path}`, credentials.createInsecure(), OPTIONS);
-    this.#watch(tell);
+  constructor(path: string, context: Context, emit: (event: ConnectionEvent) => void) {
+    this.context = context;
+    this.#grpc = new Grpc(`unix:${path}`, credentials.createInsecure(), GRPC_OPTIONS);
+    this.#watch(connectivityState.IDLE, emit);
   }
 
-  #watch(tell: (event: ConnectionEvent) => void): void {
-    const channel = this.#grpc.getChannel();
+  #watch(previous: connectivityState, emit: (event: ConnectionEvent) => void): void {
     const { READY, TRANSIENT_FAILURE, SHUTDOWN } = connectivityState;
-    const look = (before: connectivityState): void => {
-      const state = channel.getConnectivityState(false);
-      if (before === READY && state !== READY) tell("lost");
-      if (state === READY && before !== READY) tell("connected");
-      if (state === TRANSIENT_FAILURE && before !== TRANSIENT_FAILURE) tell("unreachable");
-      if (state !== SHUTDOWN) channel.watchConnectivityState(state, Infinity, () => look(state));
-    };
-    look(connectivityState.IDLE);
+    const channel = this.#grpc.getChannel();
+    const state = channel.getConnectivityState(false);
+    if (state === SHUTDOWN || this.context.closed.aborted) return;
+    if (previous === READY && state !== READY) emit("lost");
+    if (state === READY && previous !== READY) emit("connected");
+    if (state === TRANSIENT_FAILURE && previous !== TRANSIENT_FAILURE) emit("unreachable");
+    channel.watchConnectivityState(state, Infinity, () => this.#watch(state, emit));
   }
 
-  /** The connection, unless the client is closed. */
-  #open(): Grpc {
-    if (this.#isClosed) throw local("TRANSPORT", CLOSED, undefined, Code.FAILED_PRECONDITION);
-    return this.#grpc;
+  /** The headers of a new request. Throws if the client is closed. */
+  #headers(name: Method): Metadata {
+    const { closed, logId } = this.context;
+    closed.throwIfAborted();
+    const headers = new Metadata();
+    if (logId !== undefined && name !== "Cluster/Status") headers.set(LOG_ID_HEADER, logId);
+    return headers;
   }
 
-  /** One try of a call with one answer. */
-  call<M extends Method>(name: M, request: Request<M>, { timeout, signal }: Try): Promise<Response<M>> {
+  /** Runs `attempt` under the retry policy of a new request of the application. */
+  async withRetries<T>({ timeout, signal }: RequestOptions, attempt: (timeout: number) => Promise<T>): Promise<T> {
+    this.context.throwIfClosing();
+    return retry({ deadline: now() + (timeout ?? this.context.timeout), signals: [signal, this.context.closed] }, attempt);
+  }
+
+  /** Sends an idempotent unary request, with retries. */
+  async request<M extends Method>(name: M, request: Request<M>, options: RequestOptions): Promise<Response<M>> {
+    return (await this.withRetries(options, (timeout) => this.unary(name, request, timeout, options.signal))).response;
+  }
+
+  /** Sends a unary request once. */
+  unary<M extends Method>(name: M, request: Request<M>, timeout: number, signal?: AbortSignal): Promise<Reply<M>> {
     return new Promise((resolve, reject) => {
-      if (signal?.aborted) return reject(signal.reason);
+      signal?.throwIfAborted();
       const { path, serialize, deserialize } = method(name);
-      const deadline = Date.now() + Math.max(1, timeout);
-      const abort = (): void => call.cancel();
-      const done = (error: ServiceError | null, answer?: Response<M>): void => {
-        signal?.removeEventListener("abort", abort);
-        if (signal?.aborted) reject(signal.reason);
-        else if (error) reject(fromStatus(error));
-        else if (answer === undefined) reject(local("INTERNAL", "the member gave no answer"));
-        else resolve(answer);
+      const check = this.context.logCheck();
+      let logId: string | undefined;
+      const done = (status: ServiceError | null, response?: Response<M>): void => {
+        removeListener();
+        const otherLog = check(logId);
+        if (otherLog && name !== "Cluster/Status") reject(otherLog);
+        else if (status) reject(toError(status, check));
+        else resolve({ response: response as Response<M>, logId });
       };
-      const call = this.#open().makeUnaryRequest(path, serialize, deserialize, request, { deadline }, done);
-      signal?.addEventListener("abort", abort, { once: true });
+      const deadline = Date.now() + Math.max(1, timeout);
+      const call = this.#grpc.makeUnaryRequest(path, serialize, deserialize, request, this.#headers(name), { deadline }, done);
+      call.on("metadata", (headers: Metadata) => {
+        logId = logIdOf(headers);
+      });
+      const removeListener = onAbort([signal, this.context.closed], (reason) => {
+        reject(reason);
+        call.cancel();
+      });
     });
   }
 
-  /** A call whose answer is a stream. */
-  listen<M extends Method>(name: M, request: Request<M>, headers: Record<string, string> = {}): Incoming<Response<M>> {
+  serverStream<M extends Method>(name: M, request: Request<M>): ResponseStream<Response<M>> {
     const { path, serialize, deserialize } = method(name);
-    const metadata = new Metadata();
-    for (const [header, value] of Object.entries(headers)) metadata.set(header, value);
-    const call = this.#open().makeServerStreamRequest(path, serialize, deserialize, request, metadata);
-    const stream: Incoming<Response<M>> = new Incoming(call);
-    this.#streams.add(stream);
-    call.on("status", () => this.#streams.delete(stream));
-    return stream;
+    const call = this.#grpc.makeServerStreamRequest(path, serialize, deserialize, request, this.#headers(name));
+    return new ResponseStream(this.#cancelOnClose(call), this.context.logCheck());
   }
 
-  /** A call whose request is a stream. */
-  send<M extends Method>(
+  /** Only for a client that is bound already, so that the member checks the log id. */
+  clientStream<M extends Method>(
     name: M,
-    done: (error: SynodError | undefined, answer?: Response<M>) => void,
+    done: (error: SynodError | undefined, response?: Response<M>) => void,
   ): ClientWritableStream<Request<M>> {
     const { path, serialize, deserialize } = method(name);
-    return this.#open().makeClientStreamRequest(
-      path,
-      serialize,
-      deserialize,
-      (error: ServiceError | null, answer?: Response<M>) => {
-        done(error ? fromStatus(error) : undefined, answer);
-      },
-    );
+    const callback = (status: ServiceError | null, response?: Response<M>): void =>
+      done(status ? fromStatus(status) : undefined, response);
+    return this.#cancelOnClose(this.#grpc.makeClientStreamRequest(path, serialize, deserialize, this.#headers(name), callback));
   }
 
-  /** A call with two streams. */
-  converse<M extends Method>(name: M): ClientDuplexStream<Request<M>, Response<M>> {
+  /** The caller applies `context.logCheck()` to the response. */
+  duplexStream<M extends Method>(name: M): ClientDuplexStream<Request<M>, Response<M>> {
     const { path, serialize, deserialize } = method(name);
-    return this.#open().makeBidiStreamRequest(path, serialize, deserialize);
+    return this.#cancelOnClose(this.#grpc.makeBidiStreamRequest(path, serialize, deserialize, this.#headers(name)));
   }
 
-  /** Ends every stream and the connection. */
+  #cancelOnClose<C extends NodeJS.EventEmitter & { cancel(): void }>(call: C): C {
+    const removeListener = onAbort([this.context.closed], () => call.cancel());
+    return call.once("status", removeListener);
+  }
+
   close(): void {
-    this.#isClosed = true;
-    for (const stream of this.#streams) stream.cancel();
     this.#grpc.close();
   }
 }
 
-/** The messages of a stream, one after the other. Its member waits while no one takes them. */
-export class Incoming<T> {
+/** The messages of a server stream, with flow control. */
+export class ResponseStream<T> {
   readonly #call: ClientReadableStream<T>;
-  readonly #messages: T[] = [];
-  #headers: Metadata | undefined;
-  #failed: SynodError | undefined;
-  #ended = false;
-  #wake = (): void => {};
+  readonly #changed = new Notifier();
+  #messages: T[] = [];
+  #hasHeaders = false;
+  #error: SynodError | undefined;
+  #isEnded = false;
 
-  constructor(call: ClientReadableStream<T>) {
+  constructor(call: ClientReadableStream<T>, check: LogCheck) {
     this.#call = call;
     call.on("metadata", (headers: Metadata) => {
-      this.#headers = headers;
+      this.#hasHeaders = true;
+      const otherLog = check(logIdOf(headers));
+      if (otherLog) this.cancel(otherLog);
     });
     call.on("data", (message: T) => {
-      this.#messages.push(message);
-      if (this.#messages.length >= KEPT_MESSAGES) call.pause();
-      this.#wake();
+      if (this.#isEnded) return;
+      if (this.#messages.push(message) >= BUFFERED_MESSAGES) call.pause();
+      this.#changed.notify();
     });
-    call.on("error", (error: ServiceError) => {
-      this.#failed ??= fromStatus(error);
+    call.on("error", (status: ServiceError) => {
+      this.#error ??= toError(status, check);
     });
-    // It comes after the last message and the failure.
+    // Emitted after the last message and after the error.
     call.on("end", () => {
-      this.#ended = true;
-      this.#wake();
+      this.#isEnded = true;
+      this.#changed.notify();
     });
   }
 
-  /** A header of the answer, once something has come. */
-  header(name: string): string | undefined {
-    return this.#headers?.get(name)[0]?.toString();
-  }
-
-  /** The next message; none at the end. */
-  async next(signal?: AbortSignal): Promise<T | undefined> {
-    if (this.#messages.length === 0 && !this.#ended) {
+  /** The next message; undefined at the end. A timeout cancels the stream. */
+  async next(signals: Signals, timeout = Infinity): Promise<T | undefined> {
+    if (this.#messages.length === 0 && !this.#isEnded) {
       this.#call.resume();
-      await this.#news(signal);
+      const silence = this.#hasHeaders ? SILENCE_TIMEOUT : ATTEMPT_TIMEOUT;
+      if (!(await this.#changed.wait(signals, Math.min(timeout, silence)))) {
+        this.cancel(timeout <= silence ? deadlineError() : transportError("the member stopped sending on the stream"));
+      }
     }
-    signal?.throwIfAborted();
+    throwIfAborted(signals);
     const message = this.#messages.shift();
-    if (message === undefined && this.#failed) throw this.#failed;
+    if (message === undefined && this.#error) throw this.#error;
     return message;
   }
 
-  #news(signal: AbortSignal | undefined): Promise<void> {
-    return new Promise((resolve) => {
-      const silent = timer(this.#headers ? SILENCE : TRY, () => {
-        this.#failed = local("TRANSPORT", "the member says nothing on the stream", undefined, Code.UNAVAILABLE);
-        this.cancel();
-      });
-      this.#wake = () => {
-        clearTimeout(silent);
-        signal?.removeEventListener("abort", this.#wake);
-        this.#wake = () => {};
-        resolve();
-      };
-      signal?.addEventListener("abort", this.#wake, { once: true });
-      if (signal?.aborted) this.#wake();
-    });
-  }
-
-  /** Ends the stream. It is not complete then: whoever still reads it is told. */
-  cancel(): void {
-    if (!this.#ended) this.#failed ??= local("TRANSPORT", "the stream was given up", undefined, Code.CANCELLED);
-    this.#ended = true;
+  /** Ends the stream and discards its buffered messages. */
+  cancel(error = transportError("the stream was cancelled")): void {
+    this.#error ??= error;
+    this.#messages = [];
+    this.#isEnded = true;
     this.#call.cancel();
-    this.#wake();
+    this.#changed.notify();
   }
 }

@@ -1,87 +1,91 @@
 /** Durable named positions. */
 import type { Channel } from "./connect.js";
-import { type CallOptions, type FreshOptions, type Seen, whole } from "./read.js";
-import { untilAnswered } from "./retry.js";
-import { fromMilliseconds, type Method, type Request, type Response, toMilliseconds, toNumber } from "./wire/codec.js";
-import type { Consumer as Wire } from "./wire/messages.js";
+import { CONSISTENCY_OPTIONS, type ConsistencyOptions, REQUEST_OPTIONS, type RequestOptions } from "./context.js";
+import * as validate from "./validate.js";
+import { fromMilliseconds, toMilliseconds, toNumber } from "./wire/codec.js";
+import type * as wire from "./wire/messages.js";
 
 /** A registered consumer. */
 export interface Consumer {
   name: string;
-  /** It has processed every entry up to this index; 0: none. */
+  /** The last index that it has processed; 0 for none. */
   index: number;
-  /** How many entries come after its position. */
+  /** The number of entries after its position. */
   lag: number;
-  /** After how many milliseconds of silence it is forgotten; undefined: never. */
+  /** Milliseconds of inactivity after which it is removed; undefined if it does not expire. */
   expiry: number | undefined;
 }
 
-/** How to register a consumer. */
-export interface RegisterOptions extends CallOptions {
-  /** It has processed every entry up to this. By default a new one begins where the log begins, and a registered one stays. */
+/** The options of `Consumers.register`. */
+export interface RegisterOptions extends RequestOptions {
+  /** The last processed index. By default a new consumer starts at the first retained entry, and an existing one stays. */
   index?: number | undefined;
-  /** Forget it after so many milliseconds of silence: 10 s or more, 0 for never. Needs format level 4. */
+  /** Milliseconds of inactivity after which it is removed: at least 10,000, or 0 for never. Needs format level 4. */
   expiry?: number | undefined;
 }
 
+const REGISTER_OPTIONS = { ...REQUEST_OPTIONS, index: validate.integer, expiry: validate.integer };
+
 /**
- * Durable named positions in the log, the same at every member. The log is never trimmed past the slowest consumer. A
- * position goes back only by `seek`, so all these calls may be repeated, and are until their timeout.
+ * Durable named positions in the log, the same at every member. The log is never trimmed past the slowest consumer. All
+ * requests are idempotent, and are retried until their timeout.
  */
 export class Consumers {
   readonly #channel: Channel;
-  readonly #seen: Seen;
-  readonly #patience: number;
 
   /** @internal */
-  constructor(channel: Channel, seen: Seen, patience: number) {
-    [this.#channel, this.#seen, this.#patience] = [channel, seen, patience];
+  constructor(channel: Channel) {
+    this.#channel = channel;
   }
 
-  #call<M extends Method>(
-    name: M,
-    request: Request<M>,
-    { timeout = this.#patience, signal }: CallOptions = {},
-  ): Promise<Response<M>> {
-    return untilAnswered(timeout, signal, (left) => this.#channel.call(name, request, { timeout: left, signal }));
+  /** Registers a consumer, or moves an existing one forward to `index`. Returns its position: continue after it. */
+  async register(name: string, options?: RegisterOptions): Promise<{ index: number; created: boolean }> {
+    const { index = null, expiry, ...rest } = validate.options(options, REGISTER_OPTIONS);
+    const request = {
+      name: validate.string(name, "name"),
+      index,
+      expiry: expiry === undefined ? null : fromMilliseconds(expiry),
+    };
+    const response = await this.#channel.request("Consumers/Register", request, rest);
+    return { index: toNumber(response.index), created: response.created ?? false };
   }
 
-  /** Registers a consumer; one that is registered stays where it is, or moves on to `index`. Read on after the index that it gives. */
-  async register(name: string, options: RegisterOptions = {}): Promise<{ index: number; created: boolean }> {
-    const index = options.index === undefined ? null : whole(options.index, "index");
-    const expiry = options.expiry === undefined ? null : fromMilliseconds(whole(options.expiry, "expiry"));
-    const answer = await this.#call("Consumers/Register", { name, index, expiry }, options);
-    return { index: toNumber(answer.index), created: answer.created ?? false };
+  /** Records that the consumer has processed every entry up to `index`. Returns its position, which may be higher. */
+  advance(name: string, index: number, options?: RequestOptions): Promise<number> {
+    return this.#move("Consumers/Advance", name, index, options);
   }
 
-  /** The consumer has processed every entry up to `index`. Gives its position, which may be further on already. */
-  async advance(name: string, index: number, options?: CallOptions): Promise<number> {
-    return toNumber((await this.#call("Consumers/Advance", { name, index: whole(index, "index") }, options)).index);
+  /** Moves the consumer to any position, also back: it continues after `index`. Needs format level 4. */
+  seek(name: string, index: number, options?: RequestOptions): Promise<number> {
+    return this.#move("Consumers/Seek", name, index, options);
   }
 
-  /** Puts the consumer anywhere in the log, also back: it reads on after `index`. Needs format level 4. */
-  async seek(name: string, index: number, options?: CallOptions): Promise<number> {
-    return toNumber((await this.#call("Consumers/Seek", { name, index: whole(index, "index") }, options)).index);
+  async #move(method: "Consumers/Advance" | "Consumers/Seek", name: string, index: number, options: unknown): Promise<number> {
+    const request = { name: validate.string(name, "name"), index: validate.integer(index, "index") };
+    return toNumber((await this.#channel.request(method, request, validate.options(options, REQUEST_OPTIONS))).index);
   }
 
-  /** Forgets the consumer: the log may be trimmed past it. */
-  async remove(name: string, options?: CallOptions): Promise<void> {
-    await this.#call("Consumers/Remove", { name }, options);
+  /** Removes the consumer, if it exists. The log may then be trimmed past it. */
+  async remove(name: string, options?: RequestOptions): Promise<void> {
+    const request = { name: validate.string(name, "name") };
+    await this.#channel.request("Consumers/Remove", request, validate.options(options, REQUEST_OPTIONS));
   }
 
-  /** One consumer; fails with `UNKNOWN_CONSUMER` if it is not registered. */
-  async get(name: string, options: FreshOptions = {}): Promise<Consumer> {
-    const request = { name, consistency: this.#seen.wire(options.consistency) };
-    return toConsumer((await this.#call("Consumers/Get", request, options)).consumer ?? {});
+  /** Returns one consumer. Fails with `UNKNOWN_CONSUMER` if it is not registered. */
+  async get(name: string, options?: ConsistencyOptions): Promise<Consumer> {
+    const { consistency, ...rest } = validate.options(options, CONSISTENCY_OPTIONS);
+    const request = { name: validate.string(name, "name"), consistency: this.#channel.context.encodeConsistency(consistency) };
+    return decodeConsumer((await this.#channel.request("Consumers/Get", request, rest)).consumer ?? {});
   }
 
-  /** All consumers, by name. */
-  async list(options: FreshOptions = {}): Promise<Consumer[]> {
-    const answer = await this.#call("Consumers/List", { consistency: this.#seen.wire(options.consistency) }, options);
-    return (answer.consumers ?? []).map(toConsumer);
+  /** Returns all consumers, ordered by name. */
+  async list(options?: ConsistencyOptions): Promise<Consumer[]> {
+    const { consistency, ...rest } = validate.options(options, CONSISTENCY_OPTIONS);
+    const request = { consistency: this.#channel.context.encodeConsistency(consistency) };
+    return ((await this.#channel.request("Consumers/List", request, rest)).consumers ?? []).map(decodeConsumer);
   }
 }
 
-function toConsumer({ name, index, lag, expiry }: Wire): Consumer {
+function decodeConsumer({ name, index, lag, expiry }: wire.Consumer): Consumer {
   return { name: name ?? "", index: toNumber(index), lag: toNumber(lag), expiry: expiry ? toMilliseconds(expiry) : undefined };
 }

@@ -1,14 +1,15 @@
-/** What can go wrong, sorted by what an application can do about it. */
+/** Errors of requests, by what an application can do about them. */
+import { inspect } from "node:util";
 import { status as Code, type ServiceError } from "@grpc/grpc-js";
-import { failureOf, field, toMilliseconds, toNumber, wordOf } from "./wire/codec.js";
+import { enumName, failureOf, field, toMilliseconds, toNumber } from "./wire/codec.js";
 import type { Failure, Reason } from "./wire/messages.js";
 
 export type { Reason };
 
-/** What is known of a failed append; of other calls nothing is. */
+/** What is known about one failed attempt of an append. */
 export type Outcome = "NOT_APPENDED" | "UNKNOWN" | "UNSPECIFIED";
 
-/** What an error is made of. */
+/** The content of a SynodError. */
 export interface ErrorFields {
   reason: Reason;
   message: string;
@@ -18,13 +19,13 @@ export interface ErrorFields {
   code?: number | undefined;
 }
 
-/** A call failed. Write programs by its `reason`. */
+/** A request failed. Programs decide by its `reason`. */
 export class SynodError extends Error {
-  /** Why, for programs; `TRANSPORT` if the call did not get through. */
+  /** Why it failed; `TRANSPORT` if the request or its response did not get through. */
   readonly reason: Reason;
-  /** What goes with the reason, by name: `tail`, `first_index`, `checkpoint`, `fencing_epoch`, `next`, `state`. */
+  /** Details of the reason: `tail`, `first_index`, `checkpoint`, `fencing_epoch`, `next`, `state`. */
   readonly metadata: Readonly<Record<string, string>>;
-  /** Milliseconds to wait at least before another try, if the member gave a hint. */
+  /** The minimum delay before a retry, in milliseconds, if the member gave one. */
   readonly retryAfter: number | undefined;
   /** @internal */
   readonly outcome: Outcome;
@@ -32,13 +33,14 @@ export class SynodError extends Error {
   readonly code: number;
 
   constructor({ reason, message, metadata = {}, retryAfter, outcome = "UNSPECIFIED", code = Code.UNKNOWN }: ErrorFields) {
+    if (typeof reason !== "string") throw new TypeError("a SynodError is created from { reason, message }");
     super(message);
     this.reason = reason;
     this.metadata = metadata;
     this.retryAfter = retryAfter;
     this.outcome = outcome;
     this.code = code;
-    // What only this package needs does not belong into a log line.
+    // Internal fields do not belong in a log line.
     for (const name of ["outcome", "code"]) Object.defineProperty(this, name, { enumerable: false });
   }
 
@@ -46,45 +48,45 @@ export class SynodError extends Error {
     return this.constructor.name;
   }
 
-  /** A number of the metadata. */
+  /** A number in the metadata. */
   protected number(name: string): number | undefined {
     const text = this.metadata[name];
     return text === undefined ? undefined : Number(text);
   }
 }
 
-/** The entries that were asked for are trimmed. */
+/** The requested entries were trimmed. */
 export class CompactedError extends SynodError {
   /** The first index that can still be read. */
   get firstIndex(): number {
     return this.number("first_index") ?? 1;
   }
 
-  /** The index of the newest checkpoint: start with the state at it. */
+  /** The index of the newest checkpoint, if there is one: start from its state. */
   get checkpoint(): number | undefined {
     return this.number("checkpoint");
   }
 }
 
-/** An append did not succeed, or its outcome is unknown: it is one of the three classes below. */
+/** An append failed: an UnexpectedIndexError, a NotAppendedError or an OutcomeUnknownError. */
 export abstract class AppendError extends SynodError {}
 
-/** The log's last index was not the expected one; nothing was appended. */
+/** The last index of the log was not the expected one; nothing was appended. */
 export class UnexpectedIndexError extends AppendError {
-  /** The last index. */
+  /** The actual last index. */
   get tail(): number {
     return this.number("tail") ?? 0;
   }
 }
 
-/** It is certain that nothing was appended. If another try could help, there were tries until the deadline. */
+/** It is certain that nothing was appended. Transient failures were retried until the timeout. */
 export class NotAppendedError extends AppendError {}
 
 /**
- * The entries may or may not be in the log, now or a little later: the deadline passed before an answer came, or the log
- * has forgotten the session or key. Appending again may make a second entry; reading the log tells.
+ * The entries may or may not be in the log, now or a little later: there was no response before the timeout, or the log no longer
+ * remembers the session or key. Appending again may create a duplicate: read the log first.
  */
-export class UnknownOutcomeError extends AppendError {}
+export class OutcomeUnknownError extends AppendError {}
 
 function build(fields: ErrorFields): SynodError {
   return fields.reason === "COMPACTED" ? new CompactedError(fields) : new SynodError(fields);
@@ -99,48 +101,85 @@ function metadataOf(failure: Failure): Record<string, string> {
     const snake = name.replace(/[A-Z]/g, (letter) => `_${letter.toLowerCase()}`);
     if (value !== null && value !== undefined) metadata[snake] = String(toNumber(value));
   }
-  if (failure.outcome) metadata["outcome"] = wordOf("Outcome", "OUTCOME_", failure.outcome);
-  if (failure.state) metadata["state"] = wordOf("MemberState", "MEMBER_STATE_", failure.state);
+  if (failure.outcome) metadata["outcome"] = enumName("Outcome", "OUTCOME_", failure.outcome);
+  if (failure.state) metadata["state"] = enumName("MemberState", "MEMBER_STATE_", failure.state);
   return metadata;
 }
 
-/** The error that a member's answer tells. */
+/** The error in a member's response. */
 export function fromFailure(failure: Failure): SynodError {
   return build({
-    reason: wordOf("Reason", "REASON_", failure.reason) as Reason,
+    reason: enumName("Reason", "REASON_", failure.reason) as Reason,
     message: failure.message ?? "",
     metadata: metadataOf(failure),
     retryAfter: failure.retryAfter ? toMilliseconds(failure.retryAfter) : undefined,
-    outcome: wordOf("Outcome", "OUTCOME_", failure.outcome) as Outcome,
+    outcome: enumName("Outcome", "OUTCOME_", failure.outcome) as Outcome,
     code: failure.code ?? undefined,
   });
 }
 
-/** What this side found. */
-export function local(reason: Reason, message: string, outcome?: Outcome, code?: number): SynodError {
-  return build({ reason, message, outcome, code });
-}
-
-/** The error of a call that ended with this status. */
+/** The error of a request that ended with this gRPC status. */
 export function fromStatus(status: Pick<ServiceError, "code" | "details" | "metadata">): SynodError {
   const details = status.metadata.get("grpc-status-details-bin")[0];
   const failure = details instanceof Uint8Array ? failureOf(details) : undefined;
   if (failure) return fromFailure(failure);
-  if (status.code === Code.DEADLINE_EXCEEDED) {
-    return local("DEADLINE", "no answer came before the deadline", undefined, status.code);
-  }
-  return local("TRANSPORT", status.details || "the connection broke", undefined, status.code);
+  if (status.code === Code.DEADLINE_EXCEEDED) return deadlineError();
+  return localError("TRANSPORT", status.details || "the connection broke", status.code);
 }
 
-/** States of a member that it does not leave by itself. */
-const LASTING = ["FENCED", "REMOVED", "HALTED"];
-const PASSING = [Code.UNAVAILABLE, Code.UNKNOWN, Code.CANCELLED, Code.INTERNAL, Code.DEADLINE_EXCEEDED];
+/** An error that the client detected. */
+export function localError(reason: Reason, message: string, code?: number): SynodError {
+  return build({ reason, message, code });
+}
 
-/** Whether a call that does no harm twice may be tried again, and a stream that this cut be resumed. */
-export function isResumable(error: SynodError): boolean {
+export function transportError(message: string): SynodError {
+  return localError("TRANSPORT", message, Code.UNAVAILABLE);
+}
+
+export function deadlineError(message = "the member did not respond before the timeout"): SynodError {
+  return localError("DEADLINE", message, Code.DEADLINE_EXCEEDED);
+}
+
+export function closedError(what: "client" | "replica"): SynodError {
+  return localError("CLOSED", `the ${what} is closed`);
+}
+
+export function noClusterError(): SynodError {
+  return localError("NOT_ACTIVE", "the member belongs to no cluster yet");
+}
+
+export function outOfOrderError(index: number, expected: number): SynodError {
+  return localError("OUT_OF_ORDER", `the member sent entry ${index} instead of ${expected}`);
+}
+
+/** States that a member does not leave by itself. */
+const FINAL_STATES = ["FENCED", "REMOVED", "HALTED"];
+const TRANSIENT_TRANSPORT_CODES = [Code.UNAVAILABLE, Code.UNKNOWN, Code.CANCELLED, Code.INTERNAL, Code.DEADLINE_EXCEEDED];
+
+/** Whether an idempotent request that failed with this error may succeed if it is retried. */
+export function isRetryable(error: SynodError): boolean {
   if (error.reason === "BACKPRESSURE" || error.reason === "SLOW_READER") return true;
-  // A member that has just started may be on its way into its cluster.
-  if (error.reason === "NOT_ACTIVE") return !LASTING.includes(error.metadata["state"] ?? "");
-  if (error.reason === "TRANSPORT") return PASSING.includes(error.code);
+  // A member that has just started may still be joining its cluster.
+  if (error.reason === "NOT_ACTIVE") return !FINAL_STATES.includes(error.metadata["state"] ?? "");
+  if (error.reason === "TRANSPORT") return TRANSIENT_TRANSPORT_CODES.includes(error.code);
   return [Code.UNAVAILABLE, Code.ABORTED, Code.DEADLINE_EXCEEDED].includes(error.code);
+}
+
+/** Whether a stream that was accepted before reconnects after this error. Unlike a new one, it waits for a free slot. */
+export function isReconnectable(error: unknown): boolean {
+  return error instanceof SynodError && (isRetryable(error) || error.reason === "SUBSCRIBERS" || error.reason === "CONNECTIONS");
+}
+
+export function hasReason(error: unknown, reason: Reason): error is SynodError {
+  return error instanceof SynodError && error.reason === reason;
+}
+
+/** The message of anything that application code can throw. */
+export function messageOf(error: unknown): string {
+  return error instanceof Error ? error.message : inspect(error);
+}
+
+/** Reports a problem that no caller is waiting for. */
+export function warn(message: string): void {
+  process.emitWarning(message, "SynodWarning");
 }

@@ -8,20 +8,23 @@
  */
 
 export type { AppendOptions } from "./append/appender.js";
-export type { Appended } from "./append/job.js";
-export type { Checkpoint, Checkpoints, Fetched } from "./checkpoints.js";
+export type { AppendResult } from "./append/job.js";
+export type { Checkpoint, CheckpointDownload, Checkpoints } from "./checkpoints.js";
 export { type Bounds, Client, type ClientOptions, type Status } from "./client.js";
 export type { ConnectionEvent } from "./connect.js";
 export type { Consumer, Consumers, RegisterOptions } from "./consumers.js";
+export type { Consistency, ConsistencyOptions, RequestOptions } from "./context.js";
 export { Entry, type Headers, type NewEntry } from "./entry.js";
 export {
   AppendError,
   CompactedError,
   NotAppendedError,
+  OutcomeUnknownError,
   type Reason,
   SynodError,
   UnexpectedIndexError,
-  UnknownOutcomeError,
 } from "./errors.js";
-export type { CallOptions, Consistency, FreshOptions, ReadOptions, Start, SubscribeOptions } from "./read.js";
-export type { Leadership } from "./role.js";
+export type { NextOptions } from "./feed.js";
+export type { ReadOptions } from "./read.js";
+export type { Leadership, RoleWatch } from "./role.js";
+export type { Start, SubscribeOptions, Subscription } from "./subscription.js";

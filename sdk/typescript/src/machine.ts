@@ -1,290 +1,330 @@
 /**
- * A replicated state of your own: every replica applies the log's entries, in their order, to its copy.
+ * A replicated state machine: every replica applies the entries of the log, in order, to its own copy of the state.
  *
  *     const replica = await Replica.start(log, new Store());
- *     const before = await replica.propose("...");                  // what apply returned for this very entry
- *     const value = await replica.query((store) => store.get("a")); // sees every earlier propose, of any replica
+ *     const previous = await replica.propose("...");                // what apply returned for this entry
+ *     const value = await replica.query((store) => store.get("a")); // includes every earlier proposal, of any replica
  */
-import type { AppendOptions } from "./append/appender.js";
-import type { Client } from "./client.js";
-import type { Entry, NewEntry } from "./entry.js";
-import { CompactedError, SynodError } from "./errors.js";
-import type { CallOptions } from "./read.js";
-import { timer } from "./retry.js";
+import { setImmediate } from "node:timers/promises";
+import { APPEND_OPTIONS, type AppendOptions } from "./append/appender.js";
+import { Checkpointer, fetchOrCreateCheckpoint, unrecoverableError } from "./checkpointer.js";
+import { Client } from "./client.js";
+import { REQUEST_OPTIONS, type RequestOptions } from "./context.js";
+import { type Entry, type NewEntry, validateEntry } from "./entry.js";
+import {
+  CompactedError,
+  closedError,
+  deadlineError,
+  hasReason,
+  isReconnectable,
+  localError,
+  messageOf,
+  type Reason,
+  SynodError,
+  warn,
+} from "./errors.js";
+import { ATTEMPT_TIMEOUT, retry } from "./retry.js";
+import {
+  type ApplyOutcome,
+  applyEntry,
+  restoreState,
+  type StateMachine,
+  synchronous,
+  takeSnapshot,
+  validateMachine,
+} from "./state.js";
+import type { Subscription } from "./subscription.js";
+import * as validate from "./validate.js";
+import { Notifier, now, onAbort, type Signals, throwIfAborted } from "./wait.js";
 
-/** The state, and how an entry changes it. */
-export interface StateMachine {
-  /**
-   * Changes the state. What it does and returns must depend on the state and the entry alone, so that every replica comes to the
-   * same. Refuse a command by what you return: an error that is thrown here stops the replica.
-   */
-  apply(entry: Entry): unknown;
-  /** The whole state. */
-  snapshot(): string | Uint8Array;
-  /** Puts a state that `snapshot` gave in the place of this one. */
-  restore(state: Buffer): void;
-}
+export { InvalidEntryError, MachineFailedError, type StateMachine } from "./state.js";
 
-/** How a replica saves its state. Only the one beside the leader does, for all. */
+/** The options of `Replica.start`. Only the replica beside the leader saves checkpoints. */
 export interface ReplicaOptions {
-  /** Save a checkpoint after so many entries; 10,000 by default. */
-  checkpointEntries?: number | undefined;
-  /** Save one after so many milliseconds if there was any entry; 5 minutes by default. */
+  /** Save a checkpoint after this many entries; 10,000 by default. */
+  checkpointEvery?: number | undefined;
+  /** Save a checkpoint after this many milliseconds if there is a new entry; 5 minutes by default. */
   checkpointInterval?: number | undefined;
+  /** Milliseconds without progress after which the start fails; by default the timeouts of its requests apply. */
+  timeout?: number | undefined;
+  /** Cancels the start. It has no effect afterwards. */
+  signal?: AbortSignal | undefined;
 }
 
-/** How to ask. */
-export interface QueryOptions extends CallOptions {
-  /** Ask what this replica has applied. It costs nothing, works without a leader, and may be old. */
+/** The options of `Replica.query`. */
+export interface QueryOptions extends RequestOptions {
+  /** Read the state as this replica has it, without a request. It works without a leader, and may be stale. */
   local?: boolean | undefined;
 }
 
-/** The command is in the log, at `index`, but this replica cannot tell what came of it. */
+const REPLICA_OPTIONS = {
+  ...REQUEST_OPTIONS,
+  checkpointEvery: validate.positiveInteger,
+  checkpointInterval: validate.positiveDuration,
+};
+const QUERY_OPTIONS = { ...REQUEST_OPTIONS, local: validate.boolean };
+
+/** The command is in the log, but this replica does not have its result. */
 export class ResultUnknownError extends SynodError {
-  /** The command's index. */
+  /** The index of the command. */
   readonly index: number;
 
-  constructor(index: number, why: string, reason: "BEHIND" | "SUPERSEDED") {
-    super({ reason, message: `the command is in the log at ${index}, but its result is unknown: ${why}` });
+  /** @internal */
+  constructor(index: number, reason: Reason, why: string) {
+    super({ reason, message: `the command is in the log at index ${index}, but its result is unknown: ${why}` });
     this.index = index;
   }
 }
 
-/** How long a query or a result is awaited by default. */
-const PATIENCE = 30_000;
-/** Results that are kept for commands that are proposed again under their key. */
-const KEPT_RESULTS = 1_000;
+/** The number of results that are retained for commands that are proposed again under their key. */
+const RETAINED_RESULTS = 1_000;
+/** Milliseconds of applying after which the event loop gets to run timers and I/O. */
+const TIME_SLICE = 10;
 
 /** A copy of the state that follows the log. */
 export class Replica<M extends StateMachine> implements AsyncDisposable {
-  /** Resolves when the replica was stopped. Rejects when it failed: then the process ends, unless you handle that. */
+  /**
+   * Resolves when the replica is closed, and rejects with its error when it fails. Await it to exit with that error. If nothing
+   * handles it, a failure is only a warning, and the error of every later `propose` and `query`.
+   */
   readonly done: Promise<void>;
   readonly #log: Client;
   readonly #machine: M;
-  readonly #stopping = new AbortController();
-  readonly #every: number;
+  readonly #checkpointer: Checkpointer;
+  /** Aborts with the error that every later call reports. */
+  readonly #stop = new AbortController();
+  readonly #closed = closedError("replica");
+  /** The callers that wait for an index to be applied. */
+  readonly #waiters = new Map<number, Notifier>();
+  /** Ordered by index. */
+  readonly #outcomes = new Map<number, ApplyOutcome>();
+  /** The applied index at the start of each pending proposal, the oldest first. */
+  readonly #proposals = new Set<{ since: number }>();
+  #tasks: Promise<unknown> = Promise.resolve();
   #startedFrom = 0;
   #applied = 0;
-  #checkpoint = 0;
-  #leads = false;
-  #saving: Promise<void> | undefined;
-  /** Who waits until an index is applied, or the replica ends. */
-  #waiting = new Map<number, Array<() => void>>();
-  /** What apply returned, ascending by index. */
-  #results = new Map<number, ReturnType<M["apply"]>>();
-  /** What was applied when each proposal began that is under way, the oldest first. */
-  #proposals = new Set<{ since: number }>();
-  #tail: Promise<number> | undefined;
-  #asked: Promise<unknown> = Promise.resolve();
+  #tailInFlight: Promise<unknown> = Promise.resolve();
+  #nextTail: Promise<number> | undefined;
 
-  private constructor(log: Client, machine: M, { checkpointEntries = 10_000, checkpointInterval = 300_000 }: ReplicaOptions) {
-    [this.#log, this.#machine, this.#every] = [log, machine, checkpointEntries];
-    const due = setInterval(() => this.#save(1), checkpointInterval).unref();
-    this.done = this.#restore()
-      .then(() => {
-        this.#startedFrom = this.#applied;
-        return Promise.race([this.#follow(), this.#watch()]);
-      })
-      .catch((error: unknown) => {
-        if (!this.#stopping.signal.aborted) throw error;
-      })
-      .finally(() => {
-        clearInterval(due);
-        this.#stopping.abort();
-        for (const index of [...this.#waiting.keys()]) this.#wake(index);
-      });
+  private constructor(log: Client, machine: M, checkpointEvery: number) {
+    if (checkpointEvery === undefined) throw new TypeError("a replica is created by Replica.start");
+    this.#log = log;
+    this.#machine = machine;
+    const { signal } = this.#stop;
+    const source = {
+      signal,
+      applied: () => this.#applied,
+      snapshot: () => takeSnapshot(machine, this.#applied),
+      fail: (error: unknown) => this.#fail(error),
+    };
+    this.#checkpointer = new Checkpointer(log, source, checkpointEvery);
+    this.done = new Promise((resolve, reject) => {
+      onAbort([signal], (reason) => (reason === this.#closed ? resolve() : reject(reason)));
+    });
+    this.done.catch(() => undefined);
   }
 
-  /** Starts from the newest checkpoint, and resolves when everything is applied that the log has now. */
-  static async start<M extends StateMachine>(log: Client, machine: M, options: ReplicaOptions = {}): Promise<Replica<M>> {
-    const replica = new Replica(log, machine, options);
-    await replica.query(() => undefined);
+  /**
+   * Restores the newest checkpoint and resolves; the entries after it are applied in the background. If the log has no checkpoint,
+   * it saves an empty one at index 0, so that retention cannot trim entries that the state needs.
+   *
+   * Fails with `COMPACTED` if the log was trimmed without a checkpoint, and with MachineFailedError if `restore` fails.
+   */
+  static async start<M extends StateMachine>(log: Client, machine: M, options?: ReplicaOptions): Promise<Replica<M>> {
+    if (!(log instanceof Client)) throw validate.wrongType("log", "a Client", log);
+    validateMachine(machine, "machine");
+    const {
+      checkpointEvery = 10_000,
+      checkpointInterval = 300_000,
+      timeout,
+      signal,
+    } = validate.options(options, REPLICA_OPTIONS);
+    signal?.throwIfAborted();
+    const replica = new Replica(log, machine, checkpointEvery);
+    const removeListener = onAbort([signal], (reason) => replica.#stop.abort(reason));
+    const subscription = await replica.#restoreAndSubscribe(timeout).finally(removeListener);
+    replica.#stop.signal.throwIfAborted();
+    replica.#startedFrom = replica.#applied;
+    const tasks = [replica.#follow(subscription), replica.#checkpointer.run(checkpointInterval)];
+    replica.#tasks = Promise.all(tasks.map((task) => task.catch((error: unknown) => replica.#fail(error))));
     return replica;
   }
 
-  /** The index of the last entry that is applied. */
+  /** The index of the last applied entry. */
   get applied(): number {
     return this.#applied;
   }
 
-  /** The index of the checkpoint that it started from; 0 if there was none. */
+  /** The index of the checkpoint that it started from; 0 for the initial state. */
   get startedFrom(): number {
     return this.#startedFrom;
   }
 
-  /** The index of the newest checkpoint that it knows; 0 if there is none. */
-  get checkpoint(): number {
-    return this.#checkpoint;
-  }
-
   /**
-   * Appends a command exactly once, and gives what `apply` returned for it. Fails as `Client.append` does, and with a
-   * ResultUnknownError if the command is in the log but this replica skipped it, because it started from a later state.
+   * Appends a command exactly once, and returns what `apply` returned for it. The timeout covers both steps.
+   *
+   * Fails as `Client.append` does; with InvalidEntryError or MachineFailedError if `apply` threw; and with ResultUnknownError if the
+   * command is in the log, but this replica has not applied it in time, has stopped, or has skipped it by a checkpoint.
    */
-  async propose(command: NewEntry, options: AppendOptions = {}): Promise<ReturnType<M["apply"]>> {
+  async propose(command: NewEntry, options?: AppendOptions): Promise<ReturnType<M["apply"]>> {
+    const entry = validateEntry(command, "command");
+    const checked = validate.options(options, APPEND_OPTIONS);
+    this.#stop.signal.throwIfAborted();
+    const deadline = now() + (checked.timeout ?? this.#log.timeout);
     const proposal = { since: this.#applied };
     this.#proposals.add(proposal);
     try {
-      const { firstIndex } = await this.#log.append(command, options);
-      if (!(await this.#reach(firstIndex, PATIENCE, options.signal))) {
-        throw new ResultUnknownError(firstIndex, "this replica has not applied it in time", "BEHIND");
-      }
-      if (!this.#results.has(firstIndex)) {
-        throw new ResultUnknownError(firstIndex, "this replica started from a later state, or applied it long ago", "SUPERSEDED");
-      }
-      return this.#results.get(firstIndex) as ReturnType<M["apply"]>;
+      const { firstIndex } = await this.#log.append(entry, checked);
+      return (await this.#resultAt(firstIndex, deadline, checked.signal)) as ReturnType<M["apply"]>;
     } finally {
       this.#proposals.delete(proposal);
     }
   }
 
-  /**
-   * Asks the state. The answer covers every command that was acknowledged before the call, at any replica. `ask` must not wait
-   * for anything: the state changes meanwhile.
-   */
-  async query<T>(ask: (machine: M) => T, { local = false, timeout = PATIENCE, signal }: QueryOptions = {}): Promise<T> {
-    if (!local) {
-      const tail = await this.#sharedTail().catch((error: unknown) => this.#fail(error));
-      if (!(await this.#reach(tail, timeout, signal))) {
-        throw new SynodError({
-          reason: "BEHIND",
-          message: `this replica has applied ${this.#applied}, and not ${tail} yet: try again`,
-        });
-      }
-    }
-    return ask(this.#machine);
+  async #resultAt(index: number, deadline: number, signal: AbortSignal | undefined): Promise<unknown> {
+    const isApplied = await this.#waitUntilApplied(index, deadline, [signal, this.#stop.signal]).catch((error: unknown) => {
+      throw error instanceof SynodError && !signal?.aborted ? new ResultUnknownError(index, error.reason, error.message) : error;
+    });
+    if (!isApplied) throw new ResultUnknownError(index, "BEHIND", "this replica has not applied it before the timeout");
+    const outcome = this.#outcomes.get(index);
+    if (!outcome)
+      throw new ResultUnknownError(index, "SUPERSEDED", "this replica started from a later state, or applied it long ago");
+    if ("error" in outcome) throw outcome.error;
+    return outcome.result;
   }
 
-  /** Stops following the log. The client stays open. */
-  async stop(): Promise<void> {
-    this.#stopping.abort();
-    await Promise.all([this.done, this.#saving]);
+  /**
+   * Calls `read` with the state machine, and returns its result. The state includes every command that was acknowledged before
+   * the call, at any replica. `read` must be synchronous, and should copy what it returns: the state changes afterwards.
+   *
+   * Fails with `BEHIND` if the replica has not caught up at the timeout.
+   */
+  async query<T>(read: (machine: M) => T, options?: QueryOptions): Promise<T> {
+    validate.synchronousFunction(read, "read");
+    const { local = false, timeout = this.#log.timeout, signal } = validate.options(options, QUERY_OPTIONS);
+    const policy = { deadline: now() + timeout, signals: [signal, this.#stop.signal] };
+    // A local query also yields, so that one from within `apply` cannot see a half-applied entry.
+    const tail = await (local ? 0 : retry(policy, (timeout) => this.#sharedTail(policy.signals, timeout)));
+    if (this.#applied < tail && !(await this.#waitUntilApplied(tail, policy.deadline, policy.signals))) {
+      throw localError("BEHIND", `this replica has applied index ${this.#applied} of ${tail}: retry, or use a longer timeout`);
+    }
+    throwIfAborted(policy.signals);
+    return synchronous(read(this.#machine), "read");
+  }
+
+  /** Stops the replica; the client stays open. It never rejects. Later calls fail with `CLOSED`, or with an earlier failure. */
+  async close(): Promise<void> {
+    this.#stop.abort(this.#closed);
+    await this.#tasks;
   }
 
   [Symbol.asyncDispose](): Promise<void> {
-    return this.stop();
+    return this.close();
   }
 
-  /** The log's end, as it is after this call: all that ask while one question is under way share the next one. */
-  #sharedTail(): Promise<number> {
-    this.#tail ??= this.#asked.then(() => {
-      const tail = this.#log.tail({ signal: this.#stopping.signal });
-      this.#tail = undefined;
-      this.#asked = tail.catch(() => undefined);
+  #fail(error: unknown): void {
+    if (this.#stop.signal.aborted) return;
+    this.#stop.abort(error);
+    if (!hasReason(error, "CLOSED")) warn(`the replica has stopped: ${messageOf(error)}`);
+  }
+
+  /** The last index, read after this call. Callers that arrive while one request is in flight share the next one. */
+  async #sharedTail(signals: Signals, timeout: number): Promise<number> {
+    this.#nextTail ??= this.#tailInFlight.then(() => {
+      // It ends before an attempt of the caller does, so that the caller learns the member's reason.
+      const tail = this.#log.tail({ timeout: ATTEMPT_TIMEOUT / 2, signal: this.#stop.signal });
+      this.#nextTail = undefined;
+      this.#tailInFlight = tail.catch(() => undefined);
       return tail;
     });
-    return this.#tail;
+    const tail = this.#nextTail;
+    const settled = new Notifier();
+    const notify = (): void => settled.notify();
+    tail.then(notify, notify);
+    if (!(await settled.wait(signals, timeout))) throw deadlineError();
+    return tail;
   }
 
-  /** Waits until an index is applied; false if that takes too long. */
-  async #reach(index: number, patience: number, signal: AbortSignal | undefined): Promise<boolean> {
+  /** Resolves to false at the deadline. */
+  async #waitUntilApplied(index: number, deadline: number, signals: Signals): Promise<boolean> {
     if (this.#applied >= index) return true;
-    signal?.throwIfAborted();
-    if (!this.#stopping.signal.aborted) {
-      await new Promise<void>((resolve) => {
-        const late = timer(patience, () => wake());
-        const wake = (): void => {
-          clearTimeout(late);
-          signal?.removeEventListener("abort", wake);
-          resolve();
-        };
-        const waiting = this.#waiting.get(index);
-        if (waiting) waiting.push(wake);
-        else this.#waiting.set(index, [wake]);
-        signal?.addEventListener("abort", wake, { once: true });
-      });
-    }
-    if (this.#applied >= index) return true;
-    signal?.throwIfAborted();
-    return this.#stopping.signal.aborted ? this.#fail() : false;
+    const waiters = this.#waiters.get(index) ?? new Notifier();
+    this.#waiters.set(index, waiters);
+    return waiters.wait(signals, deadline - now());
   }
 
-  /** Throws why a call fails: because of what ended the replica, if it has ended. */
-  async #fail(error?: unknown): Promise<never> {
-    if (!this.#stopping.signal.aborted) throw error;
-    await this.done;
-    throw new SynodError({ reason: "STOPPING", message: "the replica was stopped" });
+  #wake(index: number): void {
+    this.#waiters.get(index)?.notify();
+    this.#waiters.delete(index);
   }
 
-  /** Takes the newest checkpoint, if it is ahead. */
-  async #restore(): Promise<void> {
-    try {
-      const newest = await this.#log.checkpoints.fetch(undefined, { signal: this.#stopping.signal });
-      if (newest.index <= this.#applied) return;
-      this.#machine.restore(await newest.bytes());
-      this.#checkpoint = newest.index;
-      this.#applied = newest.index;
-      this.#results.clear();
-      for (const index of [...this.#waiting.keys()].filter((index) => index <= newest.index)) this.#wake(index);
-    } catch (error) {
-      if (!(error instanceof SynodError && error.reason === "NO_CHECKPOINT")) throw error;
-    }
-  }
-
-  async #follow(): Promise<void> {
-    const { signal } = this.#stopping;
+  /** Restores the newest checkpoint if it is ahead, and subscribes to the entries after the state. */
+  async #restoreAndSubscribe(timeout?: number): Promise<Subscription> {
+    const options = { timeout, signal: this.#stop.signal };
     for (;;) {
-      const before = this.#applied;
       try {
-        for await (const entry of this.#log.subscribe(before + 1, { signal })) this.#apply(entry);
+        await this.#restore(options);
+        return await this.#log.subscribe(this.#applied + 1, options);
       } catch (error) {
-        // The log was trimmed up to a checkpoint while this replica was away.
-        if (!(error instanceof CompactedError)) throw error;
-        await this.#restore();
-        if (this.#applied === before) throw error;
+        // Newer checkpoints may have replaced this one during its transfer, or allowed a trim past it.
+        if (error instanceof CompactedError && (error.checkpoint ?? 0) <= this.#applied) throw unrecoverableError(error);
+        if (!hasReason(error, "NO_CHECKPOINT") && !hasReason(error, "COMPACTED")) throw error;
+      }
+    }
+  }
+
+  async #restore(options: RequestOptions): Promise<void> {
+    const checkpoint = await fetchOrCreateCheckpoint(this.#log, options);
+    if (!checkpoint) return;
+    const { index } = checkpoint;
+    const state = await checkpoint.bytes();
+    this.#stop.signal.throwIfAborted();
+    const isInitialState = index === 0 && state.length === 0;
+    if (isInitialState || index < this.#applied) return;
+    restoreState(this.#machine, index, state);
+    this.#applied = index;
+    this.#checkpointer.observe(index);
+    for (const awaited of [...this.#waiters.keys()]) if (awaited <= index) this.#wake(awaited);
+  }
+
+  /** Applies entries until the replica stops, and then rejects. */
+  async #follow(first: Subscription): Promise<never> {
+    const policy = { deadline: Infinity, signals: [this.#stop.signal], shouldRetry: isReconnectable };
+    for (let subscription = first; ; subscription = await retry(policy, () => this.#restoreAndSubscribe())) {
+      try {
+        let sliceEnd = 0;
+        for await (const entry of subscription) {
+          if (now() > sliceEnd) {
+            await setImmediate();
+            sliceEnd = now() + TIME_SLICE;
+          }
+          this.#apply(entry);
+        }
+      } catch (error) {
+        // The log was trimmed up to a checkpoint while this replica was behind.
+        if (!hasReason(error, "COMPACTED")) throw error;
       }
     }
   }
 
   #apply(entry: Entry): void {
-    const result = this.#machine.apply(entry) as ReturnType<M["apply"]>;
-    this.#applied = entry.index;
-    this.#results.set(entry.index, result);
+    const { index } = entry;
+    this.#stop.signal.throwIfAborted();
+    try {
+      this.#outcomes.set(index, applyEntry(this.#machine, entry));
+    } catch (error) {
+      // At once, before a query can see the half-applied state.
+      this.#fail(error);
+      throw error;
+    }
+    this.#applied = index;
     const [oldest] = this.#proposals;
-    const keep = Math.min(oldest?.since ?? Infinity, entry.index - KEPT_RESULTS);
-    for (const [index] of this.#results) {
-      if (index > keep) break;
-      this.#results.delete(index);
+    const expired = Math.min(oldest?.since ?? Infinity, index - RETAINED_RESULTS);
+    for (const retained of this.#outcomes.keys()) {
+      if (retained > expired) break;
+      this.#outcomes.delete(retained);
     }
-    this.#wake(entry.index);
-    this.#save(this.#every);
-  }
-
-  #wake(index: number): void {
-    const waiting = this.#waiting.get(index);
-    this.#waiting.delete(index);
-    for (const wake of waiting ?? []) wake();
-  }
-
-  /** Learns if this replica is the one that saves, and what others have saved. */
-  async #watch(): Promise<void> {
-    const { signal } = this.#stopping;
-    for await (const { leads } of this.#log.watchRole({ signal })) {
-      const newest = leads ? (await this.#log.checkpoints.list({ signal })).at(-1) : undefined;
-      this.#checkpoint = Math.max(this.#checkpoint, newest?.index ?? 0);
-      this.#leads = leads;
-      this.#save(this.#every);
-    }
-  }
-
-  /** Saves a checkpoint if this replica is to, and there are so many entries since the last one. */
-  #save(entries: number): void {
-    const index = this.#applied;
-    if (!this.#leads || this.#saving || index - this.#checkpoint < entries || this.#stopping.signal.aborted) return;
-    const state = this.#machine.snapshot();
-    this.#saving = this.#log.checkpoints
-      .save(index, state, { signal: this.#stopping.signal })
-      .then(
-        () => undefined,
-        (error: Error) => {
-          // Another replica has saved a newer one, or the next one may succeed: the log stays as long as it is.
-          const isNews = !this.#stopping.signal.aborted && !(error instanceof SynodError && error.reason === "SUPERSEDED");
-          if (isNews) process.emitWarning(`no checkpoint was saved at ${index}: ${error.message}`);
-        },
-      )
-      .then(() => {
-        this.#checkpoint = Math.max(this.#checkpoint, index);
-        this.#saving = undefined;
-      });
+    this.#wake(index);
+    this.#checkpointer.saveIfDue();
   }
 }

@@ -1,58 +1,73 @@
 /** Whether the member leads. */
-import type { Channel, Incoming } from "./connect.js";
-import { isResumable, type SynodError } from "./errors.js";
-import { FIRST_PAUSE, LONGEST_PAUSE, sleep } from "./retry.js";
+import { isDeepStrictEqual } from "node:util";
+import type { Channel } from "./connect.js";
+import { isReconnectable, isRetryable, SynodError } from "./errors.js";
+import { Feed, FeedBuffer } from "./feed.js";
+import { MAX_BACKOFF, MIN_BACKOFF } from "./retry.js";
+import * as validate from "./validate.js";
+import { sleep } from "./wait.js";
 import { field, toId, toNumber } from "./wire/codec.js";
 import type { WatchRoleResponse } from "./wire/messages.js";
 
-/** Whether the member that a client speaks to leads. */
+/** Whether the client's member leads. */
 export interface Leadership {
-  /** It leads: its application may act as the one that does, under this epoch. False also while the member does not answer. */
+  /** Whether its application may act as the leader, under this epoch. It is false while the member is unreachable. */
   leads: boolean;
-  /** The newest leadership that the member has applied. In one log it only grows. The `fence` of a leader's appends. */
+  /** The newest leadership that the member has applied; it only grows. A leader passes it as the `fence` of its appends. */
   fencingEpoch: number;
   /** The id of the leader, if it is known. */
   leader: string | undefined;
 }
 
-/** The role now, and whenever it changes. After a cut it says that the member does not lead, and asks again. */
-export async function* watchRole(channel: Channel, signal?: AbortSignal): AsyncGenerator<Leadership, never, undefined> {
-  let last: Leadership | undefined;
-  let stream: Incoming<WatchRoleResponse> | undefined;
-  let pause = FIRST_PAUSE;
-  const isNews = (now: Leadership): boolean => {
-    const before = last;
-    last = now;
-    return before?.leads !== now.leads || before.fencingEpoch !== now.fencingEpoch || before.leader !== now.leader;
+/** The member's role, now and after each change. A slow reader gets the current role, not the ones that it missed. */
+export type RoleWatch = Feed<Leadership>;
+
+/** The role after a response, or after a broken stream if there is none. */
+export function nextRole(previous: Leadership | undefined, response: WatchRoleResponse | undefined): Leadership {
+  const leads = response?.leads ?? false;
+  // A member that has just restarted reports an older epoch at first. A leader always reports its own.
+  const fencingEpoch = Math.max(toNumber(response?.fencingEpoch), leads ? 0 : (previous?.fencingEpoch ?? 0));
+  return { leads, fencingEpoch, leader: toId(field(response, "leader")) };
+}
+
+export function watchRole(channel: Channel, options: unknown): RoleWatch {
+  const { signal } = validate.options(options, { signal: validate.abortSignal });
+  const buffer = new FeedBuffer<Leadership>([signal, channel.context.closed]);
+  receiveRoles(channel, buffer, signal).catch((error: unknown) => {
+    buffer.clear();
+    buffer.fail(error);
+  });
+  return new Feed(buffer);
+}
+
+async function receiveRoles(channel: Channel, buffer: FeedBuffer<Leadership>, signal: AbortSignal | undefined): Promise<void> {
+  channel.context.throwIfClosing();
+  signal?.throwIfAborted();
+  const signals = [buffer.signal];
+  let role: Leadership | undefined;
+  const publish = (response?: WatchRoleResponse): void => {
+    const next = nextRole(role, response);
+    if (isDeepStrictEqual(next, role)) return;
+    role = next;
+    buffer.clear();
+    buffer.push([{ ...next }]);
   };
-  try {
-    for (;;) {
-      let answer: WatchRoleResponse | undefined;
-      try {
-        signal?.throwIfAborted();
-        stream ??= channel.listen("Cluster/WatchRole", {});
-        answer = await stream.next(signal);
-      } catch (error) {
-        signal?.throwIfAborted();
-        // A member that takes no part yet, or not any more, does not lead.
-        if (!isResumable(error as SynodError) && (error as SynodError).reason !== "NOT_ACTIVE") throw error;
+  let shouldRetry = isRetryable;
+  for (let backoff = MIN_BACKOFF; ; backoff = Math.min(backoff * 2, MAX_BACKOFF)) {
+    const stream = channel.serverStream("Cluster/WatchRole", {});
+    try {
+      for (let response = await stream.next(signals); response; response = await stream.next(signals)) {
+        shouldRetry = isReconnectable;
+        backoff = MIN_BACKOFF;
+        publish(response);
       }
-      // A member that has just started has applied less at first.
-      // A leader keeps its own epoch: a lower one means that the log was replaced.
-      const floor = answer?.leads ? 0 : (last?.fencingEpoch ?? 0);
-      const fencingEpoch = Math.max(toNumber(answer?.fencingEpoch), floor);
-      const role = { leads: answer?.leads ?? false, fencingEpoch, leader: toId(field(answer, "leader")) };
-      if (isNews(role)) yield role;
-      if (answer) {
-        pause = FIRST_PAUSE;
-      } else {
-        stream?.cancel();
-        stream = undefined;
-        await sleep(pause, signal);
-        pause = Math.min(pause * 2, LONGEST_PAUSE);
-      }
+    } catch (error) {
+      // A member that is not active does not lead.
+      if (!(error instanceof SynodError && (shouldRetry(error) || error.reason === "NOT_ACTIVE"))) throw error;
+    } finally {
+      stream.cancel();
     }
-  } finally {
-    stream?.cancel();
+    publish();
+    await sleep(backoff, signals);
   }
 }

@@ -12,7 +12,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { Client } from "./client.js";
-import { now, sleep } from "./retry.js";
+import * as validate from "./validate.js";
+import { now, sleep } from "./wait.js";
 
 const run = promisify(execFile);
 
@@ -20,44 +21,44 @@ const run = promisify(execFile);
 export interface ClusterOptions {
   /** How many members; 3 by default. */
   replicas?: number | undefined;
-  /** The program `synod`; by default what `SYNOD` says, or else the one on the PATH. */
+  /** The program `synod`; by default `SYNOD`, or else the one on the PATH. */
   program?: string | undefined;
 }
 
-/** How long `leader` waits. */
-const PATIENCE = 30_000;
+const CLUSTER_OPTIONS = { replicas: validate.positiveInteger, program: validate.string };
+
+/** How long `leader` waits, in milliseconds. */
+const LEADER_TIMEOUT = 30_000;
 
 /** Starts a cluster of members on this machine, whose data is deleted when it stops. */
-export async function startCluster({
-  replicas = 3,
-  program = process.env["SYNOD"] ?? "synod",
-}: ClusterOptions = {}): Promise<Cluster> {
+export async function startCluster(options?: ClusterOptions): Promise<Cluster> {
+  const { replicas = 3, program = process.env["SYNOD"] ?? "synod" } = validate.options(options, CLUSTER_OPTIONS);
   const dir = await mkdtemp(join(tmpdir(), "synod-"));
   const child = spawn(program, ["dev", "--replicas", String(replicas), "--dir", dir], { stdio: ["ignore", "pipe", "pipe"] });
   const cluster = new Cluster(program, dir, replicas, child);
-  let said = "";
+  let output = "";
   const ready = new Promise<void>((resolve, reject) => {
-    const note = (data: Buffer): void => {
-      said += data.toString();
-      if (said.includes(cluster.sockets.at(-1) as string)) resolve();
+    const collect = (data: Buffer): void => {
+      output += data.toString();
+      if (output.includes(cluster.sockets.at(-1) as string)) resolve();
     };
-    child.stdout.on("data", note);
-    child.stderr.on("data", note);
+    child.stdout.on("data", collect);
+    child.stderr.on("data", collect);
     child.on("error", (error) => reject(new Error(`${program} cannot be started (set SYNOD to its path): ${error.message}`)));
-    child.on("exit", () => reject(new Error(`${program} dev ended: ${said}`)));
+    child.on("exit", () => reject(new Error(`${program} dev ended: ${output}`)));
   });
   try {
     await ready;
     return cluster;
   } catch (error) {
-    await rm(dir, { recursive: true, force: true });
+    await cluster.stop();
     throw error;
   }
 }
 
 /** A running cluster. Members have numbers from 0. */
 export class Cluster implements AsyncDisposable {
-  /** Where the members' data is: what `synod dev kill 0 --dir` wants. */
+  /** Where the members' data is: the argument of `synod dev kill 0 --dir`. */
   readonly directory: string;
   /** The members' sockets. */
   readonly sockets: readonly string[];
@@ -72,8 +73,15 @@ export class Cluster implements AsyncDisposable {
     process.once("exit", this.#end);
   }
 
-  async #fault(...words: Array<string | number>): Promise<void> {
-    await run(this.#program, ["dev", ...words.map(String), "--dir", this.directory]);
+  async #command(...args: string[]): Promise<void> {
+    await run(this.#program, ["dev", ...args, "--dir", this.directory]);
+  }
+
+  async #fault(fault: string, member: number, ...args: string[]): Promise<void> {
+    if (validate.integer(member, "member") >= this.sockets.length) {
+      throw new RangeError(`member must be from 0 to ${this.sockets.length - 1}, not ${member}`);
+    }
+    await this.#command(fault, String(member), ...args);
   }
 
   /** Kills a member, as if its machine lost power. */
@@ -107,13 +115,23 @@ export class Cluster implements AsyncDisposable {
   }
 
   /** Makes a member's links slow, by so many milliseconds each way. */
-  slow(member: number, by = 100): Promise<void> {
-    return this.#fault("slow", member, "--by", by);
+  async slow(member: number, by = 100): Promise<void> {
+    await this.#fault("slow", member, "--by", String(validate.integer(by, "by")));
+  }
+
+  /** Takes a backup of the log. It restarts all members, and resolves when the cluster is ready. */
+  backup(): Promise<void> {
+    return this.#command("backup");
+  }
+
+  /** Replaces the log by the last backup, under a new log id. It restarts all members, and resolves when the cluster is ready. */
+  restore(): Promise<void> {
+    return this.#command("restore");
   }
 
   /** The number of the member that leads; waits until there is one. */
   async leader(): Promise<number> {
-    for (const deadline = now() + PATIENCE; now() < deadline; await sleep(50)) {
+    for (const deadline = now() + LEADER_TIMEOUT; now() < deadline; await sleep(50)) {
       const roles = await Promise.all(this.sockets.map((socket) => leadershipOf(socket)));
       const newest = Math.max(...roles);
       if (newest > 0) return roles.indexOf(newest);
@@ -124,7 +142,7 @@ export class Cluster implements AsyncDisposable {
   /** Ends all members, and deletes their data. */
   async stop(): Promise<void> {
     process.removeListener("exit", this.#end);
-    if (this.#child.exitCode === null && this.#child.signalCode === null) {
+    if (this.#child.pid !== undefined && this.#child.exitCode === null && this.#child.signalCode === null) {
       const exit = once(this.#child, "exit");
       this.#end();
       await exit;
@@ -137,12 +155,12 @@ export class Cluster implements AsyncDisposable {
   }
 }
 
-/** The epoch under which a member leads; 0 if it does not, or does not answer. */
+/** The epoch under which a member leads; 0 if it does not, or does not respond. */
 async function leadershipOf(socket: string): Promise<number> {
   const member = new Client({ socket, timeout: 500 });
   try {
     const { role, fencingEpoch } = await member.status();
-    return role === "LEADER" ? fencingEpoch : 0;
+    return role === "leader" ? fencingEpoch : 0;
   } catch {
     return 0;
   } finally {

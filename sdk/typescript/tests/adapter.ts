@@ -1,207 +1,248 @@
-// The conformance suite's adapter: a call on each line of standard input, an answer on each line of standard output.
+// The adapter of the conformance suite: a request on each line of standard input, a response on each line of standard output.
 import { createInterface } from "node:readline";
 import {
-  AppendError,
   type Checkpoint,
   Client,
-  type Consistency,
   type Consumer,
   type Entry,
   type NewEntry,
   NotAppendedError,
+  OutcomeUnknownError,
   type Start,
-  type SubscribeOptions,
+  type Subscription,
   SynodError,
   UnexpectedIndexError,
 } from "@synod/client";
-import { Replica } from "@synod/client/machine";
+import { InvalidEntryError, MachineFailedError, Replica, ResultUnknownError } from "@synod/client/machine";
 import { Store } from "../examples/store.js";
 
-type Bytes = { text?: string; base64?: string };
-type Args = Record<string, unknown>;
+// biome-ignore lint/suspicious/noExplicitAny: arguments reach the SDK unchecked, as they do from JavaScript
+type Unchecked = any;
 
-const log = new Client();
+/** The arguments of a request, its client, and the options that every request takes. */
+type Handler = (args: Record<string, Unchecked>, log: Client, options: Unchecked) => Promise<unknown>;
+
+/** The example's store, with the two commands that the suite adds. */
+class TestStore extends Store {
+  constructor(readonly log: Client) {
+    super();
+  }
+
+  override apply(entry: Entry): string | undefined {
+    if (entry.text.startsWith('{"fail":')) {
+      this.values.set(JSON.parse(entry.text).fail, "half");
+      throw new Error("failed on purpose");
+    }
+    if (entry.text !== '{"tail":true}') return super.apply(entry);
+    this.log.tail().catch(() => undefined);
+    return undefined;
+  }
+}
+
+const CANCELLED = new Error("cancelled");
+const defaultClient = new Client();
+const clients = new Map<string | undefined, Client>([[undefined, defaultClient]]);
 const events: string[] = [];
-log.onConnection((event) => events.push(event));
-const streams = new Map<number, { entries: AsyncGenerator<Entry>; end: AbortController }>();
-let store: Replica<Store> | undefined;
-let opened = 0;
+defaultClient.onConnection((event) => events.push(event));
+const subscriptions: Subscription[] = [];
+let replica: Replica<Store> | undefined;
 
-const bytes = ({ text, base64 }: Bytes): Buffer =>
-  base64 === undefined ? Buffer.from(text ?? "") : Buffer.from(base64, "base64");
+function existing<T>(value: T | undefined, what: string): T {
+  if (value === undefined) throw new Error(`there is no such ${what}`);
+  return value;
+}
 
-function told(payload: Buffer): Bytes {
+/** A payload as a mutable buffer. A value of another type is passed on as it is. */
+function toBytes(value: Unchecked): Unchecked {
+  if (typeof value === "string") return Buffer.from(value);
+  if (typeof value?.base64 === "string") return Buffer.from(value.base64, "base64");
+  return typeof value?.text === "string" ? Buffer.from(value.text) : value;
+}
+
+function toNewEntry(entry: Unchecked): NewEntry {
+  return entry?.headers ? { payload: toBytes(entry), headers: entry.headers } : toBytes(entry);
+}
+
+/** Overwrites every buffer, list and map in a value. */
+function overwrite(value: Unchecked): void {
+  if (Buffer.isBuffer(value)) {
+    value.fill("#");
+  } else if (typeof value === "object" && value !== null) {
+    for (const key of Object.keys(value)) {
+      overwrite(value[key]);
+      value[key] = "overwritten";
+    }
+  }
+}
+
+function formatBytes(payload: Buffer): { text?: string; base64?: string } {
   const text = payload.toString();
   return Buffer.from(text).equals(payload) ? { text } : { base64: payload.toString("base64") };
 }
 
-const entryOf = ({ index, payload, headers, time }: Entry): object => ({
+const formatEntry = ({ index, payload, headers, time }: Entry): object => ({
   index,
-  ...told(payload),
+  ...formatBytes(payload),
   headers: Object.keys(headers).length > 0 ? headers : undefined,
   time,
 });
-const consumerOf = ({ name, index, lag, expiry }: Consumer): object => ({ name, index, lag, expiry_ms: expiry });
-const checkpointOf = ({ index, size, sha256 }: Checkpoint): object => ({ index, size, sha256 });
+const formatConsumer = ({ name, index, lag, expiry }: Consumer): object => ({ name, index, lag, expiry_ms: expiry });
+const formatCheckpoint = ({ index, size, sha256 }: Checkpoint): object => ({ index, size, sha256 });
 
-function newEntry(entry: string | (Bytes & { headers?: Record<string, string> })): NewEntry {
-  if (typeof entry === "string") return entry;
-  return entry.headers ? { payload: bytes(entry), headers: entry.headers } : bytes(entry);
+function subscribe({ start, end }: Record<string, Unchecked>, log: Client, options: object): Promise<Subscription> {
+  const position: Start = start?.time ? { time: new Date(start.time) } : (start?.index ?? start);
+  return log.subscribe(position, { ...options, until: end?.index ?? end });
 }
 
-function fresh(args: Args): { consistency?: Consistency; timeout?: number } {
-  const wanted = args["consistency"] as string | { stale_bounded_ms: number } | undefined;
-  const consistency = typeof wanted === "object" && wanted ? { staleBounded: wanted.stale_bounded_ms } : wanted;
-  return { consistency: consistency as Consistency, timeout: args["timeout_ms"] as number };
-}
-
-function subscription(args: Args): [Start, SubscribeOptions] {
-  const start = (args["start"] ?? "first") as string | { index?: number; consumer?: string; time?: string };
-  const end = args["end"] as "tail" | { index: number } | undefined;
-  const options = end ? { end: end === "tail" ? end : end.index } : {};
-  if (typeof start === "string") return [start as Start, options];
-  if (start.time !== undefined) return [{ time: new Date(start.time) }, options];
-  return [start.consumer === undefined ? (start.index as number) : { consumer: start.consumer }, options];
-}
-
-/** So many entries, or fewer if the stream ends; it stays open. */
-async function take(entries: AsyncGenerator<Entry>, count: number): Promise<object> {
-  const taken: object[] = [];
-  while (taken.length < count) {
-    const next = await entries.next();
-    if (next.done) break;
-    taken.push(entryOf(next.value));
+/** `count` entries, or fewer if the subscription ends. */
+async function take(subscription: Subscription, count: number, options: object): Promise<object> {
+  const entries: object[] = [];
+  while (entries.length < count) {
+    const { done, value } = await subscription.next(options);
+    if (done) break;
+    entries.push(formatEntry(value));
   }
-  return { entries: taken };
+  return { entries, caught_up: subscription.caughtUp };
 }
 
-function streamOf(number: unknown): { entries: AsyncGenerator<Entry>; end: AbortController } {
-  const stream = streams.get(number as number);
-  if (!stream) throw new RangeError(`no stream ${number} is open`);
-  return stream;
-}
-
-function machine(): Replica<Store> {
-  if (!store) throw new RangeError("no machine is started");
-  return store;
-}
-
-/** Runs until the signal's time is over, if there is any. */
-function limited(args: Args): AbortSignal | undefined {
-  return args["timeout_ms"] === undefined ? undefined : AbortSignal.timeout(args["timeout_ms"] as number);
-}
-
-const calls: Record<string, (args: Args) => Promise<unknown>> = {
-  async append({ entries, key, minted_at, expected_index, fence, timeout_ms }) {
-    const options = { key, mintedAt: minted_at, expectedIndex: expected_index, fence, timeout: timeout_ms } as object;
-    const { firstIndex, lastIndex, repeated } = await log.appendMany((entries as []).map(newEntry), options);
+const handlers: Record<string, Handler> = {
+  async append({ entries, key, minted_at, expected_index, fence }, log, common) {
+    const options = { ...common, key: toBytes(key), mintedAt: minted_at, expectedIndex: expected_index, fence };
+    const list = entries.map(toNewEntry);
+    const result = log.appendMany(list, options);
+    overwrite([list, options.key]);
+    const { firstIndex, lastIndex, repeated } = await result;
     return { first_index: firstIndex, count: lastIndex - firstIndex + 1, repeated };
   },
-  async read(args) {
-    const { from, limit, reverse } = args as { from: number; limit?: number; reverse?: boolean };
-    return take(log.read(from, { ...fresh(args), limit, reverse }), Infinity);
+  async read({ from, limit, reverse }, log, options) {
+    const entries: object[] = [];
+    for await (const entry of log.read(from, { ...options, limit, reverse })) entries.push(formatEntry(entry));
+    return { entries };
   },
-  async subscribe(args) {
-    const [start, options] = subscription(args);
-    const entries = log.subscribe(start, { ...options, signal: limited(args) });
-    const taken = await take(entries, (args["take"] as number | undefined) ?? Infinity);
-    await entries.return();
-    return taken;
+  async subscribe(args, log, options) {
+    await using subscription = await subscribe(args, log, options);
+    return await take(subscription, args["take"] ?? Infinity, options);
   },
-  async subscribe_open(args) {
-    const [start, options] = subscription(args);
-    const end = new AbortController();
-    const entries = log.subscribe(start, { ...options, signal: end.signal });
-    opened += 1;
-    streams.set(opened, { entries, end });
-    return { stream: opened };
+  async subscribe_open(args, log, options) {
+    const subscription = await subscribe(args, log, options);
+    return { stream: subscriptions.push(subscription) - 1 };
   },
-  subscribe_take: async ({ stream, count }) => take(streamOf(stream).entries, count as number),
+  subscribe_take: ({ stream, count }, _, options) => take(existing(subscriptions[stream], "stream"), count, options),
   async subscribe_close({ stream }) {
-    streamOf(stream).end.abort();
-    streams.delete(stream as number);
-    return {};
+    for (const one of stream === undefined ? subscriptions : [existing(subscriptions[stream], "stream")]) await one.close();
   },
-  tail: async (args) => ({ index: await log.tail(fresh(args)) }),
-  async bounds(args) {
-    const { firstIndex, lastIndex } = await log.bounds(fresh(args));
+  async client_open({ name, log_id, socket }, _, { signal: __, ...options }) {
+    clients.set(name, new Client({ ...options, logId: log_id, socket }));
+  },
+  client_close: (_, log) => log.close(),
+  log_id: async (_, log, options) => ({ log_id: await log.logId(options) }),
+  async on_connection({ entries }, log) {
+    const remove = log.onConnection(async (event) => {
+      if (event !== "lost") return;
+      remove();
+      await log.appendMany(entries.map(toNewEntry));
+    });
+  },
+  tail: async (_, log, options) => ({ index: await log.tail(options) }),
+  async bounds(_, log, options) {
+    const { firstIndex, lastIndex } = await log.bounds(options);
     return { first_index: firstIndex, last_index: lastIndex };
   },
-  async status() {
-    const { state, role, name } = await log.status();
-    return { state: state.toLowerCase(), role: role.toLowerCase(), member: name };
+  async status(_, log, options) {
+    const { state, role, name, logId } = await log.status(options);
+    return { state, role, member: name, log_id: logId };
   },
-  async role() {
-    for await (const { leads, fencingEpoch } of log.watchRole()) return { leads, fencing_epoch: fencingEpoch };
-    return {};
+  async role(_, log, options) {
+    await using roles = log.watchRole();
+    const { value } = await roles.next(options);
+    return { leads: value?.leads, fencing_epoch: value?.fencingEpoch };
   },
   events: async () => events,
-  consumer_register: ({ name, index, expiry_ms }) =>
-    log.consumers.register(name as string, { index, expiry: expiry_ms } as object),
-  consumer_advance: async ({ name, index }) => ({ index: await log.consumers.advance(name as string, index as number) }),
-  consumer_seek: async ({ name, index }) => ({ index: await log.consumers.seek(name as string, index as number) }),
-  async consumer_remove({ name }) {
-    await log.consumers.remove(name as string);
-    return {};
+  consumer_register: ({ name, index, expiry_ms }, log, options) =>
+    log.consumers.register(name, { ...options, index, expiry: expiry_ms }),
+  consumer_advance: async ({ name, index }, log, options) => ({ index: await log.consumers.advance(name, index, options) }),
+  consumer_seek: async ({ name, index }, log, options) => ({ index: await log.consumers.seek(name, index, options) }),
+  consumer_remove: ({ name }, log, options) => log.consumers.remove(name, options),
+  consumer_get: async ({ name }, log, options) => formatConsumer(await log.consumers.get(name, options)),
+  consumers: async (_, log, options) => ({ consumers: (await log.consumers.list(options)).map(formatConsumer) }),
+  async checkpoint_save({ index, size, state }, log, options) {
+    const bytes = size === undefined ? toBytes(state) : Buffer.from(new Uint8Array(size).map((_, at) => (at * 31) % 251));
+    const saved = log.checkpoints.save(index, bytes, options);
+    overwrite(bytes);
+    return formatCheckpoint(await saved);
   },
-  consumer_get: async (args) => consumerOf(await log.consumers.get(args["name"] as string, fresh(args))),
-  consumers: async (args) => ({ consumers: (await log.consumers.list(fresh(args))).map(consumerOf) }),
-  async checkpoint_save({ index, size, state }) {
-    const pattern = (): Buffer => Buffer.from(Uint8Array.from({ length: size as number }, (_, at) => (at * 31) % 251));
-    const given = (): Buffer => (typeof state === "string" ? Buffer.from(state) : bytes(state as Bytes));
-    return checkpointOf(await log.checkpoints.save(index as number, size === undefined ? given() : pattern()));
-  },
-  async checkpoint_fetch({ index }) {
+  async checkpoint_fetch({ index }, log, options) {
     try {
-      const fetched = await log.checkpoints.fetch(index as number | undefined);
-      const state = await fetched.bytes();
-      return { ...checkpointOf(fetched), state: state.length <= 1_024 ? (told(state).text ?? told(state)) : undefined };
+      const checkpoint = await log.checkpoints.fetch(index, options);
+      const state = await checkpoint.bytes();
+      const formatted = state.length <= 1_024 ? formatBytes(state) : undefined;
+      return { ...formatCheckpoint(checkpoint), state: formatted?.text ?? formatted };
     } catch (error) {
       if (index === undefined && error instanceof SynodError && error.reason === "NO_CHECKPOINT") return {};
       throw error;
     }
   },
-  checkpoints: async (args) => ({ checkpoints: (await log.checkpoints.list(fresh(args))).map(checkpointOf) }),
-  async machine_start({ checkpoint_every }) {
-    store = await Replica.start(log, new Store(), { checkpointEntries: checkpoint_every as number | undefined });
-    return { checkpoint: store.startedFrom };
+  checkpoints: async (_, log, options) => ({ checkpoints: (await log.checkpoints.list(options)).map(formatCheckpoint) }),
+  async machine_start({ checkpoint_every, checkpoint_interval_ms }, log, common) {
+    const options = { ...common, checkpointEvery: checkpoint_every, checkpointInterval: checkpoint_interval_ms };
+    replica = await Replica.start(log, new TestStore(log), options);
+    return { checkpoint: replica.startedFrom };
   },
-  async machine_propose({ command, timeout_ms }) {
-    return { result: (await machine().propose(JSON.stringify(command), { timeout: timeout_ms as number })) ?? null };
+  async machine_propose({ command }, _, options) {
+    const bytes = Buffer.from(JSON.stringify(command));
+    const result = existing(replica, "machine").propose(bytes, options);
+    overwrite(bytes);
+    return { result: (await result) ?? null };
   },
-  async machine_query({ key, local }) {
-    return { value: (await machine().query(({ values }) => values.get(key as string), { local: local as boolean })) ?? null };
+  async machine_query({ key, local }, _, options) {
+    return { value: (await existing(replica, "machine").query(({ values }) => values.get(key), { ...options, local })) ?? null };
   },
-  async machine_stop() {
-    await store?.stop();
-    return {};
-  },
+  machine_stop: async () => replica?.close(),
 };
 
-function failed(error: unknown): object {
-  if (!(error instanceof SynodError)) return { kind: "usage", message: String(error) };
-  const append =
-    error instanceof UnexpectedIndexError ? "unexpected_index" : error instanceof NotAppendedError ? "refused" : "unknown";
-  const { reason, message, metadata } = error;
-  return { kind: error instanceof AppendError ? append : "call", reason, message, metadata };
+const KINDS = [
+  [UnexpectedIndexError, "unexpected_index"],
+  [NotAppendedError, "not_appended"],
+  [OutcomeUnknownError, "outcome_unknown"],
+  [InvalidEntryError, "invalid_entry"],
+  [MachineFailedError, "machine_failed"],
+  [ResultUnknownError, "result_unknown"],
+  [SynodError, "request"],
+  [TypeError, "usage"],
+  [RangeError, "usage"],
+] as const;
+
+function formatError(error: Unchecked): object {
+  const kind = error === CANCELLED ? "cancelled" : (KINDS.find(([type]) => error instanceof type)?.[1] ?? "adapter");
+  return { kind, reason: error.reason, message: error.message, metadata: { ...error.metadata, index: error.index } };
 }
 
-const underWay = new Set<Promise<void>>();
+async function handle(call: string, args: Record<string, Unchecked>): Promise<object> {
+  const { client, timeout_ms, cancel_after_ms, consistency, unknown_option } = args;
+  const options: Unchecked = { timeout: timeout_ms === "Infinity" || timeout_ms === "NaN" ? Number(timeout_ms) : timeout_ms };
+  if (consistency)
+    options.consistency = typeof consistency === "object" ? { staleBounded: consistency.stale_bounded_ms } : consistency;
+  if (unknown_option) options[unknown_option] = 1;
+  let cancellation: NodeJS.Timeout | undefined;
+  if (cancel_after_ms !== undefined) {
+    const controller = new AbortController();
+    options.signal = controller.signal;
+    cancellation = setTimeout(() => controller.abort(CANCELLED), cancel_after_ms);
+  }
+  try {
+    return { ok: (await existing(handlers[call], "call")(args, existing(clients.get(client), "client"), options)) ?? {} };
+  } catch (error) {
+    return { error: formatError(error) };
+  } finally {
+    clearTimeout(cancellation);
+  }
+}
+
 for await (const line of createInterface({ input: process.stdin })) {
-  const { id, call, args = {} } = JSON.parse(line) as { id: number; call: string; args?: Args };
+  const { id, call, args = {} } = JSON.parse(line);
   // JSON's null is an argument that is not given.
   const given = Object.fromEntries(Object.entries(args).filter(([, value]) => value !== null));
-  const answer = (told: object): void => void process.stdout.write(`${JSON.stringify({ id, ...told })}\n`);
-  const called = Promise.resolve()
-    .then(() => calls[call]?.(given))
-    .then(
-      (ok) => answer({ ok }),
-      (error: unknown) => answer({ error: failed(error) }),
-    );
-  underWay.add(called);
-  void called.finally(() => underWay.delete(called));
+  void handle(call, given).then((response) => process.stdout.write(`${JSON.stringify({ id, ...response })}\n`));
 }
-for (const { end } of streams.values()) end.abort();
-await Promise.all(underWay);
-await store?.stop();
-await log.close();
+// The process then has to end by itself, which shows that closing leaves nothing running.
+await Promise.all([...clients.values()].map((client) => client.close()));

@@ -39,7 +39,7 @@ async function count(entries: AsyncIterable<unknown>): Promise<number> {
 const works: Record<string, Work> = {
   append: (log) => log.append(payload).then(() => 1),
   [`read, ${ENTRIES} each`]: (log) => count(log.read(1, { limit: ENTRIES })),
-  [`subscribe, ${ENTRIES} each`]: (log) => count(log.subscribe(1, { end: ENTRIES })),
+  [`subscribe, ${ENTRIES} each`]: async (log) => count(await log.subscribe(1, { until: ENTRIES })),
 };
 
 const cluster = await startCluster();

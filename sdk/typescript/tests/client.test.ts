@@ -1,8 +1,10 @@
 // The client against real members. What every SDK does is in the conformance suite; here is what is JavaScript's own.
 import assert from "node:assert/strict";
+import { randomBytes } from "node:crypto";
 import { after, before, test } from "node:test";
 import { Client, type Entry, SynodError, UnexpectedIndexError } from "@synod/client";
 import { type Cluster, startCluster } from "@synod/client/testing";
+import { captureWarnings, eventually, texts } from "./support.js";
 
 let cluster: Cluster;
 let log: Client;
@@ -15,15 +17,6 @@ before(async () => {
 after(async () => {
   await log.close();
   await cluster.stop();
-});
-
-test("wrong arguments are refused before any call", async () => {
-  assert.throws(() => new Client({ socket: undefined }), /SYNOD_SOCKET is not set/);
-  assert.throws(() => new Client({ socket: `/${"x".repeat(107)}` }), /107 bytes/);
-  assert.throws(() => log.read(-1), RangeError);
-  assert.throws(() => log.subscribe(0), RangeError);
-  await assert.rejects(log.append("a", { expectedIndex: 1.5 }), RangeError);
-  await assert.rejects(log.tail({ consistency: { staleBounded: -1 } }), RangeError);
 });
 
 test("appends of 64 tasks are in the log once and at their indexes after the leader is killed", async () => {
@@ -55,42 +48,66 @@ test("appends of 64 tasks are in the log once and at their indexes after the lea
   await client.close();
 });
 
-test("a signal ends calls and subscriptions with its reason", async () => {
+test("an aborted signal rejects a request with its reason, and nothing is sent", async () => {
   const reason = new Error("enough");
-  const end = new AbortController();
-  const live = log.subscribe("now", { signal: end.signal });
-  const next = live.next();
-  end.abort(reason);
-  await assert.rejects(next, reason);
-  await assert.rejects(log.append("never", { signal: end.signal }), reason);
-  await assert.rejects(log.tail({ signal: end.signal }), reason);
-  for await (const entry of log.read(1)) assert.notEqual(entry.text, "never");
+  const signal = AbortSignal.abort(reason);
+  await assert.rejects(log.append("never", { signal }), reason);
+  await assert.rejects(log.append("never", { signal, key: "never" }), reason);
+  await assert.rejects(log.tail({ signal }), reason);
+  await log.append("later");
+  assert.ok(!(await texts(log.read())).includes("never"));
 });
 
-test("a subscription gives up if it is told to", async () => {
-  await using alone = new Client({ socket: "/nowhere" });
-  const failed = alone.subscribe(1, { giveUpAfter: 200 }).next();
-  await assert.rejects(failed, (error) => error instanceof SynodError && error.reason === "TRANSPORT");
+test("a buffer that is reused between appends does not change them", async () => {
+  const buffer = Buffer.alloc(1);
+  const [first] = await Promise.all([..."abcde"].map((letter) => log.append(buffer.fill(letter))));
+  assert.deepEqual(await texts(log.read(first?.firstIndex)), [..."abcde"]);
 });
 
-test("a closed client has sent what was appended, and says that it is closed", async () => {
-  const client = new Client({ socket: cluster.sockets[0] });
+test("a huge key or huge multi-byte headers are rejected locally, between other appends", async () => {
+  const first = log.append("before");
+  const tooLarge = { name: "NotAppendedError", reason: "CALL_TOO_LARGE" };
+  await assert.rejects(log.append("x", { key: Buffer.alloc(5 << 20) }), tooLarge);
+  await assert.rejects(log.append({ payload: "x", headers: { a: "€".repeat(2 << 20) } }), tooLarge);
+  assert.equal((await log.append("after")).firstIndex, (await first).firstIndex + 1);
+});
+
+test("close waits for appends with a key, which may be between two attempts", async () => {
+  const client = new Client({ socket: cluster.sockets[2] });
+  await cluster.kill(2);
+  const appended = client.append("retried", { key: "retried" });
+  const closed = client.close();
+  await cluster.start(2);
+  await closed;
+  assert.deepEqual(await texts(log.read((await appended).firstIndex)), ["retried"]);
+});
+
+test("a listener that throws or rejects is a warning, and affects nothing else", async () => {
+  using warnings = captureWarnings();
+  await using client = new Client({ socket: `unix://${cluster.sockets[0]}` });
   const events: string[] = [];
+  client.onConnection(() => assert.fail("thrown"));
+  client.onConnection(async () => assert.fail("rejected"));
   client.onConnection((event) => events.push(event));
-  const appended = client.append("the last one");
-  await client.close();
-  await client.close();
-  const { firstIndex } = await appended;
-  assert.equal((await log.read(firstIndex).next()).value?.text, "the last one");
-  assert.deepEqual(events.slice(0, 1), ["connected"]);
-  for (const call of [
-    () => client.append("b"),
-    () => client.tail(),
-    () => client.subscribe().next(),
-    () => client.checkpoints.fetch(),
-  ]) {
-    await assert.rejects(call, /closed/);
-  }
+  await client.tail();
+  await eventually(() => warnings.length === 2);
+  assert.deepEqual(events, ["connected"]);
+  assert.deepEqual([...warnings].sort(), ["a connection listener failed: rejected", "a connection listener failed: thrown"]);
+});
+
+test("status has the names and values of the other SDKs", async () => {
+  await eventually(async () => (await log.status()).ready);
+  const { state, role, reason, logId } = await log.status();
+  assert.deepEqual([state, reason, logId], ["active", "", await log.logId()]);
+  assert.match(role, /^(leader|follower|candidate)$/);
+});
+
+test("a checkpoint can be read again after a partial read", async () => {
+  const state = randomBytes(3 << 20);
+  await log.checkpoints.save(await log.tail(), state);
+  const checkpoint = await log.checkpoints.fetch();
+  for await (const _ of checkpoint) break;
+  assert.ok((await checkpoint.bytes()).equals(state));
 });
 
 test("an entry has its payload as bytes and text, its headers and its time", async () => {
@@ -100,14 +117,14 @@ test("an entry has its payload as bytes and text, its headers and its time", asy
     new Uint8Array([0, 255]),
   ]);
   const entries: Entry[] = [];
-  for await (const entry of log.subscribe(firstIndex, { end: lastIndex })) entries.push(entry);
+  for await (const entry of await log.subscribe(firstIndex, { until: lastIndex })) entries.push(entry);
   const [first, second] = entries;
   assert.deepEqual([first?.text, { ...first?.headers }], ["{}", { kind: "test" }]);
   assert.deepEqual([...(second?.payload ?? [])], [0, 255]);
   assert.ok((first?.time?.getTime() ?? 0) > since);
 });
 
-test("errors tell what an application can do", async () => {
+test("an error has its class, name, reason and details", async () => {
   const tail = await log.tail();
   await assert.rejects(log.append("never", { expectedIndex: tail + 7 }), (error) => {
     assert.ok(error instanceof UnexpectedIndexError && error instanceof SynodError);
@@ -117,6 +134,7 @@ test("errors tell what an application can do", async () => {
 });
 
 test("the cluster's faults", async () => {
+  await assert.rejects(cluster.kill(3), /member must be from 0 to 2/);
   await cluster.slow(1, 20);
   await cluster.cut(2);
   await log.append("meanwhile", { timeout: 60_000 });

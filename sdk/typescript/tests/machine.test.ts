@@ -1,13 +1,12 @@
 // The replicated machine: the example as a program, and what happens when a machine fails.
 import assert from "node:assert/strict";
-import { execFile } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import { fileURLToPath } from "node:url";
-import { promisify } from "node:util";
 import { Client, type Entry } from "@synod/client";
-import { Replica, ResultUnknownError, type StateMachine } from "@synod/client/machine";
+import { MachineFailedError, Replica, ResultUnknownError, type StateMachine } from "@synod/client/machine";
 import { startCluster } from "@synod/client/testing";
+import { captureWarnings, eventually, retainEntries, run, unchecked } from "./support.js";
 
 /** Adds what is appended. */
 class Counter implements StateMachine {
@@ -29,14 +28,15 @@ class Counter implements StateMachine {
   }
 }
 
-test("the example is the same at every member", async () => {
+test("the example is the same at every member, and skips what is no command", async () => {
   await using cluster = await startCluster();
   const example = fileURLToPath(new URL("../examples/store.js", import.meta.url));
   const store = async (member: number, ...words: string[]): Promise<string> => {
     const env = { ...process.env, SYNOD_SOCKET: cluster.sockets[member] };
-    return (await promisify(execFile)(process.execPath, [example, ...words], { env, timeout: 60_000 })).stdout.trim();
+    return (await run(process.execPath, [example, ...words], { env, timeout: 60_000 })).stdout.trim();
   };
   assert.equal(await store(0, "set", "color", "red"), "before: undefined");
+  await run(process.env["SYNOD"] ?? "synod", ["append", "hello", "--socket", cluster.sockets[0] as string]);
   assert.equal(await store(1, "set", "color", "blue"), "before: red");
   const leader = await cluster.leader();
   await cluster.kill(leader);
@@ -50,33 +50,122 @@ test("replicas agree, results are exact, and a new replica starts from a checkpo
   await using cluster = await startCluster();
   // One beside each member: the one whose member leads saves the checkpoints.
   const logs = cluster.sockets.map((socket) => new Client({ socket }));
-  const replicas = await Promise.all(logs.map((log) => Replica.start(log, new Counter(), { checkpointEntries: 5 })));
+  const replicas = await Promise.all(logs.map((log) => Replica.start(log, new Counter(), { checkpointEvery: 5 })));
   const [log, first, second] = [logs[0] as Client, replicas[0] as Replica<Counter>, replicas[1] as Replica<Counter>];
   assert.deepEqual([await first.propose("1"), await second.propose("10"), await first.propose("100")], [1, 11, 111]);
-  // A repeat gives the result of the first time.
+  // A retry returns the result of the first proposal.
   const once = { key: "once" };
   assert.deepEqual([await first.propose("1000", once), await second.propose("1000", once)], [1111, 1111]);
   assert.equal(await second.query(({ sum }) => sum), 1111);
-  while ((await log.checkpoints.list()).length === 0) await first.propose("0");
-  for (const replica of replicas) await replica.stop();
+  while ((await log.checkpoints.list()).at(-1)?.index === 0) await first.propose("0");
+  for (const replica of replicas) await replica.close();
   const later = await Replica.start(log, new Counter());
   assert.ok(later.startedFrom >= 4);
   assert.equal(await later.query(({ sum }) => sum), 1111);
   await assert.rejects(later.propose("1000", once), (error) => error instanceof ResultUnknownError && error.index === 4);
-  await later.stop();
+  await later.close();
   for (const one of logs) await one.close();
 });
 
-test("a machine that fails stops its replica", async () => {
-  await using cluster = await startCluster({ replicas: 1 });
-  await using log = new Client({ socket: cluster.sockets[0] });
-  const replica = await Replica.start(log, new Counter());
+/** A client of a new log with one member. */
+async function openLog() {
+  const cluster = await startCluster({ replicas: 1 });
+  const log = new Client({ socket: cluster.sockets[0] });
+  return { cluster, log, [Symbol.asyncDispose]: () => log.close().then(() => cluster.stop()) };
+}
+
+test("a failure of apply is the error of done and of every later call, also after close", async () => {
+  await using env = await openLog();
+  using warnings = captureWarnings();
+  const replica = await Replica.start(env.log, new Counter());
   assert.equal(await replica.propose("1"), 1);
-  const failed = assert.rejects(replica.done, TypeError);
-  await assert.rejects(replica.propose("no number"), TypeError);
-  await failed;
-  await assert.rejects(
-    replica.query(({ sum }) => sum),
-    TypeError,
+  const error = await replica.propose("no number").catch((error: unknown) => error);
+  assert.ok(error instanceof MachineFailedError && error.cause instanceof TypeError);
+  assert.equal(error.message, "the state machine failed in apply at index 2: no number is no number");
+  await replica.close();
+  for (const call of [replica.done, replica.propose("1"), replica.query(({ sum }) => sum, { local: true })]) {
+    await assert.rejects(call, (later) => later === error);
+  }
+  assert.equal(await env.log.tail(), 2);
+  assert.deepEqual([...warnings], [`the replica has stopped: ${error.message}`]);
+});
+
+test("methods that return a promise without being declared async stop the replica", async () => {
+  await using env = await openLog();
+  const { log } = env;
+  const late = (): never => unchecked(Promise.reject(new Error("must not be an unhandled rejection")));
+  const start = (methods: Partial<StateMachine>) =>
+    Replica.start(log, Object.assign(new Counter(), methods), { checkpointInterval: 10 });
+  const failure = (method: string) => ({
+    name: "MachineFailedError",
+    index: 1,
+    message: new RegExp(`${method} must be synchronous`),
+  });
+  await log.append("1");
+  await assert.rejects((await start({ apply: late })).done, failure("apply"));
+  await assert.rejects((await start({ snapshot: late })).done, failure("snapshot"));
+  await assert.rejects((await start({ snapshot: () => unchecked({}) })).done, /the result of snapshot must be a string/);
+  assert.deepEqual(
+    (await log.checkpoints.list()).map(({ index }) => index),
+    [0],
   );
+  await log.checkpoints.save(1, "1");
+  await assert.rejects(start({ restore: late }), failure("restore"));
+
+  await using replica = await start({});
+  await assert.rejects(
+    replica.query(async ({ sum }) => sum),
+    /read must be synchronous/,
+  );
+  await assert.rejects(replica.query(late), /read must be synchronous/);
+  await assert.rejects(replica.propose(unchecked({ add: 1 })), /^TypeError: command must be/);
+  assert.equal(await replica.propose("1"), 2);
+});
+
+test("during a slow replay start returns, requests end at their timeout, and close stops it", async () => {
+  await using env = await openLog();
+  await env.log.appendMany(Array(4_000).fill("1"));
+  const slow = new Counter();
+  slow.apply = () => {
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 20);
+    slow.sum += 1;
+    return slow.sum;
+  };
+  const replica = await Replica.start(env.log, slow);
+  await assert.rejects(
+    replica.query(({ sum }) => sum, { timeout: 1_500 }),
+    { reason: "BEHIND" },
+  );
+  await assert.rejects(replica.propose("1", { timeout: 1_500 }), { name: "ResultUnknownError", index: 4_001, reason: "BEHIND" });
+  const pending = assert.rejects(replica.propose("1"), { name: "ResultUnknownError", index: 4_002, reason: "CLOSED" });
+  await replica.close();
+  const { sum } = slow;
+  await Promise.all([pending, replica.done, env.log.tail()]);
+  assert.ok(sum > 0 && sum < 4_000 && slow.sum === sum, `applied ${sum}, then ${slow.sum}`);
+});
+
+test("a failed save is a warning, and is retried without a new entry", async (t) => {
+  await using env = await openLog();
+  using warnings = captureWarnings();
+  await using replica = await Replica.start(env.log, new Counter(), { checkpointEvery: 1 });
+  t.mock.method(env.log.checkpoints, "save", () => Promise.reject(new Error("the disk is full")), { times: 1 });
+  await replica.propose("1");
+  await eventually(async () => (await env.log.checkpoints.list()).at(-1)?.index === 1);
+  assert.match(warnings.join(), /checkpoint at index 1 was not saved.*the disk is full/);
+});
+
+test("a replica that falls behind a trim continues from the newer checkpoint", async (t) => {
+  await using env = await openLog();
+  const { log } = env;
+  await retainEntries(env.cluster, 1);
+  // The trim comes between fetching the checkpoint and subscribing.
+  const subscribe = log.subscribe.bind(log);
+  const trimFirst: Client["subscribe"] = async (...args) => {
+    await log.checkpoints.save((await log.appendMany(Array(1_000).fill("1"))).lastIndex, "1000");
+    await eventually(async () => (await log.append("0")) && (await log.bounds()).firstIndex > 1);
+    return subscribe(...args);
+  };
+  t.mock.method(log, "subscribe", trimFirst, { times: 1 });
+  await using replica = await Replica.start(log, new Counter());
+  assert.deepEqual([replica.startedFrom, await replica.query(({ sum }) => sum)], [1_000, 1_000]);
 });

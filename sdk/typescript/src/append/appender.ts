@@ -1,155 +1,191 @@
-/** Appends: in the client's session by default, or by a key of the application's. */
+/** Appends: in the client's session by default, or under an idempotency key. */
 import type { Channel } from "../connect.js";
-import { type Content, type NewEntry, sizeOf, toBuffer, toContent } from "../entry.js";
-import { local, type SynodError } from "../errors.js";
-import { type CallOptions, type Seen, whole } from "../read.js";
-import { now, sleep, timer } from "../retry.js";
+import { type Context, REQUEST_OPTIONS, type RequestOptions } from "../context.js";
+import type { OwnedEntry } from "../entry.js";
+import { closedError, localError } from "../errors.js";
+import * as validate from "../validate.js";
+import { Notifier, now, onAbort, sleep, timer } from "../wait.js";
 import type { AppendRequest } from "../wire/messages.js";
 import {
-  type Appended,
+  type AppendResult,
   type Attempt,
-  type Condition,
-  type Ending,
-  ended,
+  type Completion,
+  classify,
+  failure,
   GRACE,
-  judge,
-  noAnswer,
+  isFatal,
+  noResponseError,
+  notSentError,
+  retryDelay,
   toAppendError,
-  tooSlow,
-  wait,
 } from "./job.js";
-import { Pump } from "./pump.js";
+import { AppendStream, MAX_BACKOFF, MIN_BACKOFF } from "./stream.js";
 
-/** An append of more bytes is not sent: no log takes it, and the member would end the stream that all appends share. */
-const CALL_BYTES = 3 << 20;
-/** How long an append is tried by default. */
-const PATIENCE = 10_000;
-const FIRST_PAUSE = 10;
-const LONGEST_PAUSE = 500;
+// No log accepts a request above these limits, and the member might end the stream that all appends share.
+const MAX_BYTES = 3 << 20;
+const MAX_ENTRIES = 4_096;
+const MAX_HEADERS = 8_192;
 
-/** How to append. */
-export interface AppendOptions extends CallOptions {
-  /** Append only if this is the log's last index (0: if the log is empty). */
+/** The options of an append. */
+export interface AppendOptions extends RequestOptions {
+  /** Append only if this is the last index of the log; 0 for an empty log. */
   expectedIndex?: number | undefined;
-  /** Append only if no later leadership than this fencing epoch has started; `watchRole` tells the epoch. */
+  /** Append only if no leadership later than this fencing epoch, from `watchRole`, has started. */
   fence?: number | undefined;
   /**
-   * A name for this append, of 1 to 64 bytes: an order's number, a UUID. Repeating the append under the same key, even from
-   * another process, appends it once and gives its indexes. Appends with a key are in no order among each other.
+   * An idempotency key of 1 to 64 bytes, such as an order number. Appends with the same key, also from other processes, add the
+   * entries once and return the same indexes. Appends with a key are not ordered.
    */
   key?: string | Uint8Array | undefined;
   /**
-   * An index that was in the log when the key was made; keep it beside the key. With it, a repeat that comes so late that the
-   * log may have forgotten the key fails with `KEY_EXPIRED`. Without it, such a repeat is appended again.
+   * An index that the log had when the key was created; store it with the key. With it, a retry that is so late that the log may
+   * have forgotten the key fails with `KEY_EXPIRED`. Without it, such a retry is appended again.
    */
   mintedAt?: number | undefined;
 }
 
-/** Appends for a client. */
-export class Appender {
-  readonly #pump: Pump;
-  readonly #seen: Seen;
+export const APPEND_OPTIONS = {
+  ...REQUEST_OPTIONS,
+  expectedIndex: validate.integer,
+  fence: validate.integer,
+  key: validate.bytes,
+  mintedAt: validate.integer,
+};
 
-  constructor(channel: Channel, seen: Seen) {
-    this.#pump = new Pump(channel);
-    this.#seen = seen;
-  }
+/** An encoded append, its approximate size in bytes, and when it ends. */
+interface Operation {
+  request: AppendRequest;
+  size: number;
+  deadline: number;
+  signal: AbortSignal | undefined;
+}
 
-  async append(entries: readonly NewEntry[], options: AppendOptions): Promise<Appended> {
-    const { timeout = PATIENCE, signal, expectedIndex, fence, key, mintedAt } = options;
-    const condition: Condition = {};
-    if (expectedIndex !== undefined) condition.expectedIndex = whole(expectedIndex, "expectedIndex");
-    if (fence !== undefined) condition.fence = whole(fence, "fence");
-    const content = toContent(entries);
-    const size = sizeOf(content);
-    signal?.throwIfAborted();
-    const deadline = now() + timeout;
-    let ending: Ending;
-    if (size > CALL_BYTES) {
-      const message = `an append of about ${size} bytes is larger than any log takes: send several`;
-      ending = { kind: "refused", error: local("CALL_TOO_LARGE", message, "NOT_APPENDED") };
-    } else if (key === undefined) {
-      // Nothing is awaited before the call has its place in the queue.
-      ending = await this.#ordered(content, condition, size, deadline, signal);
-    } else {
-      const named = { key: toBuffer(key), mintedAt: mintedAt === undefined ? null : whole(mintedAt, "mintedAt") };
-      ending = await this.#loose({ ...content, ...condition, key: named }, size, deadline, signal);
+function measure(entries: readonly OwnedEntry[]): { size: number; headers: number } {
+  const total = { size: 0, headers: 0 };
+  for (const { payload, headers } of entries) {
+    total.size += payload.length + 64;
+    if (!headers) continue;
+    for (const [name, value] of Object.entries(headers)) {
+      total.size += Buffer.byteLength(name) + Buffer.byteLength(value) + 16;
+      total.headers += 1;
     }
-    if (!("appended" in ending)) throw toAppendError(ending);
-    this.#seen.note(ending.appended.lastIndex);
-    return ending.appended;
+  }
+  return total;
+}
+
+function excess(entries: number, headers: number, size: number): string | undefined {
+  if (entries > MAX_ENTRIES) return `${entries} entries, and the limit is ${MAX_ENTRIES}`;
+  if (headers > MAX_HEADERS) return `${headers} headers, and the limit is ${MAX_HEADERS}`;
+  return size > MAX_BYTES ? `about ${size} bytes, and the limit is 1 MiB` : undefined;
+}
+
+/** The appends of one client. */
+export class Appender {
+  readonly #context: Context;
+  readonly #stream: AppendStream;
+  readonly #idle = new Notifier();
+  #pending = 0;
+
+  constructor(channel: Channel) {
+    this.#context = channel.context;
+    this.#stream = new AppendStream(channel);
   }
 
-  #ordered(
-    content: Content,
-    condition: Condition,
-    size: number,
-    deadline: number,
-    signal: AbortSignal | undefined,
-  ): Promise<Ending> {
+  /** Validates the options and queues the append before it returns: that fixes the order. */
+  async append(entries: OwnedEntry[], options: unknown): Promise<AppendResult> {
+    const { timeout = this.#context.timeout, signal, key, mintedAt, ...condition } = validate.options(options, APPEND_OPTIONS);
+    if (mintedAt !== undefined && key === undefined) throw new TypeError("mintedAt needs the option key");
+    signal?.throwIfAborted();
+    if (this.#context.isClosing) throw toAppendError({ kind: "notAppended", error: closedError("client") });
+    const { size, headers } = measure(entries);
+    const tooLarge = excess(entries.length, headers, size + (key?.length ?? 0));
+    if (tooLarge) throw toAppendError({ kind: "notAppended", error: localError("CALL_TOO_LARGE", `the append has ${tooLarge}`) });
+
+    // Only a request with headers needs a member that knows `newEntries`.
+    const request: AppendRequest = headers > 0 ? { newEntries: entries } : { entries: entries.map(({ payload }) => payload) };
+    Object.assign(request, condition);
+    if (key) request.key = { key, mintedAt: mintedAt ?? null };
+    const operation = { request, size, deadline: now() + timeout, signal };
+    this.#pending += 1;
+    try {
+      const completion = await (key ? this.#appendWithKey(operation) : this.#appendInSession(operation));
+      if (!("appended" in completion)) throw toAppendError(completion);
+      this.#context.observeIndex(completion.appended.lastIndex);
+      return completion.appended;
+    } finally {
+      this.#pending -= 1;
+      if (this.#pending === 0) this.#idle.notify();
+    }
+  }
+
+  #appendInSession({ request, size, deadline, signal }: Operation): Promise<Completion> {
     return new Promise((resolve, reject) => {
-      const end = (ending: Ending): void => {
-        signal?.removeEventListener("abort", abort);
-        resolve(ending);
+      const complete = (completion: Completion): void => {
+        removeListener?.();
+        resolve(completion);
       };
-      const job = { content, condition, deadline, size, gone: false, end };
-      const abort = (): void => {
-        job.gone = true;
-        reject(signal?.reason);
-      };
-      signal?.addEventListener("abort", abort, { once: true });
-      this.#pump.ordered(job);
+      const job = { request, deadline, size, isCancelled: false, complete };
+      const removeListener =
+        signal &&
+        onAbort([signal], (reason) => {
+          job.isCancelled = true;
+          reject(reason);
+        });
+      this.#stream.pushJob(job);
     });
   }
 
-  async #loose(request: AppendRequest, size: number, deadline: number, signal: AbortSignal | undefined): Promise<Ending> {
-    let maybe = false;
-    for (let pause = FIRST_PAUSE; ; pause = Math.min(pause * 2, LONGEST_PAUSE)) {
-      const attempt = await this.#attempt(request, size, deadline, signal);
+  async #appendWithKey(operation: Operation): Promise<Completion> {
+    const { deadline, signal } = operation;
+    let mayBeAppended = false;
+    for (let backoff = MIN_BACKOFF; ; backoff = Math.min(backoff * 2, MAX_BACKOFF)) {
+      const attempt = await this.#attempt(operation);
       if ("appended" in attempt) return attempt;
-      let error: SynodError;
-      if ("failed" in attempt) {
-        error = attempt.failed;
-        const judged = judge(error);
-        if (judged === "unexpected") return { kind: "unexpected", error };
-        if (judged === "reused") return { kind: "refused", error };
-        // An earlier process may have used the key.
-        if (judged === "forgotten") return { kind: "unknown", error };
-        if (judged === "refused") return ended(error, maybe);
-        if (judged === "maybe") maybe = true;
-      } else if ("lost" in attempt) {
-        error = attempt.lost;
-        maybe = true;
-      } else {
-        error = attempt.notSent;
-      }
-      const span = wait(error.retryAfter, pause);
-      if (now() + span >= deadline) return ended(error, maybe);
-      await sleep(span, signal);
+      const error = "failed" in attempt ? attempt.failed : "lost" in attempt ? attempt.lost : attempt.notSent;
+      const kind = "failed" in attempt ? classify(error) : "lost" in attempt ? "ambiguous" : "transient";
+      if (kind === "unexpectedIndex") return { kind, error };
+      if (kind === "reused") return failure(error, false);
+      // If the key is forgotten, an earlier process may have used it.
+      if (kind === "ambiguous" || kind === "forgotten") mayBeAppended = true;
+      const delay = retryDelay(error.retryAfter, backoff);
+      const isFinal = kind === "permanent" || kind === "forgotten" || isFatal(error);
+      if (isFinal || now() + delay >= deadline) return failure(error, mayBeAppended);
+      // After an abort or a close, the next attempt ends at once.
+      await sleep(delay, [signal, this.#context.closed]).catch(() => undefined);
     }
   }
 
-  #attempt(request: AppendRequest, size: number, deadline: number, signal: AbortSignal | undefined): Promise<Attempt> {
+  #attempt({ request, size, deadline, signal }: Operation): Promise<Attempt> {
     return new Promise((resolve, reject) => {
-      const answer = (attempt: Attempt): void => {
-        clearTimeout(late);
-        signal?.removeEventListener("abort", abort);
+      signal?.throwIfAborted();
+      const complete = (attempt: Attempt): void => {
+        clearTimeout(expiry);
+        removeListener();
         resolve(attempt);
       };
-      const loose = { request, deadline, size, isSent: false, answer };
-      const abort = (): void => {
-        clearTimeout(late);
-        // If it has not left yet, it does not any more.
-        loose.deadline = 0;
-        reject(signal?.reason);
-      };
-      const late = timer(deadline + GRACE - now(), () => answer(loose.isSent ? { lost: noAnswer() } : { notSent: tooSlow() }));
-      signal?.addEventListener("abort", abort, { once: true });
-      this.#pump.loose(loose);
+      const keyed = { request, deadline, size, isSent: false, complete };
+      let expiry = timer(deadline - now(), () => {
+        if (keyed.isSent) {
+          expiry = timer(GRACE, () => complete({ lost: noResponseError() }));
+        } else {
+          // The timer may fire a moment early, and the request must not be sent afterwards.
+          keyed.deadline = 0;
+          complete({ notSent: notSentError() });
+        }
+      });
+      const removeListener = onAbort([signal], (reason) => {
+        clearTimeout(expiry);
+        keyed.deadline = 0;
+        reject(reason);
+      });
+      this.#stream.pushKeyed(keyed);
     });
   }
 
-  close(patience: number): Promise<void> {
-    return this.#pump.close(patience);
+  /** Waits for the pending appends and closes the session, together at most for the client's timeout. */
+  async close(): Promise<void> {
+    const deadline = now() + this.#context.timeout;
+    if (this.#pending > 0) await this.#idle.wait([], this.#context.timeout);
+    await this.#stream.close(deadline - now());
   }
 }

@@ -1,68 +1,64 @@
-/** An append on its way, and what can become of it. */
+/** An append in progress, and its possible outcomes. */
 import { status as Code } from "@grpc/grpc-js";
-import type { Content } from "../entry.js";
-import type { Outcome } from "../errors.js";
-import { type AppendError, local, NotAppendedError, SynodError, UnexpectedIndexError, UnknownOutcomeError } from "../errors.js";
-import type { Uint64 } from "../wire/messages.js";
+import {
+  type AppendError,
+  localError,
+  NotAppendedError,
+  OutcomeUnknownError,
+  type SynodError,
+  UnexpectedIndexError,
+} from "../errors.js";
+import type { AppendRequest } from "../wire/messages.js";
 
-/** How much longer than the deadline the member's own answer to it is awaited. */
+/** Milliseconds after the deadline for the member's own response to it, which often says that nothing was appended. */
 export const GRACE = 1_000;
 
-/** Where the entries are, for ever. */
-export interface Appended {
-  /** The index of the first entry. */
+/** The indexes of appended entries, which never change. */
+export interface AppendResult {
   firstIndex: number;
-  /** The index of the last entry. */
   lastIndex: number;
-  /** An earlier try had appended it; the one that was answered added nothing. */
+  /** Whether an earlier attempt had already appended the entries. */
   repeated: boolean;
 }
 
-/** What an append ends with. */
-export type Ending = { appended: Appended } | { kind: "unexpected" | "refused" | "unknown"; error: SynodError };
-
-/** A condition that the log checks. */
-export interface Condition {
-  expectedIndex?: Uint64;
-  fence?: number;
-}
+/** The final outcome of an append. */
+export type Completion = { appended: AppendResult } | { kind: "unexpectedIndex" | "notAppended" | "unknown"; error: SynodError };
 
 /** An append that its caller waits for. */
 export interface Job {
-  content: Content;
-  condition: Condition;
+  /** The entries and the condition. */
+  request: AppendRequest;
   /** By the clock of `now()`. */
   deadline: number;
-  /** Memory, about. */
+  /** Approximate memory use in bytes. */
   size: number;
-  /** The caller has given up: it is not sent any more, if that is still possible. */
-  gone: boolean;
-  end: (ending: Ending) => void;
+  /** A cancelled job is not sent, nor sent again. */
+  isCancelled: boolean;
+  complete: (completion: Completion) => void;
 }
 
-/** What came of one try: an answer, or the request never left (another try is safe), or its answer will not come. */
-export type Attempt = { appended: Appended } | { failed: SynodError } | { notSent: SynodError } | { lost: SynodError };
+/** The result of one attempt: a response, a request that was never sent, or one whose response is lost. */
+export type Attempt = { appended: AppendResult } | { failed: SynodError } | { notSent: SynodError } | { lost: SynodError };
 
-/** What a failed try says about the append. */
-export type Judged =
-  /** The log has decided: the last index is another one. */
-  | "unexpected"
-  /** The name is taken by other content. */
+/** What the error response to an attempt means for the append. */
+export type FailureClass =
+  /** The log has another last index. */
+  | "unexpectedIndex"
+  /** The key or sequence number was used for other content. */
   | "reused"
-  /** This try appended nothing; the log does not remember if an earlier one did. */
+  /** This attempt appended nothing; the log does not remember whether an earlier one did. */
   | "forgotten"
-  /** This try may have appended it. */
-  | "maybe"
-  /** This try appended nothing, and the cause may be gone in a moment. */
-  | "passing"
-  /** This try appended nothing, and trying again does not help. */
-  | "refused";
+  /** This attempt may have appended the entries. */
+  | "ambiguous"
+  /** This attempt appended nothing, and a retry may succeed. */
+  | "transient"
+  /** This attempt appended nothing, and a retry would not help. */
+  | "permanent";
 
-/** Judges a failure by its reason. */
-export function judge(error: SynodError): Judged {
+export function classify(error: SynodError): FailureClass {
   switch (error.reason) {
     case "EXPECTED_INDEX":
-      return "unexpected";
+      return "unexpectedIndex";
     case "KEY_REUSED":
       return "reused";
     case "KEY_EXPIRED":
@@ -70,69 +66,57 @@ export function judge(error: SynodError): Judged {
     case "SESSION_EXPIRED":
       return "forgotten";
   }
-  // A member of a version that does not know the call.
-  if (error.code === Code.UNIMPLEMENTED) return "refused";
-  if (error.outcome !== "NOT_APPENDED") return "maybe";
-  switch (error.reason) {
-    // A member that takes no part yet may be on its way into its cluster.
-    case "BACKPRESSURE":
-    case "SEQUENCE_GAP":
-    case "TOO_MANY_SESSIONS":
-    case "NOT_ACTIVE":
-      return "passing";
-  }
-  return error.code === Code.UNAVAILABLE ? "passing" : "refused";
+  // The member's version does not know the request.
+  if (error.code === Code.UNIMPLEMENTED) return "permanent";
+  if (error.outcome !== "NOT_APPENDED") return "ambiguous";
+  return isTransient(error) ? "transient" : "permanent";
 }
 
-/** The end of an append that trying longer does not help. */
-export function ended(error: SynodError, maybe: boolean): Ending {
-  return { kind: maybe ? "unknown" : "refused", error };
-}
-
-/** The connection failed, and the append may have got through. */
-export function cut(message: string): SynodError {
-  return local("TRANSPORT", message, "UNKNOWN", Code.UNAVAILABLE);
-}
-
-/** The append never left. */
-export function notSent(message: string): SynodError {
-  return local("TRANSPORT", message, "NOT_APPENDED", Code.UNAVAILABLE);
-}
-
-export function noAnswer(): SynodError {
-  return local(
-    "OUTCOME_UNKNOWN",
-    "no answer came before the deadline, and it is unknown if the entries were appended",
-    "UNKNOWN",
+/** Whether the cause of a rejection may disappear soon. */
+export function isTransient(error: SynodError): boolean {
+  // A member that is not active may still be joining its cluster.
+  return (
+    ["BACKPRESSURE", "SEQUENCE_GAP", "TOO_MANY_SESSIONS", "NOT_ACTIVE"].includes(error.reason) || error.code === Code.UNAVAILABLE
   );
 }
 
-export function tooSlow(): SynodError {
-  return local("BACKPRESSURE", "the deadline passed before the append could be sent", "NOT_APPENDED");
+/** Whether an error of the stream ends every append on it. */
+export function isFatal(error: SynodError): boolean {
+  return error.reason === "OTHER_LOG" || error.reason === "CLOSED";
 }
 
-/** How long to wait before the next try: the member's hint or the pause, and up to half of it more, so that many clients do not come back at once. */
-export function wait(hint: number | undefined, pause: number): number {
-  return Math.max(hint ?? 0, pause) * (1 + Math.random() / 2);
+/** The outcome of an append that is not retried any more. */
+export function failure(error: SynodError, mayBeAppended: boolean): Completion {
+  return { kind: mayBeAppended ? "unknown" : "notAppended", error };
+}
+
+export function noResponseError(): SynodError {
+  return localError(
+    "OUTCOME_UNKNOWN",
+    "there was no response before the timeout, and it is unknown if the entries were appended",
+  );
+}
+
+export function notSentError(): SynodError {
+  return localError("DEADLINE", "the timeout passed before the append could be sent");
+}
+
+/** The delay before a retry: the member's hint or the backoff, plus up to 50% of jitter. */
+export function retryDelay(hint: number | undefined, backoff: number): number {
+  return Math.max(hint ?? 0, backoff) * (1 + Math.random() / 2);
 }
 
 /** The error that the caller gets. */
-export function toAppendError({ kind, error }: Exclude<Ending, { appended: Appended }>): AppendError {
+export function toAppendError({ kind, error }: Exclude<Completion, { appended: AppendResult }>): AppendError {
   const { reason, metadata, retryAfter, outcome, code } = error;
   const fields = { reason, metadata, retryAfter, outcome, code };
-  if (kind === "unexpected") {
+  if (kind === "unexpectedIndex") {
     return new UnexpectedIndexError({
       ...fields,
       message: `not appended: the last index is ${metadata["tail"]}, not the expected one`,
     });
   }
-  if (kind === "refused") return new NotAppendedError({ ...fields, message: `not appended: ${error.message}` });
-  const known = reason === "OUTCOME_UNKNOWN" ? "" : "it is unknown if the entries were appended: ";
-  return new UnknownOutcomeError({ ...fields, message: known + error.message });
-}
-
-/** The same error, with what it means for an append. */
-export function ofAppend(error: SynodError, outcome: Outcome): SynodError {
-  const { reason, message, metadata, retryAfter, code } = error;
-  return new SynodError({ reason, message, metadata, retryAfter, code, outcome });
+  if (kind === "notAppended") return new NotAppendedError({ ...fields, message: `not appended: ${error.message}` });
+  const prefix = reason === "OUTCOME_UNKNOWN" ? "" : "it is unknown if the entries were appended: ";
+  return new OutcomeUnknownError({ ...fields, message: prefix + error.message });
 }

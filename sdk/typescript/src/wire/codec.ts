@@ -2,32 +2,32 @@
 import protobuf from "protobufjs/light.js";
 import { type Duration, descriptor, type Failure, type Methods, type Status, type Timestamp, type Uint64 } from "./messages.js";
 
-/** The name of a call: `Log/Append`. */
+/** The name of a method: `Log/Append`. */
 export type Method = keyof Methods;
-/** What a call takes. */
+/** The request of a method. */
 export type Request<M extends Method> = Methods[M]["request"];
-/** What a call gives. */
+/** The response of a method. */
 export type Response<M extends Method> = Methods[M]["response"];
 
-/** A call, as the gRPC library wants it. */
-export interface Call<M extends Method> {
+/** A method, as the gRPC library needs it. */
+export interface MethodDefinition<M extends Method> {
   path: string;
   serialize: (request: Request<M>) => Buffer;
   deserialize: (bytes: Buffer) => Response<M>;
 }
 
 const root = protobuf.Root.fromJSON({ nested: descriptor } as protobuf.INamespace);
-const calls = new Map<Method, Call<Method>>();
+const calls = new Map<Method, MethodDefinition<Method>>();
 
-/** The call of that name. */
-export function method<M extends Method>(name: M): Call<M> {
+/** The method with this name. */
+export function method<M extends Method>(name: M): MethodDefinition<M> {
   let call = calls.get(name);
   if (call === undefined) {
     const [service = "", short = ""] = name.split("/");
     const found = root.lookupService(`synod.v1.${service}`).methods[short];
     found?.resolve();
     const [request, response] = [found?.resolvedRequestType, found?.resolvedResponseType];
-    if (!request || !response) throw new TypeError(`there is no call ${name}`);
+    if (!request || !response) throw new TypeError(`there is no method ${name}`);
     call = {
       path: `/synod.v1.${name}`,
       serialize: (message) => request.encode(message).finish() as Buffer,
@@ -35,7 +35,7 @@ export function method<M extends Method>(name: M): Call<M> {
     };
     calls.set(name, call);
   }
-  return call as unknown as Call<M>;
+  return call as unknown as MethodDefinition<M>;
 }
 
 /** An index or a count as a number. The log would have to take a million entries a second for 285 years to pass 2^53. */
@@ -90,7 +90,7 @@ export function failureOf(details: Uint8Array): Failure | undefined {
   }
 }
 
-/** The word of an enum's value, without its prefix: `NO_LEADER` of `synod.v1.Reason`. */
-export function wordOf(name: string, prefix: string, value: number | null | undefined): string {
+/** The name of an enum's value, without its prefix: `NO_LEADER` of `synod.v1.Reason`. */
+export function enumName(name: string, prefix: string, value: number | null | undefined): string {
   return (root.lookupEnum(`synod.v1.${name}`).valuesById[value ?? 0] ?? `${prefix}UNSPECIFIED`).slice(prefix.length);
 }

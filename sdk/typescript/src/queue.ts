@@ -1,4 +1,4 @@
-/** A queue of which the ends and the middle are cheap to reach. */
+/** A FIFO queue with random access in constant time. */
 export class Queue<T> {
   #items: (T | undefined)[] = [];
   /** The first item that is still in the queue. */
@@ -19,7 +19,7 @@ export class Queue<T> {
   shift(): T | undefined {
     const item = this.#items[this.#head];
     if (item === undefined) return undefined;
-    // What was taken out must not stay in memory.
+    // Lets the garbage collector free the item.
     this.#items[this.#head] = undefined;
     this.#head += 1;
     if (this.#head > 1_024 && this.#head * 2 > this.#items.length) {
@@ -33,7 +33,7 @@ export class Queue<T> {
     return this.length > 0 ? this.#items.pop() : undefined;
   }
 
-  /** Takes everything out. */
+  /** Removes and returns all items. */
   drain(): T[] {
     const items = this.#items.slice(this.#head) as T[];
     [this.#items, this.#head] = [[], 0];

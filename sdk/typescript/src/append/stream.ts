@@ -1,0 +1,244 @@
+/**
+ * The append stream, which all appends of a client share.
+ *
+ *     append() --Job--> AppendStream --AppendStreamRequest{tag}--> member
+ *        ^                  |  <------AppendStreamResponse{tag}---
+ *        +-- Completion ----+
+ *
+ * It performs the I/O of the `Session`, and sends single attempts of appends that have a key.
+ */
+import type { ClientDuplexStream, Metadata, ServiceError } from "@grpc/grpc-js";
+import { type Channel, logIdOf, toError } from "../connect.js";
+import type { LogCheck } from "../context.js";
+import { closedError, fromFailure, noClusterError, type SynodError, transportError } from "../errors.js";
+import { Queue } from "../queue.js";
+import { now, timer } from "../wait.js";
+import { toNumber } from "../wire/codec.js";
+import type { AppendRequest, AppendStreamRequest, AppendStreamResponse } from "../wire/messages.js";
+import { type Attempt, isFatal, isTransient, type Job, retryDelay } from "./job.js";
+import { MAX_IN_FLIGHT, Session } from "./session.js";
+
+/** The backoff of appends, in milliseconds as all durations here. */
+export const MIN_BACKOFF = 10;
+export const MAX_BACKOFF = 500;
+/** The timeout of OpenSession. A member without a leader then says so, before most waiting appends time out. */
+const OPEN_TIMEOUT = 2_000;
+const CLOSE_TIMEOUT = 5_000;
+/** An unused stream is ended after this time, because it would keep the process alive. */
+const IDLE_TIMEOUT = 1_000;
+/** Bytes in flight of appends that have a key. */
+const MAX_KEYED_BYTES = 16 << 20;
+
+/** One attempt of an append that has a key. */
+export interface KeyedAttempt {
+  request: AppendRequest;
+  /** It is not sent after this time. */
+  deadline: number;
+  /** Approximate memory use in bytes. */
+  size: number;
+  isSent: boolean;
+  complete: (attempt: Attempt) => void;
+}
+
+/** Sends appends, and routes the responses. */
+export class AppendStream {
+  readonly #channel: Channel;
+  readonly #session = new Session();
+  readonly #keyed = new Queue<KeyedAttempt>();
+  /** The requests in flight by tag: a sequence number of the session, or an attempt with a key. */
+  readonly #inFlight = new Map<number, number | KeyedAttempt>();
+  #keyedBytes = 0;
+  #tag = 0;
+  #call: ClientDuplexStream<AppendStreamRequest, AppendStreamResponse> | undefined;
+  /** The member has accepted the stream, and has the client's log. Nothing is sent before. */
+  #isAccepted = false;
+  #isOpeningSession = false;
+  /** The session sends nothing before this time. */
+  #pausedUntil = 0;
+  #backoff = MIN_BACKOFF;
+  #isScheduled = false;
+  #alarm: NodeJS.Timeout | undefined;
+  #alarmAt = Infinity;
+  #idleTimer: NodeJS.Timeout | undefined;
+  #isClosed = false;
+
+  constructor(channel: Channel) {
+    this.#channel = channel;
+  }
+
+  pushJob(job: Job): void {
+    this.#session.push(job);
+    this.#schedule();
+  }
+
+  pushKeyed(attempt: KeyedAttempt): void {
+    if (this.#isClosed) attempt.complete({ notSent: closedError("client") });
+    else this.#keyed.push(attempt);
+    this.#schedule();
+  }
+
+  /** Appends from one tick of the event loop are sent together. */
+  #schedule(): void {
+    if (this.#isScheduled) return;
+    this.#isScheduled = true;
+    queueMicrotask(() => {
+      this.#isScheduled = false;
+      this.#advance();
+    });
+  }
+
+  /** Opens and sends whatever can be, and sets the timers. */
+  #advance(): void {
+    if (this.#isClosed) return;
+    const time = now();
+    const isPaused = this.#pausedUntil > time;
+    if (this.#session.needsOpening && !this.#isOpeningSession && !isPaused) void this.#openSession();
+    if (!this.#call && (this.#keyed.length > 0 || (this.#session.hasWork && !isPaused))) this.#connect();
+    while (this.#isAccepted && this.#canSendKeyed()) {
+      const attempt = this.#keyed.shift() as KeyedAttempt;
+      if (attempt.deadline <= time) continue;
+      attempt.isSent = true;
+      this.#keyedBytes += attempt.size;
+      this.#send(attempt.request, attempt.deadline, attempt);
+    }
+    while (this.#isAccepted && !isPaused) {
+      const next = this.#session.take(time);
+      if (!next) break;
+      this.#send(next.request, next.deadline, next.sequence);
+    }
+    if (this.#session.hasWork || this.#keyed.length > 0 || this.#inFlight.size > 0) {
+      clearTimeout(this.#idleTimer);
+      this.#idleTimer = undefined;
+      this.#wakeAt(Math.min(isPaused ? this.#pausedUntil : Infinity, this.#session.nextDeadline));
+    } else {
+      clearTimeout(this.#alarm);
+      this.#alarmAt = Infinity;
+      if (this.#call) this.#idleTimer ??= timer(IDLE_TIMEOUT, () => this.#disconnect());
+    }
+  }
+
+  #canSendKeyed(): boolean {
+    const next = this.#keyed.at(0);
+    if (!next || this.#inFlight.size >= MAX_IN_FLIGHT) return false;
+    return this.#keyedBytes === 0 || this.#keyedBytes + next.size <= MAX_KEYED_BYTES;
+  }
+
+  #wakeAt(time: number): void {
+    if (time >= this.#alarmAt) return;
+    clearTimeout(this.#alarm);
+    this.#alarmAt = time;
+    this.#alarm = timer(time - now() + 1, () => {
+      this.#alarmAt = Infinity;
+      this.#session.expire(now());
+      this.#advance();
+    });
+  }
+
+  #send(append: AppendRequest, deadline: number, owner: number | KeyedAttempt): void {
+    this.#tag += 1;
+    this.#inFlight.set(this.#tag, owner);
+    this.#call?.write({ tag: this.#tag, append, timeoutMs: Math.max(Math.floor(deadline - now()), 1) });
+  }
+
+  #connect(): void {
+    const call = this.#channel.duplexStream("Log/AppendStream");
+    const check = this.#channel.context.logCheck();
+    this.#call = call;
+    const ifCurrent = (handle: () => void): void => {
+      if (this.#call !== call) return;
+      handle();
+      this.#schedule();
+    };
+    call.on("metadata", (headers: Metadata) => ifCurrent(() => this.#onHeaders(headers, check)));
+    call.on("data", (response: AppendStreamResponse) => ifCurrent(() => this.#onResponse(response)));
+    call.on("error", (status: ServiceError) => ifCurrent(() => this.#onError(toError(status, check))));
+    call.on("end", () => ifCurrent(() => this.#onError(transportError("the member closed the stream"))));
+  }
+
+  #disconnect(): void {
+    clearTimeout(this.#idleTimer);
+    this.#idleTimer = undefined;
+    const call = this.#call;
+    this.#call = undefined;
+    this.#isAccepted = false;
+    call?.cancel();
+  }
+
+  #onHeaders(headers: Metadata, check: LogCheck): void {
+    const logId = logIdOf(headers);
+    // A stream without a log id could later append to whichever log the member joins.
+    const error = logId === undefined ? noClusterError() : check(logId);
+    if (error) this.#onError(error);
+    else this.#isAccepted = true;
+  }
+
+  #onResponse({ tag, appended, failure }: AppendStreamResponse): void {
+    const owner = this.#inFlight.get(toNumber(tag));
+    if (owner === undefined) return;
+    this.#inFlight.delete(toNumber(tag));
+    let attempt: Attempt;
+    if (appended) {
+      const [firstIndex, lastIndex] = [toNumber(appended.firstIndex), toNumber(appended.lastIndex)];
+      attempt = { appended: { firstIndex, lastIndex, repeated: appended.repeated ?? false } };
+    } else {
+      attempt = failure
+        ? { failed: fromFailure(failure) }
+        : { lost: transportError("the member sent an unknown kind of response") };
+    }
+    if (typeof owner === "number") {
+      if (appended) this.#backoff = MIN_BACKOFF;
+      const next = this.#session.onResponse(owner, attempt, now());
+      if (next.pause) this.#pause(next.hint);
+    } else {
+      this.#keyedBytes -= owner.size;
+      owner.complete(attempt);
+    }
+  }
+
+  /** The stream broke, was rejected, or is closed. */
+  #onError(error: SynodError): void {
+    const canReconnect = this.#isAccepted && !isFatal(error);
+    this.#disconnect();
+    for (const owner of this.#inFlight.values()) if (typeof owner !== "number") owner.complete({ lost: error });
+    this.#inFlight.clear();
+    this.#keyedBytes = 0;
+    if (!canReconnect) for (const { complete } of this.#keyed.drain()) complete({ notSent: error });
+    if (isFatal(error)) {
+      this.#session.abandon(error);
+    } else {
+      this.#session.onDisconnect(error);
+      this.#pause(undefined);
+    }
+  }
+
+  #pause(hint: number | undefined): void {
+    this.#pausedUntil = now() + retryDelay(hint, this.#backoff);
+    this.#backoff = Math.min(this.#backoff * 2, MAX_BACKOFF);
+  }
+
+  async #openSession(): Promise<void> {
+    this.#isOpeningSession = true;
+    try {
+      const { response } = await this.#channel.unary("Log/OpenSession", {}, OPEN_TIMEOUT);
+      this.#session.onOpen(response.session ?? 0);
+    } catch (thrown) {
+      const error = thrown as SynodError;
+      const willRetry = error.reason === "TRANSPORT" || error.reason === "DEADLINE" || isTransient(error);
+      this.#session.onOpenError(error, willRetry);
+      if (willRetry) this.#pause(error.retryAfter);
+    }
+    this.#isOpeningSession = false;
+    this.#schedule();
+  }
+
+  /** Fails every append that is still pending, and closes the session if that is possible within `timeout`. */
+  async close(timeout: number): Promise<void> {
+    const session = this.#session.id;
+    this.#isClosed = true;
+    clearTimeout(this.#alarm);
+    this.#onError(closedError("client"));
+    if (session === undefined || timeout <= 0) return;
+    // A session that stays open expires, so a failure does not matter.
+    await this.#channel.unary("Log/CloseSession", { session }, Math.min(timeout, CLOSE_TIMEOUT)).catch(() => undefined);
+  }
+}

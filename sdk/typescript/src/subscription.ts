@@ -1,0 +1,184 @@
+/** Subscriptions: a fixed start and end, and reconnection without a gap or a duplicate. */
+import type { Channel, ResponseStream } from "./connect.js";
+import { REQUEST_OPTIONS } from "./context.js";
+import { decodeEntry, type Entry } from "./entry.js";
+import { isReconnectable, outOfOrderError, transportError } from "./errors.js";
+import { Feed, FeedBuffer } from "./feed.js";
+import { MIN_BACKOFF, retry } from "./retry.js";
+import * as validate from "./validate.js";
+import { now, sleep } from "./wait.js";
+import { fromDate, toNumber } from "./wire/codec.js";
+import type { SubscribeRequest, SubscribeResponse } from "./wire/messages.js";
+
+/**
+ * Where a subscription starts: at an index; at the `first` retained entry; after everything that was acknowledged before the
+ * call (`now`); after the position of a registered consumer; or at the first entry with this time or a later one.
+ */
+export type Start = number | "first" | "now" | { consumer: string } | { time: Date };
+
+/** The options of `Client.subscribe`. */
+export interface SubscribeOptions {
+  /** The index of the last entry, or `tail`: the last one that was acknowledged before the call. By default there is no end. */
+  until?: number | "tail" | undefined;
+  /** Milliseconds of reconnecting after which the subscription fails. By default there is no limit. */
+  giveUpAfter?: number | undefined;
+  /** Milliseconds for the member to accept the subscription; by default the client's. */
+  timeout?: number | undefined;
+  /** Cancels the call, and later ends the subscription with the signal's reason. */
+  signal?: AbortSignal | undefined;
+}
+
+function validateStart(value: unknown, name: string): Start {
+  if (typeof value === "number") return validate.positiveInteger(value, name);
+  if (value === "first" || value === "now") return value;
+  if (validate.isRecord(value)) {
+    const { consumer, time } = validate.fields(value, name, { consumer: validate.string, time: validate.date });
+    if (consumer !== undefined && time === undefined) return { consumer };
+    if (time !== undefined && consumer === undefined) return { time };
+  }
+  throw validate.wrongType(name, 'an index, "first", "now", { consumer } or { time }', value);
+}
+
+function validateUntil(value: unknown, name: string): number | "tail" {
+  if (typeof value === "number") return validate.integer(value, name);
+  if (value === "tail") return value;
+  throw validate.wrongType(name, 'an index or "tail"', value);
+}
+
+const SUBSCRIBE_OPTIONS = { ...REQUEST_OPTIONS, until: validateUntil, giveUpAfter: validate.duration };
+
+/** Entries in order, without a gap or a duplicate. Close it, or read it to its end. */
+export class Subscription extends Feed<Entry> {
+  readonly #receiver: Receiver;
+
+  /** @internal */
+  constructor(receiver: Receiver) {
+    super(receiver.buffer);
+    this.#receiver = receiver;
+  }
+
+  /** Whether it has delivered every entry that the member had applied when the subscription started. */
+  get caughtUp(): boolean {
+    return this.#receiver.buffer.delivered >= this.#receiver.backlog;
+  }
+}
+
+/** Resolves when the member has accepted the subscription. */
+export async function subscribe(channel: Channel, start: unknown, given: unknown): Promise<Subscription> {
+  const position = validateStart(start, "start");
+  const options = validate.options(given, SUBSCRIBE_OPTIONS);
+  channel.context.throwIfClosing();
+  options.signal?.throwIfAborted();
+  const receiver = new Receiver(channel, position, options);
+  await receiver.start();
+  return new Subscription(receiver);
+}
+
+/** Fills the buffer of a subscription. */
+class Receiver {
+  readonly buffer: FeedBuffer<Entry>;
+  /** The number of entries before the subscription has caught up; Infinity until that is known. */
+  backlog = Infinity;
+  readonly #channel: Channel;
+  readonly #options: SubscribeOptions;
+  /** Where the next stream starts. It is an index from the first message on; a time remains until the first entry. */
+  #position: Start;
+  #until = Infinity;
+  #isComplete = false;
+  #stream: ResponseStream<SubscribeResponse> | undefined;
+
+  constructor(channel: Channel, start: Start, options: SubscribeOptions) {
+    this.#channel = channel;
+    this.#position = start;
+    this.#options = options;
+    this.buffer = new FeedBuffer([options.signal, channel.context.closed]);
+  }
+
+  /** Fixes the start and the end, then continues in the background. */
+  async start(): Promise<void> {
+    const { until = Infinity, timeout = this.#channel.context.timeout } = this.#options;
+    const { signal } = this.buffer;
+    const deadline = now() + timeout;
+    try {
+      this.#until =
+        until === "tail" ? toNumber((await this.#channel.request("Log/Tail", {}, { timeout, signal })).lastIndex) : until;
+      await retry({ deadline, signals: [signal] }, (timeout) => this.#receive(timeout));
+    } catch (error) {
+      this.buffer.close();
+      throw error;
+    }
+    void this.#run();
+  }
+
+  async #run(): Promise<void> {
+    try {
+      while (!this.#isComplete) {
+        await this.buffer.writable();
+        await this.#receive().catch((error: unknown) => this.#reconnect(error));
+      }
+      // The member ends the stream without a caught-up event.
+      if (this.#options.until === "tail") this.#markCaughtUp();
+      this.buffer.end();
+    } catch (error) {
+      this.buffer.fail(error);
+    } finally {
+      this.#stream?.cancel();
+    }
+  }
+
+  async #reconnect(error: unknown): Promise<void> {
+    const { giveUpAfter = Infinity } = this.#options;
+    if (!isReconnectable(error) || giveUpAfter <= MIN_BACKOFF) throw error;
+    const policy = { deadline: now() + giveUpAfter, signals: [this.buffer.signal], shouldRetry: isReconnectable };
+    await sleep(MIN_BACKOFF, policy.signals);
+    await retry(policy, (timeout) => this.#receive(timeout));
+  }
+
+  /** Processes one message, on a new stream if there is none. */
+  async #receive(timeout?: number): Promise<void> {
+    try {
+      this.#stream ??= this.#channel.serverStream("Log/Subscribe", this.#request());
+      const message = await this.#stream.next([this.buffer.signal], timeout);
+      if (message) this.#accept(message);
+      this.#isComplete = typeof this.#position === "number" ? this.#position > this.#until : !message && this.#until < Infinity;
+      if (!message && !this.#isComplete) throw transportError("the member ended the stream");
+    } catch (error) {
+      this.#stream?.cancel();
+      this.#stream = undefined;
+      // Releases an entry that was withheld.
+      this.buffer.push([]);
+      throw error;
+    }
+  }
+
+  #request(): SubscribeRequest {
+    const start = this.#position;
+    const end = this.#until === Infinity ? {} : { until: this.#until };
+    if (typeof start === "number") return { from: start, ...end };
+    if (start === "first") return { firstRetained: {}, ...end };
+    if (start === "now") return { now: {}, ...end };
+    return "consumer" in start ? { consumer: start.consumer, ...end } : { time: fromDate(start.time), ...end };
+  }
+
+  #accept(message: SubscribeResponse): void {
+    const entries = (message.entries ?? []).map(decodeEntry);
+    for (const { index } of entries) {
+      if (typeof this.#position === "number" && index !== this.#position) throw outOfOrderError(index, this.#position);
+      this.#position = index + 1;
+      this.#channel.context.observeIndex(index);
+    }
+    if (message.caughtUp) {
+      const start = this.#position;
+      const isRelative = typeof start === "string" || (typeof start === "object" && "consumer" in start);
+      if (isRelative) this.#position = toNumber(message.caughtUp.lastIndex) + 1;
+      this.#markCaughtUp();
+    }
+    // During the backlog another message follows at once. Waiting for it makes `caughtUp` true with the backlog's last entry,
+    // so that `while (!caughtUp) await next()` does not wait for an entry that may never come.
+    this.buffer.push(entries, this.backlog === Infinity);
+  }
+
+  #markCaughtUp(): void {
+    this.backlog = Math.min(this.backlog, this.buffer.delivered + this.buffer.length);
+  }
+}
