@@ -13,9 +13,12 @@ for (const [number, socket] of (cluster?.sockets ?? [SYNOD_SOCKET]).entries()) {
 }
 if (cluster) console.log(`Kill a member: synod dev kill 0 --dir ${cluster.directory}`);
 
-for (const signal of ["SIGINT", "SIGTERM"] as const) {
-  process.once(signal, async () => {
-    await Promise.all(pages.map((page) => page.close()));
-    await cluster?.stop();
-  });
+const close = () => Promise.all(pages.map((page) => page.close()));
+for (const signal of ["SIGINT", "SIGTERM"] as const) process.once(signal, close);
+try {
+  // If a replica fails, for example after a restore of the log, the program exits with its error. A restart rebuilds the state.
+  await Promise.all(pages.map((page) => page.done));
+} finally {
+  await close();
+  await cluster?.stop();
 }

@@ -7,41 +7,47 @@ import { type Client, SynodError } from "@synod/client";
 import { openStore } from "./store.js";
 
 type Store = Awaited<ReturnType<typeof openStore>>;
-type Answer = [code: number, body: object];
+type Reply = [code: number, body: object];
 
 export interface Page {
   port: number;
+  /** Resolves when the page is closed, and rejects when its replica fails. */
+  done: Promise<void>;
   /** Ends the page, the replica and its connection to the log. */
   close(): Promise<void>;
 }
 
-/** The longest value that the page takes, in characters. */
+/** The longest value that the page accepts, in characters. */
 const LONGEST = 64 << 10;
-/** Changes within so many milliseconds reach the pages together. */
-const TOGETHER = 20;
+/** Changes within this many milliseconds reach the browsers together. */
+const DEBOUNCE = 20;
 
-/** The pages that are open, which are told of every change. */
-class Pages {
-  readonly #open = new Set<ServerResponse>();
-  #due: NodeJS.Timeout | undefined;
+/**
+ * The connected browsers. Each event has the whole state and no id, so a browser that reconnects has no position to resume at,
+ * which a restore of the log would make invalid.
+ */
+class Browsers {
+  readonly #responses = new Set<ServerResponse>();
+  #timer: NodeJS.Timeout | undefined;
 
-  constructor(readonly news: () => Promise<object>) {}
+  constructor(readonly state: () => Promise<object>) {}
 
-  async add(page: ServerResponse): Promise<void> {
-    page.writeHead(200, { "Content-Type": "text/event-stream", "Cache-Control": "no-store" });
-    page.on("close", () => this.#open.delete(page));
-    this.#open.add(page);
-    await this.#tell();
+  add(response: ServerResponse): void {
+    response.writeHead(200, { "Content-Type": "text/event-stream", "Cache-Control": "no-store" });
+    response.on("close", () => this.#responses.delete(response));
+    this.#responses.add(response);
+    this.update();
   }
 
-  changed(): void {
-    if (this.#open.size > 0) this.#due ??= setTimeout(() => this.#tell(), TOGETHER);
+  update(): void {
+    if (this.#responses.size > 0) this.#timer ??= setTimeout(() => this.#broadcast(), DEBOUNCE);
   }
 
-  async #tell(): Promise<void> {
-    this.#due = undefined;
-    const event = `data: ${JSON.stringify(await this.news())}\n\n`;
-    for (const page of this.#open) page.write(event);
+  async #broadcast(): Promise<void> {
+    this.#timer = undefined;
+    // A store that has stopped has no state to show; `Page.done` reports why.
+    const state = await this.state().catch(() => undefined);
+    for (const response of this.#responses) state ? response.write(`data: ${JSON.stringify(state)}\n\n`) : response.destroy();
   }
 }
 
@@ -54,7 +60,7 @@ async function valueIn(request: IncomingMessage): Promise<string> {
   return value;
 }
 
-async function answer(store: Store, request: IncomingMessage, key: string): Promise<Answer> {
+async function handle(store: Store, request: IncomingMessage, key: string): Promise<Reply> {
   try {
     if (request.method === "GET") return [200, { value: await store.get(key) }];
     if (request.method === "PUT") return [200, { before: await store.set(key, await valueIn(request)) }];
@@ -73,17 +79,17 @@ export async function servePage(log: Client, port: number, host: string): Promis
   const html = await readFile(new URL("../page.html", import.meta.url));
   const { name } = await log.status();
   let role = "follows";
-  const pages = new Pages(async () => ({ name, role, values: await store.all() }));
-  const store = await openStore(log, () => pages.changed());
+  const browsers = new Browsers(async () => ({ name, role, values: await store.all() }));
+  const store = await openStore(log, () => browsers.update());
 
   const server = createServer(async (request, response) => {
     const { pathname, searchParams } = new URL(request.url ?? "/", "http://page");
     if (pathname === "/") {
       response.writeHead(200, { "Content-Type": "text/html; charset=utf-8" }).end(html);
     } else if (pathname === "/live") {
-      await pages.add(response);
+      browsers.add(response);
     } else if (pathname === "/values") {
-      const [code, body] = await answer(store, request, searchParams.get("key") ?? "");
+      const [code, body] = await handle(store, request, searchParams.get("key") ?? "");
       response.writeHead(code, { "Content-Type": "application/json" }).end(JSON.stringify(body));
     } else {
       response.writeHead(404).end();
@@ -95,15 +101,16 @@ export async function servePage(log: Client, port: number, host: string): Promis
   const watch = async (): Promise<void> => {
     for await (const { leads, leader } of log.watchRole()) {
       role = leads ? "leads" : leader ? "follows" : "away";
-      pages.changed();
+      browsers.update();
     }
   };
-  // It ends when the log is closed, or the member has left the cluster.
+  // It ends when the log is closed, or replaced by a restore.
   watch().catch(() => {
     role = "away";
   });
   return {
     port: (server.address() as AddressInfo).port,
+    done: store.done,
     async close() {
       server.close();
       server.closeAllConnections();

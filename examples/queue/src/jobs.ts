@@ -1,7 +1,7 @@
 // The jobs of the queue, the same at every replica: what each command does to them.
 import { EventEmitter } from "node:events";
 import type { Entry } from "@synod/client";
-import type { StateMachine } from "@synod/client/machine";
+import { InvalidEntryError, type StateMachine } from "@synod/client/machine";
 
 /** How long a claim lasts if it is not renewed, in milliseconds. */
 export const CLAIM = 3_000;
@@ -19,6 +19,21 @@ export type Command =
 
 type Job = { work: string; claim: number; until: number };
 
+/** Any program can append anything. Every replica skips an entry that is not a command. */
+function parse({ text }: Entry): Command {
+  try {
+    const command = JSON.parse(text);
+    const { work, worker, id, claim, result } = command;
+    const hasClaim = Number.isInteger(id) && Number.isInteger(claim);
+    const hasResult = typeof result?.worker === "string" && typeof (result.result ?? result.error) === "string";
+    if (command.do === "add" && typeof work === "string") return command;
+    if (command.do === "claim" && typeof worker === "string") return command;
+    if (command.do === "renew" && hasClaim) return command;
+    if (command.do === "finish" && hasClaim && hasResult) return command;
+  } catch {}
+  throw new InvalidEntryError("expected an add, claim, renew or finish command in JSON");
+}
+
 /** It emits `free` when there may be a job to claim, and `done` with the job's id when one is done. */
 export class Jobs extends EventEmitter<{ free: []; done: [id: number] }> implements StateMachine {
   /** Those that are not done, by id. */
@@ -26,7 +41,7 @@ export class Jobs extends EventEmitter<{ free: []; done: [id: number] }> impleme
   #results = new Map<number, Result>();
 
   apply(entry: Entry): number | Claimed | boolean | undefined {
-    const command = JSON.parse(entry.text) as Command;
+    const command = parse(entry);
     // The log's own time: all replicas see a claim run out at the same entry.
     const now = entry.time?.getTime() ?? 0;
     if (command.do === "add") {

@@ -18,8 +18,8 @@ async function work(queue: Queue): Promise<void> {
 
 async function add(queue: Queue, texts: string[]): Promise<void> {
   const one = async (text: string): Promise<void> => {
-    const id = await queue.add(text);
-    console.log(id, text, await queue.result(id));
+    const job = await queue.add(text);
+    console.log(job.id, text, await queue.result(job));
   };
   await Promise.all(texts.map(one));
 }

@@ -1,11 +1,11 @@
 // Six workers do jobs while the leader, a worker's member and two workers are killed. Each job must have one result, and be
-// told as done by one worker.
+// reported as done by one worker. Then the log is restored.
 import assert from "node:assert/strict";
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 import { createInterface } from "node:readline";
 import { Client } from "@synod/client";
-import { startCluster } from "@synod/client/testing";
+import { type Cluster, startCluster } from "@synod/client/testing";
 import { Queue } from "./queue.js";
 import { hash } from "./work.js";
 
@@ -29,18 +29,41 @@ function startWorker(socket: string): ChildProcess {
   return worker;
 }
 
+const isRunning = (worker: ChildProcess): boolean => worker.exitCode === null && worker.signalCode === null;
+
+/** After a restore the workers exit, waits fail, and a stored job is not mistaken for the one that now has its id. */
+async function restore(cluster: Cluster, queue: Queue, workers: ChildProcess[]): Promise<void> {
+  await cluster.backup();
+  const undone = await queue.add("undone");
+  const waiting = assert.rejects(queue.result({ ...undone, id: 0 }), { reason: "OTHER_LOG" });
+  const exits = Promise.all(workers.filter(isRunning).map((worker) => once(worker, "exit")));
+  await cluster.restore();
+  await waiting;
+  for (const exit of await exits) assert.deepEqual(exit, [1, null], "a worker does not exit with an error after a restore");
+  const log = new Client({ socket: cluster.sockets[0] });
+  try {
+    const restored = await Queue.open(log);
+    await restored.add("new");
+    await assert.rejects(restored.result(undone), /another log/);
+  } finally {
+    await log.close();
+  }
+}
+
 const cluster = await startCluster();
 const workers = cluster.sockets.flatMap((socket) => [startWorker(socket), startWorker(socket)]);
 const leader = await cluster.leader();
 const log = new Client({ socket: cluster.sockets[(leader + 1) % 3] });
 try {
+  // Every replica must skip these.
+  await log.appendMany(["hello", "null", '{"do": "add"}']);
   const queue = await Queue.open(log);
   const texts = Array.from({ length: JOBS }, (_, number) => `text ${number}`);
   const results = texts.map(async (text, number) => {
     const result = await queue.result(await queue.add(text, text));
     if (number === JOBS / 3) {
       await cluster.kill(leader);
-      console.log(`killed member ${leader}, which led: its two workers cannot go on`);
+      console.log(`killed member ${leader}, which led: its two workers cannot continue`);
     }
     if (number === JOBS / 2) {
       workers[((leader + 1) % 3) * 2]?.kill("SIGKILL");
@@ -54,13 +77,14 @@ try {
   const by = new Set(await Promise.all(results));
   assert.ok(by.size >= 3, `only ${by.size} workers did jobs`);
   // The killed ones may have died between a result and its line.
-  assert.ok(done.size >= JOBS - 4, `the workers told of ${done.size} jobs`);
+  assert.ok(done.size >= JOBS - 4, `the workers reported ${done.size} jobs`);
   await cluster.start(leader);
-  await queue.close();
   console.log(`${JOBS} jobs have one result each, from ${by.size} workers.`);
+  await restore(cluster, queue, workers);
+  console.log("After a restore, the workers have exited, and a job of the old log is rejected.");
 } finally {
   for (const worker of workers) {
-    if (worker.exitCode !== null || worker.signalCode !== null) continue;
+    if (!isRunning(worker)) continue;
     worker.kill("SIGTERM");
     await once(worker, "exit");
   }
