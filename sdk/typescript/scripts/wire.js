@@ -63,12 +63,12 @@ const text = `// Made by scripts/wire.js from proto/proto/synod/v1: do not edit.
 /** A 64-bit number on the wire: it is read as its halves, and written from either. */
 export type Uint64 = number | { low: number; high: number; unsigned: boolean };
 
-/** Why a call failed, for programs: the words of \`synod.v1.Reason\`. */
+/** Why a request failed: the values of \`synod.v1.Reason\`. */
 export type Reason =\n${reasons.map((reason) => `  | "${reason}"`).join("\n")};
 
 ${interfaces.join("\n\n")}
 
-/** What each call takes and gives. */
+/** The request and response of each method. */
 export interface Methods {
 ${services.join("\n")}
 }

@@ -25,7 +25,10 @@ export async function retry<T>(policy: RetryPolicy, attempt: (timeout: number) =
       return await attempt(Math.min(policy.deadline - now(), ATTEMPT_TIMEOUT));
     } catch (error) {
       throwIfAborted(signals);
-      if (!(error instanceof SynodError && shouldRetry(error))) throw error;
+      if (!(error instanceof SynodError)) throw error;
+      // The stack of the gRPC callback says nothing; this one leads to the caller.
+      Error.captureStackTrace(error, retry);
+      if (!shouldRetry(error)) throw error;
       // The last attempt is often cut short; an earlier one says why the request did not succeed.
       if (!cause || error.reason !== "DEADLINE") cause = error;
       const delay = error.retryAfter ?? backoff;

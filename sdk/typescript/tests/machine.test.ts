@@ -161,11 +161,14 @@ test("a replica that falls behind a trim continues from the newer checkpoint", a
   // The trim comes between fetching the checkpoint and subscribing.
   const subscribe = log.subscribe.bind(log);
   const trimFirst: Client["subscribe"] = async (...args) => {
-    await log.checkpoints.save((await log.appendMany(Array(1_000).fill("1"))).lastIndex, "1000");
-    await eventually(async () => (await log.append("0")) && (await log.bounds()).firstIndex > 1);
+    await log.appendMany(["1", "2", "3"]);
+    await eventually(async () => {
+      await log.checkpoints.save((await log.append("0")).lastIndex, "6");
+      return (await log.bounds()).firstIndex > 1;
+    });
     return subscribe(...args);
   };
   t.mock.method(log, "subscribe", trimFirst, { times: 1 });
   await using replica = await Replica.start(log, new Counter());
-  assert.deepEqual([replica.startedFrom, await replica.query(({ sum }) => sum)], [1_000, 1_000]);
+  assert.deepEqual([replica.startedFrom, await replica.query(({ sum }) => sum)], [await log.tail(), 6]);
 });

@@ -22,8 +22,8 @@ import { Queue } from "../queue.js";
 import type { AppendRequest, Uint64 } from "../wire/messages.js";
 import { type Attempt, type Completion, classify, failure, GRACE, type Job, noResponseError, notSentError } from "./job.js";
 
-/** Requests of one client without a response. */
-export const MAX_IN_FLIGHT = 4_096;
+/** The number of unacknowledged sequence numbers whose results the log remembers. */
+const WINDOW = 4_096;
 /** Bytes in flight of one client; the member accepts 64 MiB from all its clients. */
 const MAX_IN_FLIGHT_BYTES = 32 << 20;
 /** It expects the last index 2^64 - 1, so the log rejects it when it is applied. */
@@ -102,7 +102,7 @@ export class Session {
     if (this.id === undefined || this.#isDraining) return undefined;
     let position = this.#nextQueued();
     if (position === undefined) {
-      const job = this.#slots.length < MAX_IN_FLIGHT ? this.#nextWaiting() : undefined;
+      const job = this.#slots.length < WINDOW ? this.#nextWaiting() : undefined;
       if (!job) return undefined;
       this.#slots.push({ job, stage: "queued", mayBeAppended: false });
       position = this.#slots.length - 1;

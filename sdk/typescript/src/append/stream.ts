@@ -16,7 +16,7 @@ import { now, timer } from "../wait.js";
 import { toNumber } from "../wire/codec.js";
 import type { AppendRequest, AppendStreamRequest, AppendStreamResponse } from "../wire/messages.js";
 import { type Attempt, isFatal, isTransient, type Job, retryDelay } from "./job.js";
-import { MAX_IN_FLIGHT, Session } from "./session.js";
+import { Session } from "./session.js";
 
 /** The backoff of appends, in milliseconds as all durations here. */
 export const MIN_BACKOFF = 10;
@@ -26,7 +26,10 @@ const OPEN_TIMEOUT = 2_000;
 const CLOSE_TIMEOUT = 5_000;
 /** An unused stream is ended after this time, because it would keep the process alive. */
 const IDLE_TIMEOUT = 1_000;
-/** Bytes in flight of appends that have a key. */
+/** Requests in flight. With many more small DATA frames unread, the member's HTTP/2 library closes the connection as abusive. */
+const MAX_IN_FLIGHT = 1_024;
+/** The share of appends that have a key: they are sent first, and must not starve the session. */
+const MAX_KEYED = MAX_IN_FLIGHT / 2;
 const MAX_KEYED_BYTES = 16 << 20;
 
 /** One attempt of an append that has a key. */
@@ -47,6 +50,7 @@ export class AppendStream {
   readonly #keyed = new Queue<KeyedAttempt>();
   /** The requests in flight by tag: a sequence number of the session, or an attempt with a key. */
   readonly #inFlight = new Map<number, number | KeyedAttempt>();
+  #keyedCount = 0;
   #keyedBytes = 0;
   #tag = 0;
   #call: ClientDuplexStream<AppendStreamRequest, AppendStreamResponse> | undefined;
@@ -98,10 +102,11 @@ export class AppendStream {
       const attempt = this.#keyed.shift() as KeyedAttempt;
       if (attempt.deadline <= time) continue;
       attempt.isSent = true;
+      this.#keyedCount += 1;
       this.#keyedBytes += attempt.size;
       this.#send(attempt.request, attempt.deadline, attempt);
     }
-    while (this.#isAccepted && !isPaused) {
+    while (this.#isAccepted && !isPaused && this.#inFlight.size < MAX_IN_FLIGHT) {
       const next = this.#session.take(time);
       if (!next) break;
       this.#send(next.request, next.deadline, next.sequence);
@@ -119,7 +124,7 @@ export class AppendStream {
 
   #canSendKeyed(): boolean {
     const next = this.#keyed.at(0);
-    if (!next || this.#inFlight.size >= MAX_IN_FLIGHT) return false;
+    if (!next || this.#keyedCount >= MAX_KEYED || this.#inFlight.size >= MAX_IN_FLIGHT) return false;
     return this.#keyedBytes === 0 || this.#keyedBytes + next.size <= MAX_KEYED_BYTES;
   }
 
@@ -158,10 +163,10 @@ export class AppendStream {
   #disconnect(): void {
     clearTimeout(this.#idleTimer);
     this.#idleTimer = undefined;
-    const call = this.#call;
+    if (this.#isAccepted && this.#inFlight.size === 0) this.#call?.end();
+    else this.#call?.cancel();
     this.#call = undefined;
     this.#isAccepted = false;
-    call?.cancel();
   }
 
   #onHeaders(headers: Metadata, check: LogCheck): void {
@@ -190,6 +195,7 @@ export class AppendStream {
       const next = this.#session.onResponse(owner, attempt, now());
       if (next.pause) this.#pause(next.hint);
     } else {
+      this.#keyedCount -= 1;
       this.#keyedBytes -= owner.size;
       owner.complete(attempt);
     }
@@ -201,6 +207,7 @@ export class AppendStream {
     this.#disconnect();
     for (const owner of this.#inFlight.values()) if (typeof owner !== "number") owner.complete({ lost: error });
     this.#inFlight.clear();
+    this.#keyedCount = 0;
     this.#keyedBytes = 0;
     if (!canReconnect) for (const { complete } of this.#keyed.drain()) complete({ notSent: error });
     if (isFatal(error)) {

@@ -3,7 +3,7 @@
 /** A 64-bit number on the wire: it is read as its halves, and written from either. */
 export type Uint64 = number | { low: number; high: number; unsigned: boolean };
 
-/** Why a call failed, for programs: the words of `synod.v1.Reason`. */
+/** Why a request failed: the values of `synod.v1.Reason`. */
 export type Reason =
   | "UNSPECIFIED"
   | "NO_LEADER"
@@ -540,7 +540,7 @@ export interface Status {
   details?: Detail[] | null;
 }
 
-/** What each call takes and gives. */
+/** The request and response of each method. */
 export interface Methods {
   "Log/Append": { request: AppendRequest; response: AppendResponse };
   "Log/AppendStream": { request: AppendStreamRequest; response: AppendStreamResponse };
