@@ -5,8 +5,8 @@ import { InvalidEntryError, type StateMachine } from "@synod/client/machine";
 
 /** How long a claim lasts if it is not renewed, in milliseconds. */
 export const CLAIM = 3_000;
-/** Results that are kept: then the oldest is forgotten. */
-const KEPT = 10_000;
+/** Results that are retained; beyond that the oldest is forgotten. */
+const RETAINED = 10_000;
 
 /** A job that a worker has claimed. The claim's number is higher than that of every earlier claim. */
 export type Claimed = { id: number; work: string; claim: number };
@@ -69,7 +69,7 @@ export class Jobs extends EventEmitter<{ free: []; done: [id: number] }> impleme
     this.#open.delete(id);
     this.#results.set(id, result);
     const [oldest] = this.#results.keys();
-    if (this.#results.size > KEPT && oldest !== undefined) this.#results.delete(oldest);
+    if (this.#results.size > RETAINED && oldest !== undefined) this.#results.delete(oldest);
     this.emit("done", id);
   }
 
