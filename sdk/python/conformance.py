@@ -1,255 +1,346 @@
-"""The adapter of the conformance suite (../conformance/README.md): a call a line in, an answer a line out."""
+"""The adapter of the conformance suite (../conformance/README.md): reads a call a line, and prints a response a line.
+
+With --aio every call uses `synod.aio`. Without it they use the blocking API, each on a thread. A blocking call cannot be
+cancelled, so those with `cancel_after_ms` use `synod.aio` on the same client, except appends, which use their future.
+"""
 
 from __future__ import annotations
 
+import asyncio
 import base64
 import hashlib
+import inspect
 import json
 import sys
-import threading
-from concurrent.futures import Future
-from datetime import datetime, timedelta, timezone
-from functools import partial
-from itertools import count, islice
+from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime, timezone
+from itertools import count
 from pathlib import Path
 
 import synod
-from synod.machine import Replica
+from synod.aio import AsyncClient, AsyncReplica, AsyncStream, AsyncSubscription
+from synod.machine import InvalidEntryError, MachineFailedError, Replica, ResultUnknownError
 
 sys.path.insert(0, str(Path(__file__).parents[2] / "examples" / "kv-python"))
 from kv import Store
 
+USES_AIO = "--aio" in sys.argv[1:]
+KINDS = {
+    synod.UnexpectedIndexError: "unexpected_index",
+    synod.NotAppendedError: "not_appended",
+    synod.OutcomeUnknownError: "outcome_unknown",
+    InvalidEntryError: "invalid_entry",
+    MachineFailedError: "machine_failed",
+    ResultUnknownError: "result_unknown",
+}
 
-def payload(value):
-    if isinstance(value, str):
-        return value
-    if "base64" in value:
-        return base64.b64decode(value["base64"])
-    return value["text"]
+
+class TestStore(Store):
+    """The example's store, with the two commands that the suite adds."""
+
+    def __init__(self, log: synod.Client):
+        super().__init__()
+        self.log = log
+
+    def apply(self, entry):
+        if entry.payload.startswith(b'{"fail"'):
+            self.values[json.loads(entry.payload)["fail"]] = "half"
+            raise RuntimeError("the command asks for a failure")
+        if entry.payload.startswith(b'{"tail"'):
+            self.log.tail()
+            return None
+        return super().apply(entry)
 
 
-def shown(data: bytes) -> dict:
+def buffer(value):
+    """A payload as a mutable buffer; an invalid one as it is."""
+    if isinstance(value, dict):
+        return bytearray(base64.b64decode(value["base64"])) if "base64" in value else buffer(value["text"])
+    return bytearray(value.encode()) if isinstance(value, str) else value
+
+
+def overwrite(value):
+    if isinstance(value, bytearray):
+        value[:] = b"#" * len(value)
+    elif isinstance(value, synod.NewEntry):
+        overwrite(value.payload)
+        value.headers.clear()
+    elif isinstance(value, list):
+        for item in value:
+            overwrite(item)
+        value.clear()
+
+
+def payload_json(data: bytes) -> dict:
     try:
         return {"text": data.decode()}
     except UnicodeDecodeError:
         return {"base64": base64.b64encode(data).decode()}
 
 
-def state_shown(data: bytes):
-    fields = shown(data)
-    return fields.get("text", fields)
+def entry_json(entry: synod.Entry) -> dict:
+    time = entry.time and entry.time.astimezone(timezone.utc).isoformat().replace("+00:00", "Z")
+    return {"index": entry.index, **payload_json(entry.payload), "headers": entry.headers or None, "time": time}
 
 
-def entry(one: synod.Entry) -> dict:
-    fields = {"index": one.index, **shown(one.payload)}
-    if one.headers:
-        fields["headers"] = one.headers
-    if one.time is not None:
-        fields["time"] = one.time.astimezone(timezone.utc).isoformat().replace("+00:00", "Z")
-    return fields
+def consumer_json(consumer: synod.Consumer) -> dict:
+    expiry = None if consumer.expiry is None else round(consumer.expiry * 1000)
+    return {"name": consumer.name, "index": consumer.index, "lag": consumer.lag, "expiry_ms": expiry}
+
+
+def error_json(error: Exception) -> dict:
+    if isinstance(error, synod.SynodError):
+        kind = KINDS.get(type(error), "request")
+        return {"kind": kind, "reason": error.reason.value, "message": error.message, "metadata": error.metadata}
+    return {"kind": "usage" if isinstance(error, (ValueError, TypeError)) else "broken", "message": repr(error)}
 
 
 def options(args: dict, *names: str) -> dict:
-    """The arguments of these names that are given, as the SDK has them."""
-    given = {name: args[name] for name in names if args.get(name) is not None}
-    if args.get("timeout_ms") is not None:
-        given["timeout"] = args["timeout_ms"] / 1000
-    fresh = args.get("consistency")
-    if fresh is not None:
-        is_bound = isinstance(fresh, dict)
-        given["consistency"] = timedelta(milliseconds=fresh["stale_bounded_ms"]) if is_bound else fresh
+    """The given arguments of these names, and those that every call takes, as the SDK has them."""
+    given = {}
+    for name in (*names, "timeout_ms", "consistency"):
+        value = args.get(name)
+        if value is None:
+            continue
+        if name.endswith("_ms"):
+            given[name.removesuffix("_ms")] = float(value) / 1000
+        elif name == "consistency" and isinstance(value, dict):
+            given[name] = synod.StaleBounded(value["stale_bounded_ms"] / 1000)
+        else:
+            given[name] = buffer(value) if name == "key" else value
+    if "unknown_option" in args:
+        given[args["unknown_option"]] = 1
     return given
 
 
-def consumer(one: synod.Consumer) -> dict:
-    expiry = None if one.expiry is None else round(one.expiry.total_seconds() * 1000)
-    return {"name": one.name, "index": one.index, "lag": one.lag, "expiry_ms": expiry}
+def uses_aio(args: dict) -> bool:
+    return USES_AIO or "cancel_after_ms" in args
 
 
-def checkpoint(one: synod.Checkpoint) -> dict:
-    return {"index": one.index, "size": one.size, "sha256": one.sha256}
+async def invoke(args: dict, method, /, *arguments, **keywords):
+    """Calls a method of the API that this call uses."""
+    if not uses_aio(args):
+        return await asyncio.to_thread(method, *arguments, **keywords)
+    result = method(*arguments, **keywords)
+    for argument in arguments:
+        overwrite(argument)
+    return await result if inspect.isawaitable(result) else result
+
+
+async def take(args: dict, stream: AsyncStream, limit: int | None, **keywords) -> list:
+    items = []
+    if uses_aio(args):
+        while len(items) != limit and (item := await stream.next(**keywords)) is not None:
+            items.append(item)
+        return items
+
+    def blocking():
+        while len(items) != limit and (item := stream._stream.next(**keywords)) is not None:
+            items.append(item)
+        return items
+
+    return await asyncio.to_thread(blocking)
 
 
 class Adapter:
-    """Each method is a call of the suite."""
+    """Each public method is a call of the suite."""
 
-    def __init__(self, log: synod.Client):
-        self.log = log
-        self.told = []
-        log.on_connection(self.told.append)
-        self.streams, self.next_stream = {}, count(1)
-        self.replica = None
+    def __init__(self):
+        self._clients = {None: AsyncClient()}
+        self._events = []
+        self._clients[None].on_connection(self._events.append)
+        self._streams, self._next_stream = {}, count(1)
+        self._replica = None
 
-    def submit(self, args) -> Future:
+    def _log(self, args):
+        log = self._clients[args.get("client")]
+        return log if uses_aio(args) else log._blocking
+
+    def _machine(self, args):
+        return self._replica if uses_aio(args) else self._replica._blocking
+
+    async def _close(self):
+        for log in self._clients.values():
+            await log.close()
+
+    async def client_open(self, args):
+        self._clients[args["name"]] = AsyncClient(**options(args, "socket", "log_id"))
+        return {}
+
+    async def client_close(self, args):
+        await invoke(args, self._log(args).close)
+        return {}
+
+    async def log_id(self, args):
+        return {"log_id": await invoke(args, self._log(args).log_id, **options(args))}
+
+    async def on_connection(self, args):
+        log, pending = self._clients[args.get("client")], [args["entries"]]
+        log.on_connection(lambda event: event == "lost" and pending and log._blocking.append_many(pending.pop()))
+        return {}
+
+    async def events(self, _args):
+        return list(self._events)
+
+    async def append(self, args):
         entries = [
-            synod.NewEntry(payload(one), one["headers"])
-            if isinstance(one, dict) and one.get("headers")
-            else payload(one)
-            for one in args["entries"]
+            synod.NewEntry(buffer(entry), entry["headers"])
+            if isinstance(entry, dict) and entry.get("headers")
+            else buffer(entry)
+            for entry in args["entries"]
         ]
-        return self.log.submit(entries, **options(args, "key", "minted_at", "expected_index", "fence"))
+        log, given = self._clients[args.get("client")], options(args, "key", "minted_at", "expected_index", "fence")
+        if USES_AIO:
+            result = log.append_many(entries, **given)
+        else:
+            result = asyncio.wrap_future(log._blocking.submit(entries, **given))
+        overwrite([entries, given.get("key")])
+        appended = await result
+        return {"first_index": appended.first_index, "count": appended.count, "repeated": appended.repeated}
 
-    def read(self, args):
-        return {
-            "entries": [entry(one) for one in self.log.read(args["from"] or None, **options(args, "limit", "reverse"))]
-        }
+    async def read(self, args):
+        start = None if args.get("reverse") and args.get("from") == 0 else args.get("from")
+        stream = self._clients[args.get("client")].read(start, **options(args, "limit", "reverse"))
+        return {"entries": [entry_json(entry) for entry in await take(args, stream, None)]}
 
-    def open(self, args) -> synod.Subscription:
-        start, end = args.get("start") or "first", args.get("end")
+    async def _subscribe(self, args) -> AsyncSubscription:
+        start, end = args.get("start"), args.get("end")
         place = {"start": start}
         if isinstance(start, dict):
-            place = {"start": start.get("index")}
-            if "consumer" in start:
-                place = {"consumer": start["consumer"]}
-            elif "time" in start:
+            place = {"start": start.get("index"), "consumer": start.get("consumer")}
+            if "time" in start:
                 place = {"start": datetime.fromisoformat(start["time"].replace("Z", "+00:00"))}
-        return self.log.subscribe(**place, until=end["index"] if isinstance(end, dict) else end)
+        until = end["index"] if isinstance(end, dict) else end
+        stream = await invoke(args, self._log(args).subscribe, **place, until=until, **options(args))
+        return stream if uses_aio(args) else AsyncSubscription(stream)
 
-    def subscribe(self, args):
-        with self.open(args) as entries:
-            return {"entries": [entry(one) for one in islice(entries, args.get("take"))]}
+    async def subscribe(self, args):
+        async with await self._subscribe(args) as stream:
+            entries = await take(args, stream, args.get("take"), **options(args))
+        return {"entries": [entry_json(entry) for entry in entries]}
 
-    def subscribe_open(self, args):
-        stream = next(self.next_stream)
-        self.streams[stream] = self.open(args)
-        return {"stream": stream}
+    async def subscribe_open(self, args):
+        number = next(self._next_stream)
+        self._streams[number] = await self._subscribe(args)
+        return {"stream": number}
 
-    def subscribe_take(self, args):
-        return {"entries": [entry(one) for one in islice(self.streams[args["stream"]], args["count"])]}
+    async def subscribe_take(self, args):
+        stream = self._streams[args["stream"]]
+        entries = await take(args, stream, args["count"], **options(args))
+        return {"entries": [entry_json(entry) for entry in entries], "caught_up": stream.caught_up}
 
-    def subscribe_close(self, args):
-        self.streams.pop(args["stream"]).close()
+    async def subscribe_close(self, args):
+        for number in [args["stream"]] if "stream" in args else self._streams:
+            self._streams[number].close()
         return {}
 
-    def tail(self, args):
-        return {"index": self.log.tail(**options(args))}
+    async def tail(self, args):
+        return {"index": await invoke(args, self._log(args).tail, **options(args))}
 
-    def bounds(self, args):
-        bounds = self.log.bounds(**options(args))
-        return {"first_index": bounds.first_index, "last_index": bounds.last_index}
+    async def bounds(self, args):
+        return vars(await invoke(args, self._log(args).bounds, **options(args)))
 
-    def status(self, args):
-        status = self.log.status(**options(args))
-        return {"state": status.state, "role": status.role, "member": status.name}
+    async def status(self, args):
+        status = await invoke(args, self._log(args).status, **options(args))
+        return {"state": status.state, "role": status.role, "member": status.name, "log_id": status.log_id}
 
-    def role(self, _args):
-        with self.log.watch_role() as roles:
-            role = next(roles)
-        return {"leads": role.leads, "fencing_epoch": role.fencing_epoch}
+    async def role(self, args):
+        roles = await invoke(args, self._log(args).watch_role, **options(args))
+        async with roles if uses_aio(args) else AsyncStream(roles) as stream:
+            return vars((await take(args, stream, 1))[0])
 
-    def events(self, _args):
-        return list(self.told)
+    async def consumer_register(self, args):
+        register = self._log(args).consumers.register
+        return vars(await invoke(args, register, args["name"], **options(args, "index", "expiry_ms")))
 
-    def consumer_register(self, args):
-        expiry = None if args.get("expiry_ms") is None else timedelta(milliseconds=args["expiry_ms"])
-        done = self.log.consumers.register(args["name"], args.get("index"), expiry=expiry)
-        return {"index": done.index, "created": done.created}
+    async def consumer_advance(self, args):
+        return {"index": await invoke(args, self._log(args).consumers.advance, **options(args, "name", "index"))}
 
-    def consumer_advance(self, args):
-        return {"index": self.log.consumers.advance(args["name"], args["index"])}
+    async def consumer_seek(self, args):
+        return {"index": await invoke(args, self._log(args).consumers.seek, **options(args, "name", "index"))}
 
-    def consumer_seek(self, args):
-        return {"index": self.log.consumers.seek(args["name"], args["index"])}
-
-    def consumer_remove(self, args):
-        self.log.consumers.remove(args["name"])
+    async def consumer_remove(self, args):
+        await invoke(args, self._log(args).consumers.remove, **options(args, "name"))
         return {}
 
-    def consumer_get(self, args):
-        return consumer(self.log.consumers.get(args["name"], **options(args)))
+    async def consumer_get(self, args):
+        return consumer_json(await invoke(args, self._log(args).consumers.get, **options(args, "name")))
 
-    def consumers(self, args):
-        return {"consumers": [consumer(one) for one in self.log.consumers.list(**options(args))]}
+    async def consumers(self, args):
+        consumers = await invoke(args, self._log(args).consumers.list, **options(args))
+        return {"consumers": [consumer_json(consumer) for consumer in consumers]}
 
-    def checkpoint_save(self, args):
-        if args.get("size") is not None:
-            state = (bytes(i * 31 % 251 for i in range(251)) * (args["size"] // 251 + 1))[: args["size"]]
+    async def checkpoint_save(self, args):
+        if args.get("size") is None:
+            state = buffer(args["state"])
         else:
-            state = payload(args["state"])
-        return checkpoint(self.log.checkpoints.save(args["index"], state.encode() if isinstance(state, str) else state))
+            state = (bytearray(i * 31 % 251 for i in range(251)) * (args["size"] // 251 + 1))[: args["size"]]
+        return vars(await invoke(args, self._log(args).checkpoints.save, args["index"], state, **options(args)))
 
-    def checkpoint_fetch(self, args):
-        fetched = self.log.checkpoints.fetch(args.get("index"))
+    async def checkpoint_fetch(self, args):
+        fetched = await invoke(args, self._log(args).checkpoints.fetch, **options(args, "index"))
         if fetched is None:
             return {}
-        saved, state = fetched
-        assert hashlib.sha256(state).hexdigest() == saved.sha256
-        return {**checkpoint(saved), **({"state": state_shown(state)} if len(state) <= 1024 else {})}
+        checkpoint, state = fetched
+        assert hashlib.sha256(state).hexdigest() == checkpoint.sha256
+        if len(state) > 1024:
+            return vars(checkpoint)
+        fields = payload_json(state)
+        return {**vars(checkpoint), "state": fields.get("text", fields)}
 
-    def checkpoints(self, args):
-        return {"checkpoints": [checkpoint(one) for one in self.log.checkpoints.list(**options(args))]}
+    async def checkpoints(self, args):
+        checkpoints = await invoke(args, self._log(args).checkpoints.list, **options(args))
+        return {"checkpoints": [vars(checkpoint) for checkpoint in checkpoints]}
 
-    def machine_start(self, args):
-        self.replica = Replica(self.log, Store(), **options(args, "checkpoint_every"))
-        return {"checkpoint": self.replica.checkpoint}
+    async def machine_start(self, args):
+        log = self._clients[args.get("client")]
+        store, given = TestStore(log._blocking), options(args, "checkpoint_every", "checkpoint_interval_ms")
+        if uses_aio(args):
+            self._replica = await AsyncReplica.start(log, store, **given)
+        else:
+            self._replica = AsyncReplica(await invoke(args, Replica, log._blocking, store, **given), log._connection)
+        return {"checkpoint": self._replica.checkpoint}
 
-    def machine_propose(self, args):
-        return {"result": self.replica.propose(json.dumps(args["command"]), **options(args))}
+    async def machine_propose(self, args):
+        command = buffer(json.dumps(args["command"]))
+        return {"result": await invoke(args, self._machine(args).propose, command, **options(args))}
 
-    def machine_query(self, args):
-        local = bool(args.get("local"))
-        return {"value": self.replica.query(lambda store: store.values.get(args["key"]), local=local)}
+    async def machine_query(self, args):
+        query, given = self._machine(args).query, options(args, "local")
+        return {"value": await invoke(args, query, lambda store: store.values.get(args["key"]), **given)}
 
-    def machine_stop(self, _args):
-        self.replica.close()
+    async def machine_stop(self, args):
+        await invoke(args, self._machine(args).close)
         return {}
 
 
-KINDS = {synod.UnexpectedIndex: "unexpected_index", synod.NotAppended: "refused", synod.OutcomeUnknown: "unknown"}
+async def respond(adapter: Adapter, request: dict) -> None:
+    args = request.get("args") or {}
+    if "cancel_after_ms" in args:
+        timer = asyncio.get_running_loop().call_later(args["cancel_after_ms"] / 1000, asyncio.current_task().cancel)
+    try:
+        response = {"ok": await getattr(adapter, request["call"])(args)}
+    except asyncio.CancelledError:
+        response = {"error": {"kind": "cancelled", "message": "cancelled"}}
+    except Exception as error:
+        response = {"error": error_json(error)}
+    if "cancel_after_ms" in args:
+        timer.cancel()
+    print(json.dumps({"id": request["id"], **response}), flush=True)
 
 
-def failure(error: BaseException) -> dict:
-    if isinstance(error, synod.SynodError):
-        kind = KINDS.get(type(error), "call")
-        return {"kind": kind, "reason": error.reason.value, "message": error.message, "metadata": error.metadata}
-    if isinstance(error, (ValueError, TypeError)):
-        return {"kind": "usage", "message": str(error)}
-    return {"kind": "broken", "message": repr(error)}
-
-
-def main():
-    written = threading.Lock()
-    threads = []
-
-    def answer(number: int, work):
-        try:
-            said = {"ok": work()}
-        except BaseException as error:
-            said = {"error": failure(error)}
-        line = json.dumps({"id": number, **said}) + "\n"
-        with written:
-            sys.stdout.write(line)
-            sys.stdout.flush()
-
-    def appended(number: int, future: Future):
-        def result():
-            done = future.result()
-            return {"first_index": done.first_index, "count": done.count, "repeated": done.repeated}
-
-        answer(number, result)
-
-    with synod.Client() as log:
-        adapter = Adapter(log)
-        for line in sys.stdin:
-            request = json.loads(line)
-            number, call, args = request["id"], request["call"], request.get("args") or {}
-            if call == "append":
-                # Appends are appended in the order in which they are called.
-                try:
-                    future = adapter.submit(args)
-                except Exception as error:
-                    future = Future()
-                    future.set_exception(error)
-                future.add_done_callback(lambda future, number=number: appended(number, future))
-            else:
-                work = partial(getattr(adapter, call), args)
-                threads.append(threading.Thread(target=answer, args=(number, work), daemon=True))
-                threads[-1].start()
-        for stream in adapter.streams.values():
-            stream.close()
-        for thread in threads:
-            thread.join(10)
+async def main() -> None:
+    loop, lines = asyncio.get_running_loop(), asyncio.StreamReader(limit=1 << 28)
+    # Every blocking call has its own thread.
+    loop.set_default_executor(ThreadPoolExecutor(4_096))
+    await loop.connect_read_pipe(lambda: asyncio.StreamReaderProtocol(lines), sys.stdin)
+    adapter, tasks = Adapter(), []
+    # Tasks start in the order of their creation, and an append is queued in its task's first step.
+    async for line in lines:
+        tasks.append(asyncio.create_task(respond(adapter, json.loads(line))))
+    await adapter._close()
+    await asyncio.gather(*tasks)
 
 
 if __name__ == "__main__":
-    main()
+    asyncio.run(main())

@@ -40,8 +40,9 @@ class Rates:
             self.done += 1
 
     async def subscribe(self) -> None:
-        async for _ in self.log.subscribe(until=STORED):
-            self.done += 1
+        async with await self.log.subscribe(until=STORED) as entries:
+            async for _ in entries:
+                self.done += 1
 
     async def rate(self, work: Work, tasks: int, seconds: float) -> str:
         """How much is done in a second while so many tasks work."""

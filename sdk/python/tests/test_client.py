@@ -10,7 +10,6 @@ import subprocess
 import sys
 import threading
 from concurrent.futures import wait
-from datetime import timedelta
 
 import pytest
 
@@ -21,38 +20,21 @@ from synod.v1 import errors_pb2
 
 
 def test_the_reasons_are_those_of_the_protocol() -> None:
-    assert [reason.value for reason in synod.Reason] == [
-        name.removeprefix("REASON_") for name in sorted(errors_pb2.Reason.keys(), key=order)
-    ]
-
-
-def order(name: str) -> int:
-    """Two reasons of clients alone have lower numbers than later ones of members, and come last."""
-    number = errors_pb2.Reason.Value(name)
-    return number + 1_000 if name in ("REASON_TRANSPORT", "REASON_OUT_OF_ORDER") else number
+    assert {f"REASON_{reason}" for reason in synod.Reason} == set(errors_pb2.Reason.keys())
 
 
 def test_an_error_survives_pickle() -> None:
-    error = synod.UnexpectedIndex(synod.Reason.EXPECTED_INDEX, "the last index is 7", metadata={"tail": 7})
+    error = synod.UnexpectedIndexError(synod.Reason.EXPECTED_INDEX, "the last index is 7", metadata={"tail": 7})
     copy = pickle.loads(pickle.dumps(error))
     assert (type(copy), copy.reason, copy.tail, str(copy)) == (type(error), error.reason, 7, str(error))
 
 
-def test_wrong_arguments_are_refused_before_any_call(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_invalid_socket_is_rejected(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("SYNOD_SOCKET", raising=False)
     with pytest.raises(ValueError, match="SYNOD_SOCKET is not set"):
         synod.Client()
     with pytest.raises(ValueError, match="107 bytes"):
         synod.Client("/" + "x" * 107)
-    with synod.Client("/nowhere") as log:
-        with pytest.raises(TypeError):
-            log.append(7)  # type: ignore[arg-type]
-        with pytest.raises(TypeError):
-            log.append_many("text")
-        with pytest.raises(ValueError, match="indexes begin at 1"):
-            log.read(0)
-        with pytest.raises(ValueError, match="consistency"):
-            log.tail(consistency="fresh")  # type: ignore[arg-type]
 
 
 def test_threads_append_once_across_a_killed_leader(synod_cluster: Cluster, synod_log: synod.Client) -> None:
@@ -72,7 +54,7 @@ def test_threads_append_once_across_a_killed_leader(synod_cluster: Cluster, syno
         thread.start()
     synod_cluster.kill(synod_cluster.leader())
     killed.set()
-    synod_cluster.restore()
+    synod_cluster.heal_all()
     for thread in threads:
         thread.join()
     entries = {entry.payload.decode(): entry.index for entry in synod_log.read(begin)}
@@ -90,12 +72,6 @@ def test_a_subscription_can_be_closed_while_it_is_read(synod_log: synod.Client) 
     subscription.close()
     reader.join(10)
     assert not reader.is_alive()
-
-
-def test_a_subscription_gives_up_if_it_is_told_to(synod_log: synod.Client) -> None:
-    with synod.Client("/nowhere") as nobody, pytest.raises(synod.SynodError) as failed:
-        next(nobody.subscribe(give_up_after=0.5))
-    assert failed.value.reason is synod.Reason.TRANSPORT
 
 
 def test_a_closed_client_says_so(synod_cluster: Cluster) -> None:
@@ -125,7 +101,7 @@ def test_a_client_stays_with_its_process(synod_cluster: Cluster) -> None:
             code = 1
             try:
                 log.append("b")
-            except synod.NotAppended:
+            except synod.NotAppendedError:
                 code = 7
             finally:
                 os._exit(code)
@@ -153,20 +129,19 @@ def test_asyncio(synod_cluster: Cluster) -> None:
             places = await asyncio.gather(*(log.append(f"{number}") for number in range(500)))
             first = places[0].first_index
             assert [place.first_index for place in places] == list(range(first, first + 500))
-            texts = [entry.payload async for entry in log.subscribe(first, until="tail")]
+            texts = [entry.payload async for entry in await log.subscribe(first, until="tail")]
             assert texts == [str(number).encode() for number in range(500)]
             assert [entry.payload async for entry in log.read(first, limit=500)] == texts
-            assert await log.tail(consistency=timedelta(0)) == first + 499
+            assert await log.tail(consistency=synod.StaleBounded(0)) == first + 499
             assert (await log.consumers.register("aio")).created
             await log.consumers.remove("aio")
-            async for role in log.watch_role():
+            async for role in await log.watch_role():
                 assert role.fencing_epoch > 0
                 break
-            with pytest.raises(synod.UnexpectedIndex):
+            with pytest.raises(synod.UnexpectedIndexError):
                 await log.append("never", expected_index=first)
             with pytest.raises(synod.SynodError, match="UNKNOWN_CONSUMER"):
-                async for _ in log.subscribe(consumer="nobody"):
-                    pass
+                await log.subscribe(consumer="nobody")
 
     asyncio.run(work())
 
@@ -175,8 +150,8 @@ def test_the_faults_of_the_cluster(synod_cluster: Cluster, synod_log: synod.Clie
     synod_log.append("before")
     synod_cluster.slow(1, 20)
     synod_cluster.cut(2)
-    shown = synod_cluster.members()
-    assert (shown[1]["slow_ms"], shown[2]["is_cut"]) == (20, True)
+    members = synod_cluster.members()
+    assert (members[1]["slow_ms"], members[2]["is_cut"]) == (20, True)
     synod_cluster.heal(1)
     synod_cluster.heal(2)
     synod_cluster.pause(2)

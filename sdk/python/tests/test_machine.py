@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from typing import Any
@@ -9,7 +10,7 @@ from typing import Any
 import pytest
 
 import synod
-from synod.machine import Machine, Replica, ResultLost
+from synod.machine import Machine, MachineFailedError, Replica, ResultUnknownError
 from synod.testing import Cluster
 
 
@@ -33,57 +34,150 @@ class Counter(Machine):
 @pytest.fixture
 def cluster():
     """A log of its own: a machine takes every entry as a command."""
-    with Cluster() as cluster:
+    with Cluster(1) as cluster:
         yield cluster
 
 
-def test_replicas_agree_and_results_are_exact(cluster: Cluster) -> None:
+def test_replicas_agree_and_results_are_exact() -> None:
     # One at each member: the one beside the leader saves the checkpoints.
     with ExitStack() as stack:
+        cluster = stack.enter_context(Cluster())
         logs = [stack.enter_context(cluster.client(member)) for member in range(3)]
         first, second, third = (stack.enter_context(Replica(log, Counter(), checkpoint_every=5)) for log in logs)
         assert [first.propose("1"), second.propose("10"), third.propose("100")] == [1, 11, 111]
-        # A repeat gives the result of the first time.
+        # A retry returns the result of the first time.
         assert [first.propose("1000", key="once"), second.propose("1000", key="once")] == [1111, 1111]
         assert third.query(lambda counter: counter.sum) == 1111
         for _ in range(1_000):
             first.propose("0")
-            if logs[0].checkpoints.list():
+            if logs[0].checkpoints.list()[-1].index:
                 break
         with Replica(logs[1], Counter()) as later:
             assert later.checkpoint >= 5
             assert later.query(lambda counter: counter.sum) == 1111
-            with pytest.raises(ResultLost) as lost:
+            with pytest.raises(ResultUnknownError) as lost:
                 later.propose("1000", key="once")
             assert lost.value.index == 4
+
+
+class Gated(Counter):
+    """Blocks in `apply` until the gate opens."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.entered, self.gate = threading.Event(), threading.Event()
+
+    def apply(self, entry: synod.Entry) -> int:
+        self.entered.set()
+        assert self.gate.wait(60)
+        return super().apply(entry)
 
 
 def test_a_machine_that_fails_stops_its_replica(cluster: Cluster) -> None:
     with cluster.client() as log, Replica(log, Counter()) as replica:
         assert replica.propose("1") == 1
-        with pytest.raises(RuntimeError, match="failed") as stopped:
-            replica.propose("no number")
-        assert isinstance(stopped.value.__cause__, ValueError)
-        with pytest.raises(RuntimeError, match="failed"):
-            replica.query(lambda counter: counter.sum)
+        for call in (lambda: replica.propose("no number"), lambda: replica.query(id, local=True), replica.wait):
+            with pytest.raises(MachineFailedError, match=r"apply\(\) failed at index 2") as stopped:
+                call()
+            assert isinstance(stopped.value.__cause__, ValueError)
 
 
-def test_a_proposal_ends_with_its_replica(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    with cluster.client() as log, Replica(log, Counter()) as replica:
-        append = log.append
+@pytest.mark.parametrize("name", ["apply", "snapshot", "restore"])
+def test_an_async_method_is_rejected(name: str) -> None:
+    async def method(*_: Any) -> None: ...
 
-        def closes_first(command: str, **options: Any) -> synod.Appended:
-            replica.close()
-            return append(command, **options)
+    with synod.Client("/nowhere") as log, pytest.raises(TypeError, match=f"machine.{name} must be a synchronous"):
+        Replica(log, type("Async", (Counter,), {name: method})())
 
-        monkeypatch.setattr(log, "append", closes_first)
+
+def test_a_wrong_result_of_the_machine_stops_the_replica(cluster: Cluster) -> None:
+    async def later() -> None: ...
+
+    with cluster.client() as log:
+        log.append("1")
+        for name, method in (("apply", lambda *_: later()), ("snapshot", lambda _: "text")):
+            with (
+                pytest.raises(MachineFailedError, match=f"{name}.. failed at index 1: TypeError"),
+                Replica(log, type("Wrong", (Counter,), {name: method})(), checkpoint_every=1) as replica,
+            ):
+                replica.wait(timeout=60)
+
+
+def test_a_slow_replay_delays_neither_the_start_nor_a_timeout(cluster: Cluster) -> None:
+    with cluster.client() as log:
+        log.append("1")
+        machine = Gated()
+        with Replica(log, machine) as replica:
+            assert machine.entered.wait(60)
+            with pytest.raises(synod.SynodError, match="DEADLINE"):
+                replica.query(id, local=True, timeout=0.1)
+            with pytest.raises(ResultUnknownError) as unknown:
+                replica.propose("10", timeout=2)
+            assert (unknown.value.index, unknown.value.reason) == (2, synod.Reason.DEADLINE)
+            machine.gate.set()
+            assert replica.query(lambda counter: counter.sum) == 11
+
+
+def test_a_proposal_ends_with_its_replica(cluster: Cluster) -> None:
+    machine = Gated()
+    with cluster.client() as log, Replica(log, machine) as replica, ThreadPoolExecutor(3) as pool:
+        log.append("1")
+        assert machine.entered.wait(60)
+        proposal, waiter = pool.submit(replica.propose, "1"), pool.submit(replica.wait)
+        pool.submit(replica.close)
         with pytest.raises(synod.SynodError, match="the replica is closed"):
-            replica.propose("1")
+            proposal.result(60)
+        assert waiter.result(60) is None
+        machine.gate.set()
+
+
+def test_waiting_for_the_own_replica_is_an_error(cluster: Cluster) -> None:
+    with cluster.client() as log, Replica(log, Counter()) as replica:
+        with pytest.raises(RuntimeError, match="its own replica"):
+            replica.query(lambda _: replica.propose("1"))
+        assert replica.propose("1") == 1
+        replica.query(lambda _: replica.close())
+
+
+def test_a_failed_start_leaves_nothing_running(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    def reject(**_: Any) -> None:
+        raise synod.SynodError(synod.Reason.SUBSCRIBERS, "too many subscribers")
+
+    with cluster.client() as log:
+        machine = Counter()
+        with monkeypatch.context() as patch, pytest.raises(synod.SynodError, match="SUBSCRIBERS"):
+            patch.setattr(log, "watch_role", reject)
+            Replica(log, machine)
+        with Replica(log, Counter()) as other:
+            assert other.propose("1") == 1
+        assert machine.sum == 0
+
+
+def test_a_failed_checkpoint_is_logged_and_retried(
+    cluster: Cluster, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    with cluster.client() as log, Replica(log, Counter(), checkpoint_every=1) as replica:
+        save, errors, saved = (
+            log.checkpoints.save,
+            [synod.SynodError(synod.Reason.DISK_FULL, "full")],
+            threading.Event(),
+        )
+
+        def fails_once(index: int, state: bytes) -> None:
+            if errors:
+                raise errors.pop()
+            save(index, state)
+            saved.set()
+
+        monkeypatch.setattr(log.checkpoints, "save", fails_once)
+        replica.propose("1")
+        assert saved.wait(60)
+        assert "cannot save a checkpoint" in caplog.text
 
 
 def test_results_are_given_up_although_proposals_are_always_in_flight(cluster: Cluster) -> None:
     with cluster.client(0) as log, Replica(log, Counter()) as replica, ThreadPoolExecutor(8) as pool:
         results = list(pool.map(lambda _: replica.propose("1"), range(3_000)))
         assert sorted(results) == list(range(1, 3_001))
-        # All that were in flight at one time, and those that are kept for repeats.
+        # All that were in flight at one time, and those that are retained for retries.
         assert len(replica._results) <= 1_024 + 8

@@ -1,4 +1,4 @@
-"""The session's rules against a model of the log, under random losses, refusals, expiries, deadlines and cancellations."""
+"""The session's rules against a model of the log, under random losses, rejections, expiries, deadlines and cancellations."""
 
 from __future__ import annotations
 
@@ -9,18 +9,18 @@ from dataclasses import dataclass, field
 
 import pytest
 
-from synod import NotAppended, OutcomeUnknown, Reason
-from synod._errors import UNAVAILABLE, Failed, SynodError, transport
-from synod._keyed import Keyed, KeyedCall
+from synod import NotAppendedError, OutcomeUnknownError, Reason
+from synod._errors import UNAVAILABLE, AttemptError, SynodError, transport
+from synod._keyed import Keyed, KeyedAppend
 from synod._ordered import Append, Appended, Ordered
 from synod.v1 import log_pb2
 
 SEEDS = 300
-GONE = Failed(Reason.SESSION_EXPIRED, "the session expired", 9)
+GONE = AttemptError(Reason.SESSION_EXPIRED, "the session expired", 9)
 
 
-def refusal(reason: Reason, code: int = 9, **metadata: int) -> Failed:
-    return Failed(reason, reason.value, code, not_appended=True, metadata=metadata)
+def rejection(reason: Reason, code: int = 9, **metadata: int) -> AttemptError:
+    return AttemptError(reason, reason.value, code, not_appended=True, metadata=metadata)
 
 
 @dataclass
@@ -30,36 +30,36 @@ class Log:
     entries: list[bytes] = field(default_factory=list)
     session: int = 0
     next: int = 1
-    answers: dict[int, tuple[bytes, Appended | Failed]] = field(default_factory=dict)
+    outcomes: dict[int, tuple[bytes, Appended | AttemptError]] = field(default_factory=dict)
 
     def open(self) -> int:
-        self.session, self.next, self.answers = self.session + 1, 1, {}
+        self.session, self.next, self.outcomes = self.session + 1, 1, {}
         return self.session
 
-    def apply(self, request) -> Appended | Failed:
+    def apply(self, request) -> Appended | AttemptError:
         call = request.session
         if call.session != self.session:
             return GONE
-        for number in [number for number in self.answers if number <= call.acknowledged]:
-            del self.answers[number]
+        for number in [number for number in self.outcomes if number <= call.acknowledged]:
+            del self.outcomes[number]
         content = repr((list(request.entries), request.HasField("expected_index") and request.expected_index)).encode()
         if call.sequence > self.next:
-            return refusal(Reason.SEQUENCE_GAP, expected_sequence=self.next)
+            return rejection(Reason.SEQUENCE_GAP, expected_sequence=self.next)
         if call.sequence < self.next:
-            if call.sequence not in self.answers:
-                return Failed(Reason.SEQUENCE_FORGOTTEN, "forgotten", 9)
-            known, outcome = self.answers[call.sequence]
+            if call.sequence not in self.outcomes:
+                return AttemptError(Reason.SEQUENCE_FORGOTTEN, "forgotten", 9)
+            known, outcome = self.outcomes[call.sequence]
             if known != content:
-                return refusal(Reason.KEY_REUSED, 6)
+                return rejection(Reason.KEY_REUSED, 6)
             return Appended(outcome.first_index, outcome.last_index, True) if isinstance(outcome, Appended) else outcome
-        outcome: Appended | Failed
+        outcome: Appended | AttemptError
         if request.HasField("expected_index") and request.expected_index != len(self.entries):
-            outcome = refusal(Reason.EXPECTED_INDEX, tail=len(self.entries))
+            outcome = rejection(Reason.EXPECTED_INDEX, tail=len(self.entries))
         else:
             self.entries.extend(request.entries)
             outcome = Appended(len(self.entries) - len(request.entries) + 1, len(self.entries), False)
         self.next += 1
-        self.answers[call.sequence] = (content, outcome)
+        self.outcomes[call.sequence] = (content, outcome)
         return outcome
 
 
@@ -69,11 +69,11 @@ class World:
     def __init__(self, seed: int) -> None:
         self.random = random.Random(seed)
         self.now = 0.0
-        self.answers: deque = deque()
-        self.ordered = Ordered(self.answers)
+        self.outcomes: deque = deque()
+        self.ordered = Ordered(self.outcomes)
         self.log = Log()
         self.sent: list = []
-        #: Requests whose answer nobody waits for. They may still get into the log.
+        #: Requests whose response nobody waits for. They may still get into the log.
         self.strays: list = []
         self.callers: list[tuple[list[bytes], Future]] = []
 
@@ -93,17 +93,17 @@ class World:
         while (call := self.ordered.take(self.now)) is not None:
             self.sent.append(call[:2])
 
-    def answer(self, is_calm: bool) -> None:
-        """The member answers one of the first requests."""
+    def respond(self, is_calm: bool) -> None:
+        """The member responds to one of the first requests."""
         sequence, request = self.sent.pop(0 if is_calm else self.random.randrange(min(3, len(self.sent))))
         chance = 1.0 if is_calm else self.random.random()
         if chance < 0.03:
-            outcome: Appended | Failed = refusal(Reason.NO_LEADER, UNAVAILABLE)
+            outcome: Appended | AttemptError = rejection(Reason.NO_LEADER, UNAVAILABLE)
         elif chance < 0.05:
-            outcome = refusal(Reason.DISK_FULL, 8)
+            outcome = rejection(Reason.DISK_FULL, 8)
         elif chance < 0.10:
             self.strays.append(request)
-            outcome = Failed(Reason.OUTCOME_UNKNOWN, "unknown", UNAVAILABLE)
+            outcome = AttemptError(Reason.OUTCOME_UNKNOWN, "unknown", UNAVAILABLE)
         else:
             outcome = self.log.apply(request)
         if isinstance(outcome, Appended):
@@ -116,11 +116,11 @@ class World:
         if chance < 0.35:
             self.submit()
         elif chance < 0.85 and self.sent:
-            self.answer(is_calm=False)
+            self.respond(is_calm=False)
         elif chance < 0.87:
             self.strays.extend(request for _, request in self.sent)
             self.sent.clear()
-            self.ordered.cut(transport("cut"))
+            self.ordered.disconnected(transport("cut"))
         elif chance < 0.90 and self.strays:
             self.log.apply(self.strays.pop(self.random.randrange(len(self.strays))))
         elif chance < 0.905:
@@ -131,11 +131,11 @@ class World:
             self.now += self.random.choice([0.01, 0.1, 1.0])
             self.ordered.expire(self.now)
         self.send()
-        self.tell()
+        self.deliver()
 
-    def tell(self) -> None:
-        while self.answers:
-            future, outcome = self.answers.popleft()
+    def deliver(self) -> None:
+        while self.outcomes:
+            future, outcome = self.outcomes.popleft()
             if not future.cancelled():
                 future.set_exception(outcome) if isinstance(outcome, SynodError) else future.set_result(outcome)
 
@@ -143,13 +143,13 @@ class World:
         while self.ordered.has_work():
             self.send()
             if self.sent:
-                self.answer(is_calm=True)
-            self.tell()
+                self.respond(is_calm=True)
+            self.deliver()
         for request in self.strays:
             self.log.apply(request)
 
-    def judge(self) -> dict[str, int]:
-        counts = {"appended": 0, "refused": 0, "unknown": 0, "cancelled": 0}
+    def check(self) -> dict[str, int]:
+        counts = {"appended": 0, "rejected": 0, "unknown": 0, "cancelled": 0}
         last, present = 0, Counter(self.log.entries)
         for payloads, future in self.callers:
             times = {present[payload] for payload in payloads}
@@ -159,11 +159,11 @@ class World:
                 place = future.result(timeout=0)
             except CancelledError:
                 counts["cancelled"] += 1
-            except NotAppended as error:
-                assert times == {0}, f"{payloads} was refused and is in the log"
+            except NotAppendedError as error:
+                assert times == {0}, f"{payloads} was rejected and is in the log"
                 assert error.reason is not Reason.KEY_REUSED, "a number was given to two calls"
-                counts["refused"] += 1
-            except OutcomeUnknown:
+                counts["rejected"] += 1
+            except OutcomeUnknownError:
                 counts["unknown"] += 1
             else:
                 assert self.log.entries[place.first_index - 1 : place.last_index] == payloads
@@ -178,7 +178,7 @@ def run(seed: int) -> dict[str, int]:
     for _ in range(300):
         world.happen()
     world.finish()
-    return world.judge()
+    return world.check()
 
 
 def test_every_answer_is_true() -> None:
@@ -196,28 +196,30 @@ def test_every_answer_is_true() -> None:
 
 
 def test_the_model_finds_a_number_that_is_given_twice(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A planted bug: a call that may have been appended gives its number back."""
+    """A mutant: a call that may have been appended gives its number back."""
 
-    def give_back(self: Ordered) -> None:
-        while (call := self.calls.get(self.end - 1)) is not None and not call.appends and call.stage.name == "KEPT":
+    def _release_numbers(self: Ordered) -> None:
+        while (
+            (call := self.batches.get(self.end - 1)) is not None and not call.appends and call.stage.name == "PENDING"
+        ):
             self.end -= 1
-            del self.calls[self.end]
+            del self.batches[self.end]
 
-    monkeypatch.setattr(Ordered, "_give_back", give_back)
+    monkeypatch.setattr(Ordered, "_release_numbers", _release_numbers)
     with pytest.raises(AssertionError):
         for seed in range(SEEDS):
             run(seed)
 
 
 def test_the_model_finds_an_append_that_is_taken_out_too_late(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A planted bug: an append whose caller was told that it was refused stays in its call."""
-    from synod._ordered import Call
+    """A mutant: an append whose caller got a rejection stays in its call."""
+    from synod._ordered import Batch
 
-    def prune(self: Call) -> None:
+    def prune(self: Batch) -> None:
         if all(append.future is None for append in self.appends):
             self.appends = []
 
-    monkeypatch.setattr(Call, "prune", prune)
+    monkeypatch.setattr(Batch, "prune", prune)
     with pytest.raises(AssertionError):
         for seed in range(SEEDS):
             run(seed)
@@ -236,7 +238,7 @@ def test_a_log_that_lost_its_last_entries_gets_a_new_session() -> None:
     for payload in (b"1", b"2", b"3"):
         append(payload).result(timeout=0)
     world.log.entries, world.log.next = world.log.entries[:1], 2
-    world.log.answers = {number: answer for number, answer in world.log.answers.items() if number < 2}
+    world.log.outcomes = {number: outcome for number, outcome in world.log.outcomes.items() if number < 2}
     assert append(b"4").result(timeout=0).first_index == 2
 
 
@@ -249,7 +251,7 @@ def test_small_appends_that_wait_leave_together() -> None:
         world.callers.append(([b"x"], future))
         world.send()
     assert len(world.sent) == 8
-    world.answer(is_calm=True)
+    world.respond(is_calm=True)
     world.send()
     assert len(world.sent[-1][1].entries) == 92
     world.finish()
@@ -257,11 +259,20 @@ def test_small_appends_that_wait_leave_together() -> None:
 
 
 def test_calls_by_key_that_time_out_make_room_once_the_stream_breaks() -> None:
-    answers: deque[tuple[Future, Appended | SynodError]] = deque()
-    keyed = Keyed(answers)
+    outcomes: deque[tuple[Future, Appended | SynodError]] = deque()
+    keyed = Keyed(outcomes)
     for _ in range(3):
-        keyed.push(KeyedCall(log_pb2.AppendRequest(), 8 << 20, 1.0, Future()))
+        keyed.push(KeyedAppend(log_pb2.AppendRequest(), 8 << 20, 1.0, Future()))
     assert keyed.take() and keyed.take() and not keyed.take()
     keyed.expire(9.0)
-    keyed.cut(transport("the member does not answer"), 15.0)
-    assert (len(answers), keyed.bytes) == (3, 0)
+    keyed.disconnected(transport("the member does not respond"), 15.0)
+    assert (len(outcomes), keyed.bytes) == (3, 0)
+
+
+def test_an_empty_append_is_not_batched() -> None:
+    """In a batch it would succeed with the others."""
+    world = World(0)
+    for entries in ([b"x"], []):
+        world.ordered.push(Append(entries, {}, 65, 9.0, Future()))
+    world.send()
+    assert [list(request.entries) for _, request in world.sent] == [[b"x"], []]

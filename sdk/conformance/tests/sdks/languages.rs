@@ -20,6 +20,14 @@ fn python() {
     conforms(&root().join("sdk/python/conformance"));
 }
 
+/// `synod.aio` shares the client, but has its own waits and cancellation.
+#[test]
+#[ignore = "suite: sdk"]
+fn python_asyncio() {
+    let mut conformance = Command::new(env!("CARGO_BIN_EXE_conformance"));
+    succeeds(conformance.args(["--contract", "--"]).arg(root().join("sdk/python/conformance")).arg("--aio"));
+}
+
 #[test]
 #[ignore = "suite: sdk"]
 fn rust() {

@@ -5,39 +5,52 @@ import synod
 with synod.Client() as log:
     print("appended at", log.append("hello").first_index)
     for entry in log.subscribe(until="tail"):
-        print(entry.index, entry.payload.decode())
+        print(entry.index, entry.text)
 """
 
+from synod._append_request import AppendOptions, NewEntry
 from synod._checkpoints import Checkpoint, Checkpoints
-from synod._client import Bounds, Client, NewEntry, Status
+from synod._client import Bounds, Client, Status
 from synod._consumers import Consumer, Consumers, Registered
-from synod._errors import Compacted, NotAppended, OutcomeUnknown, Reason, SynodError, UnexpectedIndex
+from synod._errors import (
+    CompactedError,
+    NotAppendedError,
+    OutcomeUnknownError,
+    Reason,
+    SynodError,
+    UnexpectedIndexError,
+)
 from synod._ordered import Appended
-from synod._reads import Consistency, Entry, Start, Subscription
-from synod._role import Leadership, Leaderships
+from synod._reads import Consistency, Entry, StaleBounded
+from synod._role import Leadership
+from synod._stream import Stream
+from synod._subscription import Start, Subscription, Until
 
 __version__ = "0.1.0"
 __all__ = [
+    "AppendOptions",
     "Appended",
     "Bounds",
     "Checkpoint",
     "Checkpoints",
     "Client",
-    "Compacted",
+    "CompactedError",
     "Consistency",
     "Consumer",
     "Consumers",
     "Entry",
     "Leadership",
-    "Leaderships",
     "NewEntry",
-    "NotAppended",
-    "OutcomeUnknown",
+    "NotAppendedError",
+    "OutcomeUnknownError",
     "Reason",
     "Registered",
+    "StaleBounded",
     "Start",
     "Status",
+    "Stream",
     "Subscription",
     "SynodError",
-    "UnexpectedIndex",
+    "UnexpectedIndexError",
+    "Until",
 ]

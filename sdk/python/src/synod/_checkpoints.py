@@ -9,19 +9,22 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import BinaryIO
 
-import grpc
-
-from synod._connection import Connection, Pauses, closed, until_answered
-from synod._errors import Failed, Reason, from_grpc, transport
+from synod import _validate
+from synod._connection import Connection
+from synod._errors import AttemptError, Reason, SynodError, transport
 from synod._reads import Consistency, consistency_of
+from synod._retry import Backoff
+from synod._threads import Scope
 from synod.v1 import checkpoints_pb2
 
-#: Bytes of one message; the member takes up to 1 MiB.
+#: Bytes of one message; the member accepts up to 1 MiB.
 _CHUNK = 512 << 10
-#: What a member takes, checks and hands on a second at the least, in bytes: a large state may take its time.
+#: Bytes per second that a member at least receives, checks and replicates: a large state gets more time.
 _SLOWEST = 8 << 20
-#: How often a state is sent again that arrived as another: a member's crash may have damaged the part that it kept.
+#: Retries of a state that arrived damaged: a member's crash may have damaged the part that it had stored.
 _MISMATCHES = 2
+#: Seconds without progress after which a transfer fails by default.
+_TRANSFER_TIMEOUT = 120.0
 
 
 @dataclass(frozen=True)
@@ -44,73 +47,86 @@ def _checkpoint(wire: checkpoints_pb2.Checkpoint) -> Checkpoint:
     return Checkpoint(wire.index, wire.length, wire.digest.hex())
 
 
-class _Patience:
-    """Lets a transfer go on as long as bytes move."""
+class _Transfer:
+    """The deadline of a transfer, which moves with its progress."""
 
-    def __init__(self, timeout: float) -> None:
-        self._timeout = timeout
-        self._pauses = Pauses()
+    def __init__(self, scope: Scope, timeout: float | None) -> None:
+        self.scope = scope
+        self._timeout = _TRANSFER_TIMEOUT if timeout is None else _validate.seconds("timeout", timeout)
+        self._backoff = Backoff()
         self._mismatches = 0
-        self.moved(0)
+        self.extend(0)
 
-    def moved(self, offset: int, size: int = 0) -> None:
-        """So many bytes are there now."""
-        self._offset = offset
-        self._end = time.monotonic() + self._timeout + size / _SLOWEST
-        self._pauses.reset()
+    def extend(self, size: int) -> None:
+        """Restarts the timeout for a state of this size."""
+        self._deadline = time.monotonic() + self._timeout + size / _SLOWEST
+        self._backoff.reset()
 
     def left(self) -> float:
-        return max(self._end - time.monotonic(), 0.001)
+        return max(self._deadline - time.monotonic(), 0.001)
 
-    def rest(self, failed: Failed) -> None:
-        """Waits a little before the next try, or raises the error if another try does not help."""
+    def back_off(self, failed: AttemptError) -> None:
+        """Waits before the next attempt, or raises the error if there is none."""
         self._mismatches += failed.reason is Reason.MISMATCH
-        pause = self._pauses.next(failed.retry_after)
-        if not failed.is_resumable or self._mismatches > _MISMATCHES or pause >= self.left():
-            raise failed.error()
-        time.sleep(pause)
+        delay = self._backoff.next(failed.retry_after)
+        if not failed.is_retryable or self._mismatches > _MISMATCHES or delay >= self.left():
+            raise failed.error() from None
+        self.scope.sleep(delay)
+
+
+def state_file(state: bytes | bytearray | memoryview | BinaryIO) -> BinaryIO:
+    """The state as a file; a buffer is copied."""
+    if isinstance(state, (bytes, bytearray, memoryview)):
+        return io.BytesIO(state)
+    if isinstance(state, io.TextIOBase) or not (hasattr(state, "read") and hasattr(state, "seek")):
+        raise _validate.wrong_type("state", "bytes or a seekable binary file", state)
+    return state
 
 
 class Checkpoints:
-    """Checkpoints: the application's state at an index, kept by every member beside the log. The log is trimmed up to the
-    newest one, and never past it. Who starts without a state fetches the newest, and reads on after its index.
+    """The application's state at an index, stored by every member beside the log. The log is never trimmed past the
+    newest one. A process without a state fetches the newest, and reads the entries after its index.
 
-    What is interrupted goes on from there, until no byte has moved for the timeout, and a second more for each 8 MiB."""
+    An interrupted transfer resumes. It fails after `timeout` seconds without progress, by default 120, plus one second
+    for each 8 MiB."""
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
         self._service = connection.checkpoints
 
-    def save(self, index: int, state: bytes | BinaryIO, *, timeout: float = 120.0) -> Checkpoint:
-        """Saves a state that has every entry up to `index`. Returns when a quorum of members has it on disk. A file is read
-        twice, and must not change meanwhile."""
-        file = io.BytesIO(state) if isinstance(state, (bytes, bytearray, memoryview)) else state
+    def save(
+        self, index: int, state: bytes | bytearray | memoryview | BinaryIO, *, timeout: float | None = None
+    ) -> Checkpoint:
+        """Saves a state that includes every entry up to `index`. Returns when a quorum of members has it on disk. A file
+        is read twice from its current position, and must not change meanwhile."""
+        _validate.integer("index", index)
+        file, transfer = state_file(state), _Transfer(self._connection.scope(), timeout)
         begin = file.tell()
         digest, size = hashlib.sha256(), 0
         while chunk := file.read(_CHUNK):
             digest.update(chunk)
             size += len(chunk)
-        wanted = Checkpoint(index, size, digest.hexdigest())
-        patience = _Patience(timeout)
-        patience.moved(0, size)
-        known = 0
+        checkpoint = Checkpoint(index, size, digest.hexdigest())
+        resume = checkpoints_pb2.ResumeRequest(checkpoint=checkpoint._wire())
+        transfer.extend(size)
+        received = 0
         while True:
             try:
-                request = checkpoints_pb2.ResumeRequest(checkpoint=wanted._wire())
-                offset = self._service.Resume(request, timeout=patience.left()).bytes
-                if offset > known:
-                    known = offset
-                    patience.moved(offset, size)
+                offset = self._connection.attempt(transfer.scope, self._service.Resume, resume, transfer.left())[
+                    0
+                ].bytes
+                if offset > received:
+                    received = offset
+                    transfer.extend(size)
                 file.seek(begin + offset)
-                answer = self._service.Save(_parts(wanted, offset, file), timeout=patience.left())
-                return _checkpoint(answer.checkpoint)
-            except grpc.RpcError as error:
-                patience.rest(from_grpc(error))
-            except ValueError as error:
-                raise closed() from error
+                parts = _parts(checkpoint, offset, file)
+                response, _ = self._connection.attempt(transfer.scope, self._service.Save, parts, transfer.left())
+                return _checkpoint(response.checkpoint)
+            except AttemptError as failed:
+                transfer.back_off(failed)
 
     def fetch(
-        self, index: int | None = None, *, consistency: Consistency = "linearizable", timeout: float = 120.0
+        self, index: int | None = None, *, consistency: Consistency = "linearizable", timeout: float | None = None
     ) -> tuple[Checkpoint, bytes] | None:
         """The state at `index`, or the newest; None if there is none yet. If there is none at that index, the error's
         reason is NO_CHECKPOINT."""
@@ -124,51 +140,53 @@ class Checkpoints:
         index: int | None = None,
         *,
         consistency: Consistency = "linearizable",
-        timeout: float = 120.0,
+        timeout: float | None = None,
     ) -> Checkpoint | None:
-        """Writes a state to a file, as `fetch` gives it. If it fails, the file has a part of the state."""
-        patience = _Patience(timeout)
+        """Like `fetch`, but writes the state to a file. After an error the file has a part of the state."""
+        if isinstance(file, io.TextIOBase) or not hasattr(file, "write"):
+            raise _validate.wrong_type("file", "a binary file", file)
         request = checkpoints_pb2.FetchCheckpointRequest(
-            index=index, consistency=consistency_of(consistency, self._connection)
+            index=_validate.optional_integer("index", index), consistency=consistency_of(consistency, self._connection)
         )
+        transfer = _Transfer(self._connection.scope(), timeout)
         digest, checkpoint = hashlib.sha256(), None
         while True:
             try:
-                for message in self._service.Fetch(request, timeout=patience.left()):
-                    if checkpoint is None:
-                        checkpoint = _checkpoint(message.checkpoint)
-                        request.index, request.digest = checkpoint.index, message.checkpoint.digest
-                    if message.chunk:
-                        file.write(message.chunk)
-                        digest.update(message.chunk)
-                        request.offset += len(message.chunk)
-                        patience.moved(request.offset, checkpoint.size)
+                with self._connection.stream(transfer.scope, self._service.Fetch, request, transfer.left()) as messages:
+                    for message in messages:
+                        if checkpoint is None:
+                            checkpoint = _checkpoint(message.checkpoint)
+                            request.index, request.digest = checkpoint.index, message.checkpoint.digest
+                        if message.chunk:
+                            file.write(message.chunk)
+                            digest.update(message.chunk)
+                            request.offset += len(message.chunk)
+                            transfer.extend(checkpoint.size)
                 failed = transport("the stream ended before the state")
-            except grpc.RpcError as error:
-                failed = from_grpc(error)
-            except ValueError as error:
-                raise closed() from error
+            except AttemptError as error:
+                failed = error
             if checkpoint is not None and request.offset >= checkpoint.size:
                 if request.offset == checkpoint.size and digest.hexdigest() == checkpoint.sha256:
                     return checkpoint
-                message = "the bytes that came do not have the SHA-256 that the log names: fetch the state again"
-                raise Failed(Reason.DAMAGED, message).error()
+                raise SynodError(
+                    Reason.DAMAGED, "the state does not have the SHA-256 that the log lists: fetch it again"
+                )
             if failed.reason is Reason.NO_CHECKPOINT and index is None and checkpoint is None:
                 return None
-            patience.rest(failed)
+            transfer.back_off(failed)
 
-    def list(self, *, consistency: Consistency = "linearizable", timeout: float = 30.0) -> Sequence[Checkpoint]:
-        """The checkpoints that the log names, the newest last."""
+    def list(self, *, consistency: Consistency = "linearizable", timeout: float | None = None) -> Sequence[Checkpoint]:
+        """The checkpoints that the log lists, the newest last. The default timeout is the client's."""
         request = checkpoints_pb2.ListCheckpointsRequest(consistency=consistency_of(consistency, self._connection))
-        answer = until_answered(self._service.List, request, timeout)
-        return [_checkpoint(listed.checkpoint) for listed in answer.checkpoints]
+        response = self._connection.request(self._service.List, request, timeout)
+        return [_checkpoint(listed.checkpoint) for listed in response.checkpoints]
 
 
-def _parts(wanted: Checkpoint, offset: int, file: BinaryIO) -> Iterator[checkpoints_pb2.SaveCheckpointRequest]:
-    digest = bytes.fromhex(wanted.sha256)
-    begin = checkpoints_pb2.SaveBegin(index=wanted.index, length=wanted.size, digest=digest, offset=offset)
+def _parts(checkpoint: Checkpoint, offset: int, file: BinaryIO) -> Iterator[checkpoints_pb2.SaveCheckpointRequest]:
+    digest = bytes.fromhex(checkpoint.sha256)
+    begin = checkpoints_pb2.SaveBegin(index=checkpoint.index, length=checkpoint.size, digest=digest, offset=offset)
     yield checkpoints_pb2.SaveCheckpointRequest(begin=begin)
     while chunk := file.read(_CHUNK):
         yield checkpoints_pb2.SaveCheckpointRequest(chunk=chunk)
-    finish = checkpoints_pb2.SaveFinish(length=wanted.size, digest=digest)
+    finish = checkpoints_pb2.SaveFinish(length=checkpoint.size, digest=digest)
     yield checkpoints_pb2.SaveCheckpointRequest(finish=finish)

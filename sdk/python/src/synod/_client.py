@@ -1,40 +1,34 @@
-"""The client: all calls of a member's socket."""
+"""The client of a member's socket."""
 
 from __future__ import annotations
 
+import inspect
 import os
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import Future
-from dataclasses import dataclass, field
-from typing import Any, Literal
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
 
-from synod import _reads
-from synod._appends import Appender
+from synod import _reads, _subscription, _validate
+from synod._append_request import AppendOptions, AppendRequest, Payload
+from synod._appends import Appender, AppendFuture
 from synod._checkpoints import Checkpoints
-from synod._connection import Connection, socket_path, until_answered
+from synod._connection import Connection
 from synod._consumers import Consumers
 from synod._ordered import Appended
-from synod._reads import Consistency, Entry, Start, Subscription
-from synod._role import Leaderships
-from synod.v1 import cluster_pb2, log_pb2
+from synod._reads import Consistency, Entry
+from synod._role import Leadership, role_changes
+from synod._stream import Stream
+from synod._subscription import Start, Subscription, Until
+from synod.v1 import cluster_pb2
 
-
-@dataclass(frozen=True)
-class NewEntry:
-    """An entry to append that has headers."""
-
-    payload: bytes | str
-    #: At most 32: names of 1 to 64 bytes of a-z, 0-9 and "-", values of at most 1 KiB.
-    headers: Mapping[str, str] = field(default_factory=dict)
-
-
-#: What can be appended. A text is appended as UTF-8.
-Payload = bytes | str | NewEntry
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
 
 
 @dataclass(frozen=True)
 class Bounds:
-    """Where the log begins and ends at the member that was asked."""
+    """Where the log begins and ends at the client's member."""
 
     #: The first index that can be read; one more than `last_index` if nothing can be.
     first_index: int
@@ -50,7 +44,7 @@ class Status:
     member: int
     #: Its name: the pod's.
     name: str
-    #: "active" if it takes part; "joining", "recovering", "fenced" and others if it does not.
+    #: "active", "joining", "recovering", "fenced" or another state.
     state: str
     #: "leader", "follower", "candidate", "learner" or "none".
     role: str
@@ -66,24 +60,28 @@ class Status:
     reason: str
     #: The program's version.
     version: str
+    #: The id of its log, which may differ from the client's; None if it belongs to no cluster.
+    log_id: str | None
 
 
 class Client:
-    """A connection to a member's socket, for all threads of a program.
+    """A connection to a member's socket, for all threads of a process. It follows docs/sdk-contract.md.
 
-    Appends are appended exactly once, and in the order in which they were called, whatever dies between: the leader, this
-    member, the connection. Reads never go back behind what this client has seen.
+    Appends are appended exactly once and in the order of the calls, also if the leader, the member or the connection
+    fails. Reads never show less than this client has seen.
 
-    The socket is the path in SYNOD_SOCKET if none is given. `timeout` is how long a call is tried, in seconds. The
-    connection is made with the first call, and again when it breaks."""
+    `socket` defaults to $SYNOD_SOCKET. `timeout` is the default of every request, in seconds. The client is bound to
+    `log_id`, or else to the log of its first response; against another log its requests fail with OTHER_LOG. It connects
+    at the first request, and reconnects by itself."""
 
-    def __init__(self, socket: str | os.PathLike[str] | None = None, *, timeout: float = 30.0) -> None:
-        self._connection = Connection(socket_path(socket))
-        self._timeout = timeout
+    def __init__(
+        self, socket: str | os.PathLike[str] | None = None, *, timeout: float = 30.0, log_id: str | None = None
+    ) -> None:
+        self._connection = Connection(socket, timeout, log_id)
         self._appender = Appender(self._connection)
         #: Durable named positions that hold back trimming.
-        self.consumers = Consumers(self._connection, timeout)
-        #: The application's state, in and out.
+        self.consumers = Consumers(self._connection)
+        #: Saved states of the application.
         self.checkpoints = Checkpoints(self._connection)
 
     def __enter__(self) -> Client:
@@ -93,60 +91,37 @@ class Client:
         self.close()
 
     def close(self) -> None:
-        """Waits for appends under way, for the client's timeout at most, and ends the connection."""
-        self._appender.close(self._timeout)
-        self._connection.close()
+        """Waits for the appends in flight, at most for the client's timeout, and releases connections and threads.
+        Everything else that waits, and every later request, fails with CLOSED."""
+        if self._connection.begin_close():
+            try:
+                self._appender.close(self._connection.timeout(None))
+            finally:
+                self._connection.close()
 
-    def append(self, entry: Payload, **options: Any) -> Appended:
-        """Appends an entry, with the options of `append_many`."""
-        return self.append_many([entry], **options)
+    def append(self, entry: Payload, **options: Unpack[AppendOptions]) -> Appended:
+        """Appends an entry of at most 1 MiB. Options and errors are those of `append_many`."""
+        return _result(self._submit("append", [entry], options))
 
-    def append_many(
-        self,
-        entries: Sequence[Payload],
-        *,
-        key: bytes | str | None = None,
-        minted_at: int | None = None,
-        expected_index: int | None = None,
-        fence: int | None = None,
-        timeout: float | None = None,
-    ) -> Appended:
-        """Appends entries at consecutive indexes, all or none: at most 4,096, and 1 MiB together.
+    def append_many(self, entries: Sequence[Payload], **options: Unpack[AppendOptions]) -> Appended:
+        """Appends entries at consecutive indexes, all or none: at most 4,096, and 1 MiB together. `AppendOptions`
+        describes the options: key, minted_at, expected_index, fence, timeout.
 
-        `expected_index`: append only if this is the log's last index; 0 expects an empty log.
-        `fence`: append only if there is no newer leadership than this `fencing_epoch`.
-        `key`: 1 to 64 bytes that the application keeps. Another append under the same key, also by another process,
-        appends nothing and gives the same indexes. With `minted_at`, an index that was in the log when the key was made, a
-        key that is so old that the log may have forgotten it is refused.
+        Raises NotAppendedError (or its subclass UnexpectedIndexError) if nothing was appended, and OutcomeUnknownError
+        if that is not known."""
+        return _result(self._submit("append_many", entries, options))
 
-        Raises UnexpectedIndex or NotAppended if nothing was appended, OutcomeUnknown if that is not known."""
-        return self.submit(
-            entries, key=key, minted_at=minted_at, expected_index=expected_index, fence=fence, timeout=timeout
-        ).result()
+    def submit(self, entries: Sequence[Payload], **options: Unpack[AppendOptions]) -> Future[Appended]:
+        """Like `append_many`, but does not wait: one thread can have thousands of appends in flight. Appends without a
+        key are appended in the order of these calls.
 
-    def submit(
-        self,
-        entries: Sequence[Payload],
-        *,
-        key: bytes | str | None = None,
-        minted_at: int | None = None,
-        expected_index: int | None = None,
-        fence: int | None = None,
-        timeout: float | None = None,
-    ) -> Future[Appended]:
-        """Appends as `append_many` does, without waiting for the answer: one thread can have thousands of appends under
-        way. Appends without a key are appended in the order of these calls."""
-        payloads, options, size = _content(entries)
-        if expected_index is not None:
-            options["expected_index"] = expected_index
-        if fence is not None:
-            options["fence"] = fence
-        identity = None
-        if key is not None:
-            identity = log_pb2.IdempotencyKey(key=_bytes(key), minted_at=minted_at)
-        elif minted_at is not None:
-            raise ValueError("minted_at belongs to a key")
-        return self._appender.submit(payloads, options, size, self._timeout if timeout is None else timeout, identity)
+        Only invalid arguments raise; other errors are the future's. `cancel()` stops the retries, but the entries may
+        have been appended. Done callbacks run one at a time on a thread of the client, and may call the client."""
+        return self._submit("submit", entries, options)
+
+    def _submit(self, method: str, entries: Sequence[Payload], options: AppendOptions) -> AppendFuture:
+        request = AppendRequest(method, entries, options)
+        return self._appender.submit(request, self._connection.timeout(options.get("timeout")))
 
     def read(
         self,
@@ -156,32 +131,35 @@ class Client:
         reverse: bool = False,
         consistency: Consistency = "linearizable",
         timeout: float | None = None,
-    ) -> Iterator[Entry]:
-        """Entries from the index `start`, by default the first one of the log, up to the limit or the log's end. With
-        `reverse` the newest come first, from `start` or the end of the log backwards. `timeout` is that of each page.
+    ) -> Stream[Entry]:
+        """Entries from the index `start`, by default the first retained one, up to `limit` entries or the end of the log.
+        With `reverse` the newest come first, from `start` or the end of the log. Nothing is sent before the first entry
+        is requested, and `timeout` applies to each page.
 
-        Raises Compacted if the log does not have `start` any more."""
-        timeout = self._timeout if timeout is None else timeout
-        if start is not None and start < 1 or limit is not None and limit < 0:
-            raise ValueError("indexes begin at 1, and a limit at 0")
-        if reverse:
-            return _reads.read_back(self._connection, start or 0, limit, consistency, timeout)
-        if start is None:
-            start = self.bounds(consistency="sequential", timeout=timeout).first_index
-        return _reads.read(self._connection, start, limit, consistency, timeout)
+        The iterator raises CompactedError if `start` has been trimmed."""
+        return _reads.read(self._connection, start, limit, reverse, consistency, timeout)
 
     def subscribe(
         self,
-        start: Start = "first",
+        start: Start | None = None,
         *,
         consumer: str | None = None,
-        until: int | Literal["tail"] | None = None,
+        until: Until | None = None,
         give_up_after: float | None = None,
+        timeout: float | None = None,
     ) -> Subscription:
-        """Entries from `start`, or after the position of a registered consumer, then live. It ends with the entry at the
-        index `until`, with the last one that was acknowledged before ("tail"), or never. A broken connection does not end
-        it, unless it is broken for more than `give_up_after` seconds."""
-        return _reads.subscribe(self._connection, start, consumer, until, give_up_after)
+        """Subscribes from `start`, by default the first retained entry, or after the position of `consumer`. Returns when
+        the member has accepted the subscription, within `timeout`; its start and its end, `until`, are then fixed.
+
+        It reconnects without a limit, or fails after `give_up_after` seconds without a connection."""
+        timeout = self._connection.timeout(timeout)
+        return _subscription.subscribe(self._connection, start, consumer, until, give_up_after, timeout)._open(timeout)
+
+    def watch_role(self, *, timeout: float | None = None) -> Stream[Leadership]:
+        """Whether this member leads, now and at each change: for work that only one replica should do. Returns when the
+        member has accepted the watch, within `timeout`. While it reconnects, it reports that the member does not lead."""
+        timeout = self._connection.timeout(timeout)
+        return Stream(self._connection, role_changes)._open(timeout)
 
     def tail(self, *, consistency: Consistency = "linearizable", timeout: float | None = None) -> int:
         """The last index; 0 if the log is empty."""
@@ -189,60 +167,49 @@ class Client:
 
     def bounds(self, *, consistency: Consistency = "linearizable", timeout: float | None = None) -> Bounds:
         """Where the log begins and ends."""
-        request = log_pb2.TailRequest(consistency=_reads.consistency_of(consistency, self._connection))
-        answer = until_answered(self._connection.log.Tail, request, self._timeout if timeout is None else timeout)
-        self._connection.seen.rise(answer.last_index)
-        return Bounds(answer.first_index, answer.last_index)
+        response = _reads.bounds(self._connection, consistency, timeout)
+        return Bounds(response.first_index, response.last_index)
+
+    def log_id(self, *, timeout: float | None = None) -> str:
+        """The id of the log that this client is bound to; it asks the member if it is not bound yet. Store it with every
+        index that you keep outside the log, and pass it as `log_id=` to the next client."""
+        return str(self._connection.retry(self._connection.bound_log_id, timeout))
 
     def status(self, *, timeout: float | None = None) -> Status:
-        """What this member knows of itself and its cluster."""
-        timeout = self._timeout if timeout is None else timeout
-        answer = until_answered(self._connection.cluster.Status, cluster_pb2.StatusRequest(), timeout)
+        """What this member knows of itself and its cluster, also if it has another log than the client."""
+        response, log_id = self._connection.retry(self._connection.status, timeout)
         return Status(
-            member=answer.member,
-            name=answer.name,
-            state=_word(cluster_pb2.MemberState, answer.state),
-            role=_word(cluster_pb2.Role, answer.role),
-            leader=answer.leader if answer.HasField("leader") else None,
-            fencing_epoch=answer.fencing_epoch,
-            last_index=answer.last_index,
-            is_ready=answer.ready,
-            reason=answer.reason,
-            version=answer.version,
+            member=response.member,
+            name=response.name,
+            state=_word(cluster_pb2.MemberState, response.state),
+            role=_word(cluster_pb2.Role, response.role),
+            leader=response.leader if response.HasField("leader") else None,
+            fencing_epoch=response.fencing_epoch,
+            last_index=response.last_index,
+            is_ready=response.ready,
+            reason=response.reason,
+            version=response.version,
+            log_id=log_id,
         )
 
-    def watch_role(self) -> Leaderships:
-        """Whether this member leads, now and whenever that changes: for work that only one replica should do."""
-        return Leaderships(self._connection)
-
     def not_before(self, index: int) -> None:
-        """From now on this client's sequential reads show at least `index`: for an index from another process."""
-        self._connection.seen.rise(index)
+        """Makes this client's sequential reads include at least `index`, which another process has seen in the same log."""
+        self._connection.observe(_validate.integer("index", index))
 
-    def on_connection(self, tell: Callable[[str], None]) -> None:
-        """Calls `tell` with "connected", "lost" or "unreachable" when that happens to a connection. A client has up to
-        three: for appends, for states, and for all else."""
-        self._connection.listen(tell)
-
-
-def _bytes(text: bytes | str) -> bytes:
-    if isinstance(text, str):
-        return text.encode()
-    if isinstance(text, (bytes, bytearray, memoryview)):
-        return bytes(text)
-    raise TypeError(f"bytes or a text, not {type(text).__name__}")
+    def on_connection(self, listener: Callable[[str], object]) -> None:
+        """Calls `listener` with "connected", "lost" or "unreachable" for each of the client's up to three connections.
+        Listeners run one at a time on a thread of the client, and may call the client. Their exceptions are logged."""
+        if not callable(listener) or inspect.iscoroutinefunction(listener):
+            raise TypeError("listener must be a function, and not async")
+        self._connection.listen(listener)
 
 
-def _content(entries: Sequence[Payload]) -> tuple[list[bytes], dict[str, Any], int]:
-    """The entries without headers, or options that have them with theirs; and about how many bytes they take."""
-    if isinstance(entries, (bytes, str)):
-        raise TypeError("a list of entries; for one entry there is append()")
-    if not any(isinstance(entry, NewEntry) and entry.headers for entry in entries):
-        payloads = [_bytes(entry.payload if isinstance(entry, NewEntry) else entry) for entry in entries]
-        return payloads, {}, sum(map(len, payloads)) + 64 * len(payloads)
-    whole = [entry if isinstance(entry, NewEntry) else NewEntry(entry) for entry in entries]
-    news = [log_pb2.NewEntry(payload=_bytes(entry.payload), headers=dict(entry.headers)) for entry in whole]
-    return [], {"new_entries": news}, sum(entry.ByteSize() + 64 for entry in news)
+def _result(future: Future[Appended]) -> Appended:
+    try:
+        return future.result()
+    finally:
+        # After a KeyboardInterrupt nobody waits for it.
+        future.cancel()
 
 
 def _word(kind: Any, number: int) -> str:

@@ -5,11 +5,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import Any
 
-from google.protobuf.duration_pb2 import Duration
-
-from synod._connection import Connection, until_answered
+from synod import _validate
+from synod._connection import Connection
 from synod._reads import Consistency, consistency_of
 from synod.v1 import consumers_pb2
 
@@ -23,8 +21,8 @@ class Consumer:
     index: int
     #: How many entries are after it.
     lag: int
-    #: It is forgotten after so long without a call; None: never.
-    expiry: timedelta | None = None
+    #: It is removed after so many seconds without a request; None: never.
+    expiry: float | None = None
 
 
 @dataclass(frozen=True)
@@ -33,69 +31,68 @@ class Registered:
 
     #: It has processed every entry up to this index: the next one to read is the one after it.
     index: int
-    #: This call registered it; otherwise it was registered before.
+    #: This request registered it; otherwise it existed.
     created: bool
 
 
 class Consumers:
-    """Consumers: durable named positions in the log, the same at every member. The log is never trimmed past the slowest
-    one, so a reader that goes on after its position misses nothing, however long it was away.
+    """Durable named positions in the log, the same at every member. The log is never trimmed past the slowest one, so a
+    reader that continues after its position misses nothing, however long it was away.
 
-    A position goes back only by `seek`, so every call may be repeated, and is, until its timeout. Remove a consumer that is
-    not used any more: it holds the whole log back."""
+    All requests are idempotent, and retried until their timeout. Remove a consumer that is no longer used: it prevents
+    trimming."""
 
-    def __init__(self, connection: Connection, timeout: float) -> None:
+    def __init__(self, connection: Connection) -> None:
         self._connection = connection
         self._service = connection.consumers
-        self._timeout = timeout
-
-    def _call(self, call: Any, request: Any, timeout: float | None) -> Any:
-        return until_answered(call, request, self._timeout if timeout is None else timeout)
 
     def register(
-        self, name: str, index: int | None = None, *, expiry: timedelta | None = None, timeout: float | None = None
+        self, name: str, index: int | None = None, *, expiry: float | None = None, timeout: float | None = None
     ) -> Registered:
-        """Registers a consumer that has processed every entry up to `index`. Without an index a new one begins where the
-        log begins, and a registered one stays where it is. With an `expiry` it is forgotten after so long without a call; 0
-        is never."""
-        request = consumers_pb2.RegisterConsumerRequest(name=name, index=index, expiry=_duration(expiry))
-        answer = self._call(self._service.Register, request, timeout)
-        return Registered(answer.index, answer.created)
+        """Registers a consumer that has processed every entry up to `index`. Without an index a new one starts where the
+        log starts, and an existing one stays where it is. It is removed after `expiry` seconds without a request, at
+        least 10; 0 is never."""
+        request = consumers_pb2.RegisterConsumerRequest(
+            name=_validate.text("name", name), index=_validate.optional_integer("index", index)
+        )
+        if expiry is not None:
+            request.expiry.FromTimedelta(timedelta(seconds=_validate.seconds("expiry", expiry, allow_zero=True)))
+        response = self._connection.request(self._service.Register, request, timeout)
+        return Registered(response.index, response.created)
 
     def advance(self, name: str, index: int, *, timeout: float | None = None) -> int:
-        """The consumer has processed every entry up to `index`. Gives its position, which may be further on."""
-        request = consumers_pb2.AdvanceConsumerRequest(name=name, index=index)
-        return int(self._call(self._service.Advance, request, timeout).index)
+        """Records that the consumer has processed every entry up to `index`. Returns its position, which may be higher."""
+        request = consumers_pb2.AdvanceConsumerRequest(
+            name=_validate.text("name", name), index=_validate.integer("index", index)
+        )
+        return int(self._connection.request(self._service.Advance, request, timeout).index)
 
     def seek(self, name: str, index: int, *, timeout: float | None = None) -> int:
-        """Puts a registered consumer anywhere in the log, back as well. Gives its position."""
-        request = consumers_pb2.SeekConsumerRequest(name=name, index=index)
-        return int(self._call(self._service.Seek, request, timeout).index)
+        """Moves a registered consumer to any position, also back. Returns its position."""
+        request = consumers_pb2.SeekConsumerRequest(
+            name=_validate.text("name", name), index=_validate.integer("index", index)
+        )
+        return int(self._connection.request(self._service.Seek, request, timeout).index)
 
     def remove(self, name: str, *, timeout: float | None = None) -> None:
-        """Forgets a consumer, if there is one of that name."""
-        self._call(self._service.Remove, consumers_pb2.RemoveConsumerRequest(name=name), timeout)
+        """Removes a consumer, if it exists."""
+        request = consumers_pb2.RemoveConsumerRequest(name=_validate.text("name", name))
+        self._connection.request(self._service.Remove, request, timeout)
 
     def get(self, name: str, *, consistency: Consistency = "linearizable", timeout: float | None = None) -> Consumer:
-        """One consumer. If there is none of that name, the error's reason is UNKNOWN_CONSUMER."""
-        wanted = consistency_of(consistency, self._connection)
-        request = consumers_pb2.GetConsumerRequest(name=name, consistency=wanted)
-        return _consumer(self._call(self._service.Get, request, timeout).consumer)
+        """One consumer. If it does not exist, the error's reason is UNKNOWN_CONSUMER."""
+        request = consumers_pb2.GetConsumerRequest(
+            name=_validate.text("name", name), consistency=consistency_of(consistency, self._connection)
+        )
+        return _consumer(self._connection.request(self._service.Get, request, timeout).consumer)
 
     def list(self, *, consistency: Consistency = "linearizable", timeout: float | None = None) -> Sequence[Consumer]:
         """All consumers, by name."""
         request = consumers_pb2.ListConsumersRequest(consistency=consistency_of(consistency, self._connection))
-        return [_consumer(consumer) for consumer in self._call(self._service.List, request, timeout).consumers]
-
-
-def _duration(span: timedelta | None) -> Duration | None:
-    if span is None:
-        return None
-    duration = Duration()
-    duration.FromTimedelta(span)
-    return duration
+        response = self._connection.request(self._service.List, request, timeout)
+        return [_consumer(consumer) for consumer in response.consumers]
 
 
 def _consumer(wire: consumers_pb2.Consumer) -> Consumer:
-    expiry = wire.expiry.ToTimedelta() if wire.HasField("expiry") else None
+    expiry = wire.expiry.ToTimedelta().total_seconds() if wire.HasField("expiry") else None
     return Consumer(wire.name, wire.index, wire.lag, expiry)

@@ -13,7 +13,7 @@ from synod.v1 import cluster_pb2, errors_pb2
 
 
 class Reason(str, enum.Enum):
-    """Why a call failed. docs/guides/troubleshooting.md says what to do about each."""
+    """Why a request failed. docs/guides/troubleshooting.md says what to do about each."""
 
     UNSPECIFIED = "UNSPECIFIED"
     NO_LEADER = "NO_LEADER"
@@ -84,13 +84,14 @@ class Reason(str, enum.Enum):
     FENCED = "FENCED"
     TRANSPORT = "TRANSPORT"
     OUT_OF_ORDER = "OUT_OF_ORDER"
+    CLOSED = "CLOSED"
 
     def __str__(self) -> str:
         return self.value
 
 
 class SynodError(Exception):
-    """A call failed. Every error of this package is one, except ValueError and TypeError for wrong arguments."""
+    """A request failed. Invalid arguments raise TypeError or ValueError instead."""
 
     def __init__(
         self,
@@ -107,7 +108,7 @@ class SynodError(Exception):
         self.message = message
         #: The numbers that go with the reason: tail, first_index, checkpoint, next, fencing_epoch, expected_sequence.
         self.metadata = metadata or {}
-        #: The seconds to wait at least before another try, if the member gave a hint.
+        #: The seconds to wait at least before a retry, if the member gave a hint.
         self.retry_after = retry_after
 
     def __str__(self) -> str:
@@ -117,18 +118,18 @@ class SynodError(Exception):
         return _restored, (type(self), self.__dict__)
 
 
-def _restored(kind: type[SynodError], fields: dict[str, Any]) -> SynodError:
+def _restored(kind: type[Exception], fields: dict[str, Any]) -> Exception:
     error = kind.__new__(kind, fields["message"])
     error.__dict__.update(fields)
     return error
 
 
-class NotAppended(SynodError):
+class NotAppendedError(SynodError):
     """It is certain that nothing was appended. Appending again cannot duplicate."""
 
 
-class UnexpectedIndex(NotAppended):
-    """The log's last index is `tail`, not the expected one; nothing was appended. Read on, and decide again."""
+class UnexpectedIndexError(NotAppendedError):
+    """The log's last index is `tail`, not the expected one; nothing was appended. Read the new entries, and decide again."""
 
     @property
     def tail(self) -> int:
@@ -136,12 +137,12 @@ class UnexpectedIndex(NotAppended):
         return self.metadata.get("tail", 0)
 
 
-class OutcomeUnknown(SynodError):
-    """The entries may be in the log, or may still get there. Read the log before you append them again, or repeat the
-    append under its key."""
+class OutcomeUnknownError(SynodError):
+    """The entries may be in the log, or may still get there. Read the log before you append them again, or retry the
+    append with its key."""
 
 
-class Compacted(SynodError):
+class CompactedError(SynodError):
     """The log does not have these entries any more."""
 
     @property
@@ -151,12 +152,12 @@ class Compacted(SynodError):
 
     @property
     def checkpoint(self) -> int | None:
-        """The index of the newest checkpoint: start with that state, and read on after it."""
+        """The index of the newest checkpoint: start with that state, and continue after it."""
         return self.metadata.get("checkpoint")
 
 
-class Failed(Exception):
-    """A failed try, with all that is known of it. It does not leave this package."""
+class AttemptError(Exception):
+    """A failed attempt. It does not leave this package."""
 
     def __init__(
         self,
@@ -176,15 +177,18 @@ class Failed(Exception):
         self.retry_after = retry_after
         self.metadata = metadata or {}
 
+    def __reduce__(self) -> Any:
+        return _restored, (type(self), self.__dict__)
+
     def error(self, kind: type[SynodError] = SynodError) -> SynodError:
         """What the caller gets."""
         if kind is SynodError and self.reason is Reason.COMPACTED:
-            kind = Compacted
+            kind = CompactedError
         return kind(self.reason, self.message, metadata=self.metadata, retry_after=self.retry_after)
 
     @property
-    def is_resumable(self) -> bool:
-        """Whether a stream may be resumed after it, and a harmless call be repeated."""
+    def is_retryable(self) -> bool:
+        """Whether a stream may be resumed after it, and an idempotent request retried."""
         if self.reason in (Reason.BACKPRESSURE, Reason.SLOW_READER):
             return True
         if self.reason is Reason.TRANSPORT:
@@ -207,13 +211,13 @@ def _reason(number: int) -> Reason:
         return Reason.UNSPECIFIED
 
 
-def from_failure(failure: errors_pb2.Failure) -> Failed:
+def from_failure(failure: errors_pb2.Failure) -> AttemptError:
     """The failure as a member describes it."""
     hint = failure.retry_after if failure.HasField("retry_after") else None
     reason = _reason(failure.reason)
-    # A member that has just started may still be on its way into its cluster: calls wait for it.
+    # A member that has just started may still be on its way into its cluster: requests wait for it.
     is_starting = reason is Reason.NOT_ACTIVE and failure.state not in _LASTING
-    return Failed(
+    return AttemptError(
         reason,
         failure.message,
         UNAVAILABLE if is_starting else failure.code,
@@ -223,13 +227,18 @@ def from_failure(failure: errors_pb2.Failure) -> Failed:
     )
 
 
-def transport(message: str) -> Failed:
-    """The call did not get through, or its answer did not."""
-    return Failed(Reason.TRANSPORT, message, UNAVAILABLE)
+def transport(message: str) -> AttemptError:
+    """The request or its response was lost."""
+    return AttemptError(Reason.TRANSPORT, message, UNAVAILABLE)
 
 
-def from_grpc(error: grpc.RpcError) -> Failed:
-    """The failure of a call that ended with this error."""
+def closed(what: str = "client") -> AttemptError:
+    """The failure of a request to something that was closed."""
+    return AttemptError(Reason.CLOSED, f"the {what} is closed: create a new one", not_appended=True)
+
+
+def from_grpc(error: grpc.RpcError) -> AttemptError:
+    """The failure of an RPC that ended with this error."""
     for key, value in error.trailing_metadata() or ():
         if key == "grpc-status-details-bin":
             # google.rpc.Status, whose third field are its details.
@@ -243,6 +252,6 @@ def from_grpc(error: grpc.RpcError) -> Failed:
     code = error.code()
     number = code.value[0] if code else _UNKNOWN
     if code is grpc.StatusCode.DEADLINE_EXCEEDED:
-        return Failed(Reason.DEADLINE, "no answer came before the deadline", number)
+        return AttemptError(Reason.DEADLINE, "no response came before the deadline", number)
     details = error.details() or "the connection failed"
-    return Failed(Reason.TRANSPORT, f"the member cannot be reached: {details}", number)
+    return AttemptError(Reason.TRANSPORT, f"the member cannot be reached: {details}", number)

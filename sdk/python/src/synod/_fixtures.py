@@ -24,7 +24,7 @@ def _synod_cluster() -> Iterator[Cluster]:
 def synod_cluster(_synod_cluster: Cluster) -> Iterator[Cluster]:
     """A cluster of three members for the whole run. After each test all faults are healed; the log stays."""
     yield _synod_cluster
-    _synod_cluster.restore()
+    _synod_cluster.heal_all()
 
 
 @pytest.fixture

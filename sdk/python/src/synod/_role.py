@@ -5,60 +5,55 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-import grpc
-
-from synod._connection import Connection, Pauses, Stream
-from synod._errors import Failed, Reason, from_grpc
+from synod._errors import AttemptError, Reason
+from synod._retry import Backoff
+from synod._stream import Link, Page, Source
 from synod.v1 import cluster_pb2
 
 
 @dataclass(frozen=True)
 class Leadership:
-    """Whether the member that a client speaks to leads."""
+    """Whether the client's member leads."""
 
-    #: It leads: its application may act as the one that does. False also while the member does not answer.
+    #: It leads. False also while the member cannot be reached.
     leads: bool
-    #: The newest leadership that the member has applied. In one log it only grows. What the leader appends has it
-    #: as its `fence`.
+    #: The newest leadership that the member has applied; it only grows. The leader passes it as the `fence` of appends.
     fencing_epoch: int
     #: The id of the leader, if it is known.
     leader: int | None = None
 
 
-class Leaderships(Stream[Leadership]):
-    """The member's role: now, and whenever it changes. If the connection breaks, the member does not lead, and is asked
-    again."""
+def role_changes(link: Link) -> Source[Leadership]:
+    """The member's role, and each change of it."""
+    last = None
+    for role in _roles(link):
+        if last is not None and not role.leads:
+            # A member that has restarted has applied less at first.
+            role = Leadership(False, max(role.fencing_epoch, last.fencing_epoch), role.leader)
+        if role != last:
+            last = role
+            yield Page([role])
 
-    def __init__(self, connection: Connection) -> None:
-        super().__init__()
-        self._connection = connection
-        self._last: Leadership | None = None
-        self._items = self._watch()
 
-    def _tell(self, now: Leadership) -> Iterator[Leadership]:
-        if now != self._last:
-            self._last = now
-            yield now
-
-    def _watch(self) -> Iterator[Leadership]:
-        pauses = Pauses()
-        while not self._closed.is_set():
-            failed: Failed | None = None
-            try:
-                for message in self._begin(lambda: self._connection.cluster.WatchRole(cluster_pb2.WatchRoleRequest())):
-                    pauses.reset()
-                    # A member that was restarted has applied less at first.
-                    # A leader keeps its own epoch: a lower one means that the log was replaced.
-                    floor = self._last.fencing_epoch if self._last and not message.leads else 0
-                    epoch = max(message.fencing_epoch, floor)
+def _roles(link: Link) -> Iterator[Leadership]:
+    connection, backoff, is_accepted = link.connection, Backoff(), False
+    while True:
+        try:
+            with connection.stream(
+                link.scope, connection.cluster.WatchRole, cluster_pb2.WatchRoleRequest()
+            ) as messages:
+                for message in messages:
+                    is_accepted = True
+                    backoff.reset()
                     leader = message.leader if message.HasField("leader") else None
-                    yield from self._tell(Leadership(message.leads, epoch, leader))
-            except grpc.RpcError as error:
-                failed = from_grpc(error)
-            if self._closed.is_set():
-                return
-            # A member that takes no part does not lead.
-            if failed is not None and not failed.is_resumable and failed.reason is not Reason.NOT_ACTIVE:
-                raise failed.error()
-            yield from self._tell(Leadership(False, self._last.fencing_epoch if self._last else 0))
-            self._closed.wait(pauses.next())
+                    yield Leadership(message.leads, message.fencing_epoch, leader)
+        except AttemptError as failure:
+            link.failure = failure
+            if failure.reason is Reason.NOT_ACTIVE:
+                # That is a role, too: such a member does not lead.
+                is_accepted = True
+            elif not failure.is_retryable and not (is_accepted and failure.reason is Reason.SUBSCRIBERS):
+                raise failure.error() from None
+        if is_accepted:
+            yield Leadership(False, 0)
+        link.scope.sleep(backoff.next())

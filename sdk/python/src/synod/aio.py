@@ -1,12 +1,11 @@
-"""The same for asyncio: `AsyncClient` has what `synod.Client` has, to be awaited.
+"""The SDK for asyncio. Options, errors and guarantees are those of `synod.Client` and `synod.machine.Replica`.
 
     async with synod.aio.AsyncClient() as log:
         await asyncio.gather(*(log.append(f"entry {number}") for number in range(1000)))
-        async for entry in log.subscribe(until="tail"):
-            print(entry.index, entry.payload)
+        async for entry in await log.subscribe(until="tail"):
+            print(entry.index, entry.text)
 
-All rules are those of the one client: appends share its session and its stream without a thread each. Each subscription
-has a thread of its own, and the other calls share 32.
+Cancelling a task cancels its request. Appends need no thread each; any other request uses one while it waits.
 """
 
 from __future__ import annotations
@@ -14,46 +13,110 @@ from __future__ import annotations
 import asyncio
 import functools
 import os
-import threading
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
-from itertools import islice
-from typing import Any, Concatenate, Generic, ParamSpec, TypeVar
+from collections.abc import Callable, Coroutine, Sequence
+from concurrent.futures import Future
+from contextlib import suppress
+from typing import TYPE_CHECKING, Any, BinaryIO, Concatenate, Generic, ParamSpec, TypeVar
 
-from synod._checkpoints import Checkpoints
-from synod._client import Client, Payload
+from synod import _subscription, _validate
+from synod._append_request import AppendOptions, Payload
+from synod._appends import AppendFuture
+from synod._checkpoints import Checkpoint, Checkpoints, state_file
+from synod._client import Client
+from synod._connection import Connection
 from synod._consumers import Consumers
+from synod._errors import closed
 from synod._ordered import Appended
-from synod._reads import Entry
-from synod._role import Leadership
+from synod._reads import Consistency, Entry
+from synod._role import Leadership, role_changes
+from synod._stream import Stream, deadline_of, time_left, wait_timeout
+from synod._subscription import Start, Subscription, Until
+from synod._threads import Scope
+from synod.machine import Machine, Replica
 
+if TYPE_CHECKING:
+    from typing_extensions import Self, Unpack
+
+M = TypeVar("M", bound=Machine)
 S = TypeVar("S")
 T = TypeVar("T")
 P = ParamSpec("P")
 
-#: Entries of a read that cross from its thread together.
-_PAGE = 1_024
+
+def _waker() -> tuple[asyncio.Future[None], Callable[..., None]]:
+    """A future of the running loop, and a function that completes it from any thread."""
+    loop = asyncio.get_running_loop()
+    woken: asyncio.Future[None] = loop.create_future()
+
+    def wake(*_: object) -> None:
+        # The loop may have been closed.
+        with suppress(RuntimeError):
+            loop.call_soon_threadsafe(_complete, woken)
+
+    return woken, wake
 
 
-class _Async(Generic[S]):
-    """Awaits calls of something that blocks."""
+def _complete(future: asyncio.Future[None]) -> None:
+    if not future.done():
+        future.set_result(None)
 
-    def __init__(self, blocking: S, threads: ThreadPoolExecutor) -> None:
+
+def _in_thread(connection: Connection, work: Callable[[], T]) -> Coroutine[Any, Any, T]:
+    """Starts a blocking call on a worker. Cancelling the coroutine cancels the call's requests."""
+    if (failed := connection.fork_error()) is not None:
+        raise failed.error()
+    scope, future = Scope(), Future[T]()
+
+    def run() -> None:
+        try:
+            with scope.entered():
+                future.set_result(work())
+        except BaseException as error:
+            future.set_exception(error)
+
+    async def result() -> T:
+        woken, wake = _waker()
+        future.add_done_callback(wake)
+        try:
+            await woken
+        except asyncio.CancelledError:
+            scope.cancel(closed("request").error())
+            raise
+        return future.result()
+
+    connection.workers.run(run)
+    return result()
+
+
+async def _appended(future: AppendFuture) -> Appended:
+    woken, wake = _waker()
+    future.add_inline_callback(wake)
+    try:
+        await woken
+    except asyncio.CancelledError:
+        future.cancel()
+        raise
+    return future.result()
+
+
+class _Wrapper(Generic[S]):
+    """The asyncio form of a blocking object."""
+
+    def __init__(self, blocking: S, connection: Connection) -> None:
         self._blocking = blocking
-        self._threads = threads
+        self._connection = connection
 
 
-def _awaited(method: Callable[Concatenate[S, P], T]) -> Callable[Concatenate[_Async[S], P], Coroutine[Any, Any, T]]:
+def _awaited(method: Callable[Concatenate[S, P], T]) -> Callable[Concatenate[_Wrapper[S], P], Coroutine[Any, Any, T]]:
     @functools.wraps(method)
-    async def call(self: _Async[S], /, *args: P.args, **options: P.kwargs) -> T:
-        work = functools.partial(method, self._blocking, *args, **options)
-        return await asyncio.get_running_loop().run_in_executor(self._threads, work)
+    async def call(self: _Wrapper[S], /, *args: P.args, **options: P.kwargs) -> T:
+        return await _in_thread(self._connection, functools.partial(method, self._blocking, *args, **options))
 
     return call
 
 
-class AsyncConsumers(_Async[Consumers]):
-    """Durable named positions that hold back trimming: see `synod.Consumers`."""
+class AsyncConsumers(_Wrapper[Consumers]):
+    """See `synod.Consumers`."""
 
     register = _awaited(Consumers.register)
     advance = _awaited(Consumers.advance)
@@ -63,55 +126,89 @@ class AsyncConsumers(_Async[Consumers]):
     list = _awaited(Consumers.list)
 
 
-class AsyncCheckpoints(_Async[Checkpoints]):
-    """The application's state, in and out: see `synod.Checkpoints`."""
+class AsyncCheckpoints(_Wrapper[Checkpoints]):
+    """See `synod.Checkpoints`."""
 
-    save = _awaited(Checkpoints.save)
+    def save(
+        self, index: int, state: bytes | bytearray | memoryview | BinaryIO, *, timeout: float | None = None
+    ) -> Coroutine[Any, Any, Checkpoint]:
+        """See `synod.Checkpoints.save`. A buffer is copied at the call."""
+        return _awaited(Checkpoints.save)(self, index, state_file(state), timeout=timeout)
+
     fetch = _awaited(Checkpoints.fetch)
     fetch_to = _awaited(Checkpoints.fetch_to)
     list = _awaited(Checkpoints.list)
 
 
-async def _pages(pages: Iterable[T], close: Callable[[], None]) -> AsyncIterator[T]:
-    """What an iterator gives in a thread of its own, at most two ahead."""
-    loop = asyncio.get_running_loop()
-    queue: asyncio.Queue[tuple[T | None, BaseException | None]] = asyncio.Queue(2)
+class AsyncStream(Generic[T]):
+    """See `synod.Stream`. Cancelling a wait, as `asyncio.wait_for` does, loses nothing and leaves the stream open."""
 
-    def work() -> None:
-        try:
-            for page in pages:
-                asyncio.run_coroutine_threadsafe(queue.put((page, None)), loop).result()
-            end: BaseException | None = None
-        except BaseException as error:
-            end = error
-        if not loop.is_closed():
-            asyncio.run_coroutine_threadsafe(queue.put((None, end or StopAsyncIteration())), loop)
+    def __init__(self, stream: Stream[T]) -> None:
+        self._stream = stream
 
-    threading.Thread(target=work, name="synod-stream", daemon=True).start()
-    try:
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> T:
+        item = await self.next()
+        if item is None:
+            raise StopAsyncIteration
+        return item
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self.close()
+
+    async def next(self, *, timeout: float | None = None) -> T | None:
+        """The next item, or None at the end: see `synod.Stream.next`."""
+        deadline = deadline_of(timeout)
         while True:
-            page, end = await queue.get()
-            if isinstance(end, StopAsyncIteration):
-                return
-            if end is not None:
-                raise end
-            if page is not None:
-                yield page
-    finally:
-        close()
-        # The thread may wait for room.
-        while not queue.empty():
-            queue.get_nowait()
+            # No await follows the removal of an item, so a cancellation cannot lose it.
+            is_ready, item = self._stream._poll()
+            if is_ready:
+                return item
+            if not await self._wait(time_left(deadline)):
+                raise wait_timeout()
+
+    def close(self) -> None:
+        """Ends the stream without an error. It does not block."""
+        self._stream.close()
+
+    async def _wait(self, timeout: float | None) -> bool:
+        woken, wake = _waker()
+        with self._stream._notifying(wake):
+            await asyncio.wait([woken], timeout=timeout)
+        return woken.done()
+
+    async def _open(self, timeout: float) -> Self:
+        with self._stream._opening():
+            await self._wait(timeout)
+        return self
 
 
-class AsyncClient(_Async[Client]):
-    """`synod.Client` for asyncio. The options of all calls are the same."""
+class AsyncSubscription(AsyncStream[Entry]):
+    """See `synod.Subscription`."""
 
-    def __init__(self, socket: str | os.PathLike[str] | None = None, *, timeout: float = 30.0) -> None:
-        threads = ThreadPoolExecutor(32, thread_name_prefix="synod-call")
-        super().__init__(Client(socket, timeout=timeout), threads)
-        self.consumers = AsyncConsumers(self._blocking.consumers, threads)
-        self.checkpoints = AsyncCheckpoints(self._blocking.checkpoints, threads)
+    _stream: Subscription
+
+    @property
+    def caught_up(self) -> bool:
+        """See `synod.Subscription.caught_up`."""
+        return self._stream.caught_up
+
+
+class AsyncClient(_Wrapper[Client]):
+    """See `synod.Client`."""
+
+    def __init__(
+        self, socket: str | os.PathLike[str] | None = None, *, timeout: float = 30.0, log_id: str | None = None
+    ) -> None:
+        client = Client(socket, timeout=timeout, log_id=log_id)
+        super().__init__(client, client._connection)
+        self.consumers = AsyncConsumers(client.consumers, self._connection)
+        self.checkpoints = AsyncCheckpoints(client.checkpoints, self._connection)
 
     async def __aenter__(self) -> AsyncClient:
         return self
@@ -120,46 +217,106 @@ class AsyncClient(_Async[Client]):
         await self.close()
 
     async def close(self) -> None:
-        """Waits for appends under way, and ends the connection."""
-        await asyncio.get_running_loop().run_in_executor(self._threads, self._blocking.close)
-        self._threads.shutdown(wait=False)
+        """See `synod.Client.close`. If the task is cancelled, closing continues in the background."""
+        # Not on one of the client's workers, because it waits for them.
+        await asyncio.shield(asyncio.to_thread(self._blocking.close))
 
-    async def append(self, entry: Payload, **options: Any) -> Appended:
-        """Appends an entry: see `synod.Client.append_many`."""
-        return await self.append_many([entry], **options)
+    def append(self, entry: Payload, **options: Unpack[AppendOptions]) -> Coroutine[Any, Any, Appended]:
+        """Appends an entry: see `append_many`."""
+        return _appended(self._blocking._submit("append", [entry], options))
 
-    async def append_many(self, entries: Sequence[Payload], **options: Any) -> Appended:
-        """Appends entries, all or none. If the task is cancelled it is not tried again; it may have been appended."""
-        return await asyncio.wrap_future(self._blocking.submit(entries, **options))
+    def append_many(
+        self, entries: Sequence[Payload], **options: Unpack[AppendOptions]
+    ) -> Coroutine[Any, Any, Appended]:
+        """See `synod.Client.append_many`. The entries are validated, copied and queued at the call, not at the `await`.
+        A cancelled append is not retried, but may have been appended."""
+        return _appended(self._blocking._submit("append_many", entries, options))
 
-    async def read(self, start: int | None = None, **options: Any) -> AsyncIterator[Entry]:
-        """Entries up to a limit or the log's end: see `synod.Client.read`."""
+    def read(
+        self,
+        start: int | None = None,
+        *,
+        limit: int | None = None,
+        reverse: bool = False,
+        consistency: Consistency = "linearizable",
+        timeout: float | None = None,
+    ) -> AsyncStream[Entry]:
+        """See `synod.Client.read`."""
+        entries = self._blocking.read(start, limit=limit, reverse=reverse, consistency=consistency, timeout=timeout)
+        return AsyncStream(entries)
 
-        def pages() -> Iterator[list[Entry]]:
-            entries = self._blocking.read(start, **options)
-            while page := list(islice(entries, _PAGE)):
-                yield page
+    async def subscribe(
+        self,
+        start: Start | None = None,
+        *,
+        consumer: str | None = None,
+        until: Until | None = None,
+        give_up_after: float | None = None,
+        timeout: float | None = None,
+    ) -> AsyncSubscription:
+        """See `synod.Client.subscribe`."""
+        timeout = self._connection.timeout(timeout)
+        subscription = _subscription.subscribe(self._connection, start, consumer, until, give_up_after, timeout)
+        return await AsyncSubscription(subscription)._open(timeout)
 
-        loop, rest = asyncio.get_running_loop(), pages()
-        while page := await loop.run_in_executor(self._threads, next, rest, None):
-            for entry in page:
-                yield entry
-            if len(page) < _PAGE:
-                return
+    async def watch_role(self, *, timeout: float | None = None) -> AsyncStream[Leadership]:
+        """See `synod.Client.watch_role`."""
+        timeout = self._connection.timeout(timeout)
+        return await AsyncStream(Stream(self._connection, role_changes))._open(timeout)
 
-    async def subscribe(self, *args: Any, **options: Any) -> AsyncIterator[Entry]:
-        """Entries from a given point on, then live: see `synod.Client.subscribe`."""
-        subscription = self._blocking.subscribe(*args, **options)
-        async for page in _pages(subscription.pages, subscription.close):
-            for entry in page:
-                yield entry
+    def not_before(self, index: int) -> None:
+        """See `synod.Client.not_before`."""
+        self._blocking.not_before(index)
 
-    async def watch_role(self) -> AsyncIterator[Leadership]:
-        """Whether this member leads, now and whenever that changes."""
-        roles = self._blocking.watch_role()
-        async for role in _pages(roles, roles.close):
-            yield role
+    def on_connection(self, listener: Callable[[str], object]) -> None:
+        """See `synod.Client.on_connection`. The listener runs on a thread, not on the event loop."""
+        self._blocking.on_connection(listener)
 
     tail = _awaited(Client.tail)
     bounds = _awaited(Client.bounds)
+    log_id = _awaited(Client.log_id)
     status = _awaited(Client.status)
+
+
+class AsyncReplica(_Wrapper[Replica[M]]):
+    """See `synod.machine.Replica`. The machine's methods and queries are synchronous, and run on threads."""
+
+    @staticmethod
+    async def start(log: AsyncClient, machine: M, **options: Any) -> AsyncReplica[M]:
+        """Starts a replica with the options of `Replica`. If the task is cancelled, the replica stops."""
+        if not isinstance(log, AsyncClient):
+            raise _validate.wrong_type("log", "an AsyncClient", log)
+        replica = await _in_thread(log._connection, lambda: Replica(log._blocking, machine, **options))
+        return AsyncReplica(replica, log._connection)
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    @property
+    def applied(self) -> int:
+        """See `Replica.applied`."""
+        return self._blocking.applied
+
+    @property
+    def checkpoint(self) -> int:
+        """See `Replica.checkpoint`."""
+        return self._blocking.checkpoint
+
+    def propose(self, command: Payload, **options: Unpack[AppendOptions]) -> Coroutine[Any, Any, Any]:
+        """See `Replica.propose`. The command is validated, copied and queued at the call."""
+        return _in_thread(self._connection, self._blocking._propose(command, options))
+
+    async def query(self, read: Callable[[M], T], *, local: bool = False, timeout: float | None = None) -> T:
+        """See `Replica.query`."""
+        return await _in_thread(self._connection, lambda: self._blocking.query(read, local=local, timeout=timeout))
+
+    async def wait(self, *, timeout: float | None = None) -> None:
+        """See `Replica.wait`."""
+        await _in_thread(self._connection, lambda: self._blocking.wait(timeout=timeout))
+
+    async def close(self) -> None:
+        """See `Replica.close`."""
+        await _in_thread(self._connection, self._blocking.close)

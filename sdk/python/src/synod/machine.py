@@ -1,9 +1,9 @@
-"""A replicated state machine on the log: you write what a command does, every replica does it in the same order.
+"""A replicated state machine: you write what a command does, and every replica applies the commands in the same order.
 
 class Store(Machine):
-    def apply(self, entry): ...  # carries out a command, and returns its result
+    def apply(self, entry): ...  # executes a command, and returns its result
     def snapshot(self): ...  # the state as bytes
-    def restore(self, state): ...  # takes such a state
+    def restore(self, state): ...  # replaces the state with a snapshot
 
 with synod.Client() as log, Replica(log, Store()) as store:
     print(store.propose("a command"))
@@ -11,58 +11,102 @@ with synod.Client() as log, Replica(log, Store()) as store:
 
 from __future__ import annotations
 
+import inspect
 import threading
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Callable
-from typing import Any, Generic, TypeVar
+from collections import Counter, deque
+from collections.abc import Callable, Iterator
+from concurrent.futures import CancelledError, Future
+from contextlib import contextmanager, suppress
+from functools import partial
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
-from synod._client import Client, Payload
-from synod._errors import Compacted, Reason, SynodError
+from synod import _validate
+from synod._append_request import AppendOptions, Payload
+from synod._client import Client
+from synod._errors import CompactedError, Reason, SynodError, closed
+from synod._ordered import Appended
 from synod._reads import Entry
+from synod._retry import Backoff
+from synod._role import Leadership
+from synod._stream import Stream, deadline_of, time_left
+from synod._subscription import Subscription
+from synod._threads import Scope, logger
 
-#: Results that are kept for repeats under a key.
-_KEPT = 1_024
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+#: Results that are retained for proposals that are retried with a key.
+_RETAINED_RESULTS = 1_024
+#: Errors after which a replica cannot continue.
+_FATAL = (Reason.OTHER_LOG, Reason.CLOSED, Reason.COMPACTED, Reason.NOT_ACTIVE, Reason.OUT_OF_ORDER)
 
 
 class Machine(ABC):
-    """What an application's state is, and what a command does to it. It needs no locks of its own."""
+    """An application's state, and what a command does to it. It needs no locks. Its methods are synchronous; they may
+    call the client, but not their own replica."""
 
     @abstractmethod
     def apply(self, entry: Entry) -> Any:
-        """Carries out an entry of the log, and returns its result. It depends on nothing but the state and the entry: no
-        clock, no randomness. An exception stops the replica: what the application refuses is a result, too."""
+        """Executes an entry, and returns its result. It must depend only on the state and the entry: no clock, no
+        randomness.
+
+        If it cannot parse the entry, it raises InvalidEntryError before it changes the state, and the entry is skipped.
+        Any other exception stops the replica, so return a rejection by the application as a result."""
 
     @abstractmethod
     def snapshot(self) -> bytes:
-        """The state as bytes. While it is made, nothing is applied."""
+        """The state as bytes. Nothing is applied meanwhile."""
 
     @abstractmethod
     def restore(self, state: bytes) -> None:
-        """Takes the place of the state: what `snapshot` gave, perhaps at another replica."""
+        """Replaces the state with what `snapshot` returned, perhaps at another replica."""
 
 
 M = TypeVar("M", bound=Machine)
 T = TypeVar("T")
 
 
-class ResultLost(SynodError):
-    """The command is in the log at `index`, but this replica does not have its result: it started from a later state, or
-    the command was a repeat of one long ago."""
+class _EntryError(SynodError):
+    @property
+    def index(self) -> int:
+        """The index of the entry."""
+        return self.metadata.get("index", 0)
 
-    def __init__(self, index: int) -> None:
-        message = f"the command is in the log at {index}, but its result is not known here any more"
+
+class InvalidEntryError(_EntryError):
+    """`apply` cannot parse an entry. Every replica skips it with a warning, and its proposer gets this error."""
+
+    def __init__(self, message: str = "not a command", *, index: int | None = None) -> None:
+        super().__init__(Reason.INVALID, message, metadata=None if index is None else {"index": index})
+
+
+class MachineFailedError(_EntryError):
+    """A method of the machine failed at `index`, and the replica has stopped. `__cause__` is the exception."""
+
+    def __init__(self, method: str, index: int, cause: BaseException) -> None:
+        message = f"the replica has stopped: {method}() failed at index {index}: {cause!r}"
         super().__init__(Reason.UNSPECIFIED, message, metadata={"index": index})
-        #: Where the command is.
-        self.index = index
+        self.__cause__ = cause
+
+
+class ResultUnknownError(_EntryError):
+    """The command is in the log at `index`, but this replica has no result for it. Do not propose it again."""
+
+    def __init__(self, reason: Reason, index: int, why: str) -> None:
+        super().__init__(reason, f"the command is in the log at index {index}, but {why}", metadata={"index": index})
 
 
 class Replica(Generic[M]):
     """A machine that follows the log.
 
-    It begins with the newest checkpoint, and applies each entry after it. The replica whose member leads saves a checkpoint
-    every `checkpoint_every` entries, and after `checkpoint_seconds` if there is a new entry; None turns either off. With
-    checkpoints the log can be trimmed, as the cluster's retention says."""
+    The constructor restores the newest checkpoint, and returns without waiting for the entries after it. It fails if a
+    step makes no progress for `timeout` seconds, by default the client's. If the log has no checkpoint, it saves an
+    empty one at index 0, so that retention trims no entry that the state needs.
+
+    The replica beside the leader saves a checkpoint every `checkpoint_every` entries, and after `checkpoint_interval`
+    seconds if there is a new entry; None turns either off. Warnings go to the logger "synod"."""
 
     def __init__(
         self,
@@ -70,30 +114,32 @@ class Replica(Generic[M]):
         machine: M,
         *,
         checkpoint_every: int | None = 10_000,
-        checkpoint_seconds: float | None = None,
+        checkpoint_interval: float | None = 300.0,
+        timeout: float | None = None,
     ) -> None:
-        self._log = log
-        self._machine = machine
-        self._every, self._seconds = checkpoint_every, checkpoint_seconds
-        self._lock = threading.Lock()
-        #: Told when an entry was applied, or the replica has ended.
-        self._moved = threading.Condition(self._lock)
-        self._applied = 0
-        self._results: dict[int, Any] = {}
-        #: Proposals in flight by the index that was applied when they began, in order: their results come later.
-        self._in_flight: dict[int, int] = {}
-        self._error: BaseException | None = None
-        self._closed = threading.Event()
-        self._subscription: Any = None
+        _validate_machine(log, machine)
+        self._log, self._machine = log, machine
+        self._every = _validate.optional_integer("checkpoint_every", checkpoint_every, 1)
+        self._interval = checkpoint_interval
+        if checkpoint_interval is not None:
+            _validate.seconds("checkpoint_interval", checkpoint_interval)
+        timeout = log._connection.timeout(timeout)
+        #: Its error is why the replica has stopped.
+        self._scope = log._connection.scope()
+        self._closed = closed("replica").error()
+        #: Guards the fields below. It is not held while the application's code runs.
+        self._changed = threading.Condition()
+        #: The thread that uses the machine, then those that wait for it. In this order a replay cannot starve queries.
+        self._users: deque[int] = deque()
+        self._tasks = 0
+        self._applied = self._checkpoint = 0
+        self._results: dict[int, tuple[Any, InvalidEntryError | None]] = {}
+        #: The number of proposals in flight, by the index that was applied when they began, in ascending order.
+        self._proposals: Counter[int] = Counter()
         self._leads = False
-        #: The index of the newest checkpoint that this replica knows.
-        self.checkpoint = self._restore()
-        self._saved_at = time.monotonic()
-        self._roles = log.watch_role()
-        #: Told when it may be time for a checkpoint.
+        #: Set when a checkpoint may be due.
         self._due = threading.Event()
-        for work in (self._follow, self._watch, self._save):
-            threading.Thread(target=self._run, args=(work,), name="synod-replica", daemon=True).start()
+        self._start(timeout)
 
     def __enter__(self) -> Replica[M]:
         return self
@@ -106,137 +152,299 @@ class Replica(Generic[M]):
         """The index of the last entry that is in the state."""
         return self._applied
 
+    @property
+    def checkpoint(self) -> int:
+        """The index of the newest checkpoint that this replica knows."""
+        return self._checkpoint
+
     def close(self) -> None:
-        """Ends the replica. The client stays open."""
-        self._stop(SynodError(Reason.TRANSPORT, "the replica is closed"))
+        """Stops the replica, and waits for a running method of the machine. The client stays open."""
+        self._scope.cancel(self._closed)
+        with self._changed:
+            if threading.get_ident() not in self._users:
+                self._changed.wait_for(lambda: not self._tasks)
 
-    def _stop(self, error: BaseException) -> None:
-        with self._lock:
-            self._error = self._error or error
-            self._closed.set()
-            self._moved.notify_all()
-        self._due.set()
-        self._roles.close()
-        if self._subscription is not None:
-            self._subscription.close()
-
-    def _run(self, work: Callable[[], None]) -> None:
+    def wait(self, *, timeout: float | None = None) -> None:
+        """Waits until the replica stops, and raises its error; returns if `close` stopped it. After `timeout` seconds it
+        raises SynodError with the reason DEADLINE."""
         try:
-            work()
-        except BaseException as error:
-            self._stop(error)
+            self._operation().sleep(time_left(deadline_of(timeout)))
+        except SynodError as error:
+            if error is self._closed:
+                return
+            raise
+        raise SynodError(Reason.DEADLINE, "the replica is still running")
 
-    def propose(self, command: Payload, **options: Any) -> Any:
-        """Appends a command, and returns what `apply` returned for it here. The options are those of
-        `Client.append_many`, and so are the errors."""
-        with self._lock:
-            self._check()
+    def propose(self, command: Payload, **options: Unpack[AppendOptions]) -> Any:
+        """Appends a command, and returns what `apply` returned for it here. The timeout covers both.
+
+        Raises the errors of `Client.append`, InvalidEntryError, ResultUnknownError, or the error that stopped the
+        replica. If the replica stops during the call, the command may be in the log."""
+        return self._propose(command, options)()
+
+    def _propose(self, command: Payload, options: AppendOptions) -> Callable[[], Any]:
+        """Submits the command. The caller must call the returned function, which waits for the result."""
+        deadline = time.monotonic() + self._log._connection.timeout(options.get("timeout"))
+        self._operation().check()
+        with self._changed:
             began = self._applied
-            self._in_flight[began] = self._in_flight.get(began, 0) + 1
+            self._proposals[began] += 1
         try:
-            index = self._log.append(command, **options).first_index
-            with self._lock:
-                self._wait(index, None)
+            return partial(self._result, self._log._submit("propose", [command], options), began, deadline)
+        except BaseException:
+            self._end_proposal(began)
+            raise
+
+    def _end_proposal(self, began: int) -> None:
+        with self._changed:
+            self._proposals[began] -= 1
+            if not self._proposals[began]:
+                del self._proposals[began]
+
+    def _result(self, append: Future[Appended], began: int, deadline: float) -> Any:
+        try:
+            scope = self._operation()
+            with scope.on_cancel(append.cancel), suppress(CancelledError):
+                index = append.result().first_index
+            scope.check()
+            with self._changed:
+                if not self._wait_for(scope, lambda: self._applied >= index, deadline):
+                    raise ResultUnknownError(Reason.DEADLINE, index, "this replica did not apply it before the timeout")
                 if index not in self._results:
-                    raise ResultLost(index)
-                return self._results[index]
+                    raise ResultUnknownError(Reason.UNSPECIFIED, index, "this replica no longer has its result")
+                result, invalid = self._results[index]
+            if invalid is not None:
+                raise invalid
+            return result
         finally:
-            with self._lock:
-                self._in_flight[began] -= 1
-                if not self._in_flight[began]:
-                    del self._in_flight[began]
+            append.cancel()
+            self._end_proposal(began)
 
-    def query(self, ask: Callable[[M], T], *, local: bool = False, timeout: float | None = None) -> T:
-        """What `ask` returns for the machine. It sees every command whose `propose` had returned before, at any replica.
-        With `local` it sees what this replica has applied, without a question to the log."""
-        deadline = None if timeout is None else time.monotonic() + timeout
-        index = 0 if local else self._log.tail(timeout=timeout)
-        with self._lock:
-            self._check()
-            self._wait(index, deadline)
-            return ask(self._machine)
+    def query(self, read: Callable[[M], T], *, local: bool = False, timeout: float | None = None) -> T:
+        """Returns `read(machine)`. It sees every command that was acknowledged before, at any replica; with `local`, what
+        this replica has applied. `read` must not change the machine, and must copy what it returns."""
+        if not callable(read) or inspect.iscoroutinefunction(read):
+            raise TypeError("read must be a function, and not async")
+        _validate.flag("local", local)
+        timeout = self._log._connection.timeout(timeout)
+        scope, deadline = self._operation(), time.monotonic() + timeout
+        if not local:
+            with scope.entered():
+                index = self._log.tail(timeout=timeout)
+            with self._changed:
+                if not self._wait_for(scope, lambda: self._applied >= index, deadline):
+                    raise SynodError(
+                        Reason.BEHIND, f"this replica has applied {self._applied} of {index} entries: retry"
+                    )
+        with self._using_machine(scope, deadline):
+            return read(self._machine)
 
-    def _check(self) -> None:
-        if self._error is not None:
-            if isinstance(self._error, SynodError):
-                raise self._error
-            raise RuntimeError("the replica has stopped: a method of its machine failed") from self._error
+    def _operation(self) -> Scope:
+        """The scope of a call that waits for the replica."""
+        scope = self._log._connection.scope(self._scope)
+        with self._changed:
+            if threading.get_ident() in self._users:
+                raise RuntimeError("a method of the machine, or a query, must not wait for its own replica")
+        return scope
 
-    def _wait(self, index: int, deadline: float | None) -> None:
-        """Waits until an entry is applied. The lock is held."""
-        while self._applied < index:
-            # The replica may have ended before this call waited: nothing would wake it.
-            self._check()
-            left = None if deadline is None else deadline - time.monotonic()
-            if left is not None and left <= 0:
-                raise SynodError(Reason.BEHIND, f"this replica has not applied entry {index} yet")
-            self._moved.wait(left)
+    def _wait_for(self, scope: Scope, condition: Callable[[], bool], deadline: float | None) -> bool:
+        """Whether the condition became true before the deadline. The lock is held."""
+        if not condition():
+            with scope.on_cancel(self._notify):
+                self._changed.wait_for(lambda: condition() or scope.error is not None, time_left(deadline))
+        if condition():
+            return True
+        scope.check()
+        return False
 
-    def _restore(self) -> int:
-        """Begins with the newest checkpoint. Gives its index, or 0."""
-        fetched = self._log.checkpoints.fetch()
-        if fetched is None:
-            return 0
-        checkpoint, state = fetched
-        with self._lock:
-            self._machine.restore(state)
-            self._applied = checkpoint.index
-            self._moved.notify_all()
-        return checkpoint.index
+    def _notify(self) -> None:
+        with self._changed:
+            self._changed.notify_all()
 
-    def _follow(self) -> None:
-        while not self._closed.is_set():
+    @contextmanager
+    def _using_machine(self, scope: Scope, deadline: float | None = None) -> Iterator[None]:
+        """Exclusive access to the machine, unless the replica has stopped."""
+        thread = threading.get_ident()
+        try:
+            with self._changed:
+                self._users.append(thread)
+                if not self._wait_for(scope, lambda: self._users[0] == thread, deadline):
+                    raise SynodError(Reason.DEADLINE, "the machine was busy until the timeout")
+            scope.check()
+            yield
+        finally:
+            with self._changed:
+                self._users.remove(thread)
+                self._changed.notify_all()
+
+    def _call(self, method: str, index: int, *arguments: Any) -> Any:
+        """Calls the machine. A failure stops the replica before another thread can see the state."""
+        try:
+            result = getattr(self._machine, method)(*arguments)
+            if inspect.iscoroutine(result):
+                result.close()
+                raise TypeError(f"{method}() returned a coroutine: the methods of a machine must be synchronous")
+            if method == "snapshot" and not isinstance(result, (bytes, bytearray, memoryview)):
+                raise _validate.wrong_type("the snapshot", "bytes", result)
+            return result
+        except BaseException as error:
+            if method == "apply" and isinstance(error, InvalidEntryError):
+                raise
+            self._scope.cancel(MachineFailedError(method, index, error))
+            if isinstance(error, Exception):
+                self._scope.check()
+            raise
+
+    def _start(self, timeout: float) -> None:
+        try:
+            with self._scope.entered():
+                entries = self._restore_and_subscribe(timeout)
+                self._spawn(partial(self._follow, entries))
+                if self._every is not None or self._interval is not None:
+                    self._spawn(partial(self._watch, self._log.watch_role(timeout=timeout)))
+                    self._spawn(self._save_checkpoints)
+        except BaseException:
+            self.close()
+            raise
+
+    def _spawn(self, task: Callable[[], None]) -> None:
+        def run() -> None:
             try:
-                self._subscription = self._log.subscribe(self._applied + 1)
-                if self._closed.is_set():
-                    return
-                for entry in self._subscription:
+                with self._scope.entered():
+                    task()
+            except SynodError as error:
+                self._scope.cancel(error)
+            except BaseException as error:
+                self._scope.cancel(SynodError(Reason.INTERNAL, f"the replica has stopped: {error!r}"))
+            finally:
+                with self._changed:
+                    self._tasks -= 1
+                    self._changed.notify_all()
+
+        with self._changed:
+            self._log._connection.workers.run(run)
+            self._tasks += 1
+
+    def _restore_and_subscribe(self, timeout: float | None) -> Subscription:
+        trimmed_after = None
+        while True:
+            index, state = _newest_checkpoint(self._log, timeout)
+            if trimmed_after is not None and index <= trimmed_after:
+                raise _trimmed()
+            # An empty checkpoint at index 0 stands for the initial state.
+            if index > self._applied or (index == self._applied == 0 and state):
+                with self._using_machine(self._scope):
+                    self._call("restore", index, state)
+                    self._applied = self._checkpoint = index
+            try:
+                return self._log.subscribe(self._applied + 1, timeout=timeout)
+            except CompactedError:
+                trimmed_after = self._applied
+
+    def _follow(self, entries: Subscription) -> None:
+        while True:
+            # A replica that is far behind finds its next entry trimmed, and continues from a newer checkpoint.
+            with entries, suppress(CompactedError):
+                for entry in entries:
                     self._apply(entry)
-            except Compacted:
-                # This replica was so far behind that the log does not have its next entry any more.
-                checkpoint = self._restore()
-                if not checkpoint:
+            entries = self._retry("restore a checkpoint", partial(self._restore_and_subscribe, None))
+
+    def _retry(self, what: str, attempt: Callable[[], T]) -> T:
+        backoff = Backoff(1.0, 30.0)
+        while True:
+            try:
+                return attempt()
+            except SynodError as error:
+                self._scope.check()
+                if error.reason in _FATAL:
                     raise
-                self.checkpoint = checkpoint
+                logger.warning("cannot %s, and will retry: %s", what, error)
+            self._scope.sleep(backoff.next())
 
     def _apply(self, entry: Entry) -> None:
-        with self._lock:
-            if self._closed.is_set():
-                return
-            self._results[entry.index] = self._machine.apply(entry)
-            self._applied = entry.index
-            # While a proposal is under way its index is not known here: every result may be the one.
-            oldest = next(iter(self._in_flight), entry.index)
-            while len(self._results) > _KEPT and (first := next(iter(self._results))) <= oldest:
-                del self._results[first]
-            self._moved.notify_all()
-        if self._every is not None and entry.index - self.checkpoint >= self._every:
+        with self._using_machine(self._scope):
+            result = invalid = None
+            try:
+                result = self._call("apply", entry.index, entry)
+            except InvalidEntryError as error:
+                invalid = InvalidEntryError(f"entry {entry.index} is invalid: {error.message}", index=entry.index)
+                logger.warning("%s; it is skipped", invalid.message)
+            with self._changed:
+                self._results[entry.index] = (result, invalid)
+                self._applied = entry.index
+                # The index of a proposal in flight is not known here: any later result may be its own.
+                oldest = next(iter(self._proposals), entry.index)
+                while len(self._results) > _RETAINED_RESULTS and (first := next(iter(self._results))) <= oldest:
+                    del self._results[first]
+        behind = entry.index - self._checkpoint
+        if behind == 1 or (self._leads and self._every is not None and behind >= self._every):
             self._due.set()
 
-    def _watch(self) -> None:
-        for role in self._roles:
+    def _watch(self, roles: Stream[Leadership]) -> None:
+        for role in roles:
             self._leads = role.leads
             self._due.set()
 
-    def _save(self) -> None:
-        """Saves checkpoints while this member leads."""
-        while not self._closed.is_set():
-            self._due.wait(self._seconds)
-            self._due.clear()
-            new = self._applied - self.checkpoint
-            is_late = self._seconds is not None and time.monotonic() - self._saved_at >= self._seconds
-            if not self._leads or new <= 0 or not (is_late or (self._every is not None and new >= self._every)):
-                continue
-            with self._lock:
-                index, state = self._applied, self._machine.snapshot()
-            try:
-                self._log.checkpoints.save(index, state)
-                self.checkpoint = index
-            except SynodError as error:
-                if error.reason is Reason.SUPERSEDED:
-                    self.checkpoint = max(self.checkpoint, error.metadata.get("checkpoint", index))
-                elif self._closed.wait(1.0):
-                    return
+    def _save_checkpoints(self) -> None:
+        saved_at = time.monotonic()
+        with self._scope.on_cancel(self._due.set):
+            while True:
+                self._due.clear()
+                self._scope.check()
+                behind = self._applied - self._checkpoint if self._leads else 0
+                left = time_left(saved_at + self._interval) if behind and self._interval is not None else None
+                if left == 0 or (self._every is not None and behind >= self._every):
+                    self._retry("save a checkpoint", self._save)
+                    saved_at = time.monotonic()
                 else:
-                    self._due.set()
-            self._saved_at = time.monotonic()
+                    self._due.wait(left)
+
+    def _save(self) -> None:
+        if not self._leads:
+            return
+        with self._using_machine(self._scope):
+            index = self._applied
+            state = bytes(self._call("snapshot", index))
+        try:
+            self._log.checkpoints.save(index, state)
+        except SynodError as error:
+            # Another replica has saved a newer one.
+            if error.reason not in (Reason.SUPERSEDED, Reason.COMPACTED):
+                raise
+            index = error.metadata.get("checkpoint", index)
+        self._checkpoint = max(self._checkpoint, index)
+
+
+def _validate_machine(log: Client, machine: Machine) -> None:
+    if not isinstance(log, Client):
+        raise _validate.wrong_type("log", "a synod.Client (synod.aio has AsyncReplica)", log)
+    if isinstance(machine, type):
+        raise TypeError(f"machine must be an instance: {machine.__name__}()")
+    for name in ("apply", "snapshot", "restore"):
+        method = getattr(machine, name, None)
+        lazy = (inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.isasyncgenfunction)
+        if not callable(method) or any(is_lazy(method) for is_lazy in lazy):
+            raise TypeError(f"machine.{name} must be a synchronous method: not async, and not a generator")
+
+
+def _newest_checkpoint(log: Client, timeout: float | None) -> tuple[int, bytes]:
+    """The index and the state of the newest checkpoint. If there is none, it saves an empty one at index 0."""
+    fetched = log.checkpoints.fetch(timeout=timeout)
+    if fetched is None:
+        try:
+            log.checkpoints.save(0, b"", timeout=timeout)
+            return 0, b""
+        except SynodError as error:
+            if error.reason not in (Reason.SUPERSEDED, Reason.COMPACTED):
+                raise
+        fetched = log.checkpoints.fetch(timeout=timeout)
+    if fetched is None:
+        raise _trimmed()
+    return fetched[0].index, fetched[1]
+
+
+def _trimmed() -> CompactedError:
+    message = (
+        "the log was trimmed without a checkpoint, so the state cannot be rebuilt: restore a backup, or use a new log"
+    )
+    return CompactedError(Reason.COMPACTED, message)

@@ -107,7 +107,7 @@ class Cluster:
         """The members and their faults, as `synod dev show` prints them."""
         return list(json.loads(self._dev("show")))
 
-    def restore(self) -> None:
+    def heal_all(self) -> None:
         """Starts, resumes and heals every member, and waits for a leader."""
         for number, member in enumerate(self.members()):
             if member["state"] == "paused":
@@ -117,6 +117,14 @@ class Cluster:
             if member["is_cut"] or member["slow_ms"]:
                 self.heal(number)
         self.leader()
+
+    def backup(self) -> None:
+        """Saves the log for `restore`. All members restart."""
+        self._dev("backup")
+
+    def restore(self) -> None:
+        """Replaces the log with the last backup, under a new log id. All members restart."""
+        self._dev("restore")
 
     def leader(self) -> int:
         """The member that leads. Waits until there is one."""

@@ -81,6 +81,7 @@ class Reason(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     REASON_FENCED: _ClassVar[Reason]
     REASON_TRANSPORT: _ClassVar[Reason]
     REASON_OUT_OF_ORDER: _ClassVar[Reason]
+    REASON_CLOSED: _ClassVar[Reason]
 
 class Outcome(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
@@ -156,6 +157,7 @@ REASON_OTHER_LOG: Reason
 REASON_FENCED: Reason
 REASON_TRANSPORT: Reason
 REASON_OUT_OF_ORDER: Reason
+REASON_CLOSED: Reason
 OUTCOME_UNSPECIFIED: Outcome
 OUTCOME_NOT_APPENDED: Outcome
 OUTCOME_UNKNOWN: Outcome

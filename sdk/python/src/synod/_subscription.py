@@ -1,0 +1,114 @@
+"""Subscriptions, which resume after a disconnect."""
+
+from __future__ import annotations
+
+import time
+from datetime import datetime
+from typing import Literal
+
+from synod import _reads, _validate
+from synod._connection import Connection
+from synod._errors import AttemptError, Reason, transport
+from synod._reads import EPOCH, Entry
+from synod._retry import Backoff
+from synod._stream import Link, Page, Source, Stream
+from synod.v1 import log_pb2
+
+#: Where a subscription starts: at an index from 1, at the "first" retained entry, "now" (after everything that was
+#: acknowledged before), or at the first entry at or after a time, which must have a time zone.
+Start = int | datetime | Literal["first", "now"]
+#: Where it ends: with the entry at an index, or with the last one that was acknowledged before it was made.
+Until = int | Literal["tail"]
+
+
+class Subscription(Stream[Entry]):
+    """Entries from a fixed start, then new ones as they are appended. It resumes after a disconnect, without a gap or a
+    duplicate."""
+
+    @property
+    def caught_up(self) -> bool:
+        """Whether it has delivered what the log had at its start. The member reports that after the last of those
+        entries, so this becomes true during the following wait."""
+        return self._caught_up and not (self._is_exhausted and self._items)
+
+
+def subscribe(
+    connection: Connection,
+    start: Start | None,
+    consumer: str | None,
+    until: Until | None,
+    give_up_after: float | None,
+    timeout: float,
+) -> Subscription:
+    """A subscription with these options, not yet opened."""
+    request = _request(start, consumer)
+    if isinstance(until, str) and until != "tail":
+        raise ValueError(f'until must be an index or "tail", not {until!r}')
+    if until is not None and until != "tail":
+        request.until = _validate.integer("until", until)
+    if give_up_after is not None:
+        _validate.seconds("give_up_after", give_up_after)
+
+    def source(link: Link) -> Source[Entry]:
+        if until == "tail":
+            # As an index, the end stays the same after a reconnect.
+            with link.scope.entered():
+                request.until = _reads.bounds(connection, "linearizable", timeout).last_index
+        yield from _follow(link, request, give_up_after, ends_at_tail=until == "tail")
+
+    return Subscription(connection, source)
+
+
+def _request(start: Start | None, consumer: str | None) -> log_pb2.SubscribeRequest:
+    request = log_pb2.SubscribeRequest()
+    if consumer is not None:
+        if start is not None:
+            raise ValueError("start and consumer exclude each other: a consumer's position is the start")
+        request.consumer = _validate.text("consumer", consumer)
+    elif start is None or start == "first":
+        request.first_retained.SetInParent()
+    elif start == "now":
+        request.now.SetInParent()
+    elif isinstance(start, datetime):
+        if start.utcoffset() is None:
+            raise ValueError("start must have a time zone: use datetime.now(timezone.utc) or astimezone()")
+        request.time.FromDatetime(max(start, EPOCH))
+    elif isinstance(start, str):
+        raise ValueError(f'start must be an index (int), "first", "now" or a datetime, not {start!r}')
+    else:
+        setattr(request, "from", _validate.integer("start", start, 1))
+    return request
+
+
+def _follow(
+    link: Link, request: log_pb2.SubscribeRequest, give_up_after: float | None, ends_at_tail: bool
+) -> Source[Entry]:
+    """Yields a page for each message. `request` always says where to resume."""
+    connection, backoff = link.connection, Backoff()
+    is_accepted, lost_at = False, None
+    while True:
+        try:
+            with connection.stream(link.scope, connection.log.Subscribe, request) as messages:
+                for message in messages:
+                    is_accepted, lost_at = True, None
+                    backoff.reset()
+                    entries = _reads.decode(connection, message.entries, getattr(request, "from") or None)
+                    caught_up = message.HasField("caught_up")
+                    if entries:
+                        setattr(request, "from", entries[-1].index + 1)
+                    elif caught_up and request.WhichOneof("start") not in ("from", "time"):
+                        setattr(request, "from", message.caught_up.last_index + 1)
+                    is_last = request.HasField("until") and getattr(request, "from") > request.until
+                    yield Page(entries, is_last, caught_up or (is_last and ends_at_tail))
+            if request.HasField("until"):
+                yield Page([], is_last=True, caught_up=ends_at_tail)
+            failure = transport("the member ended the stream")
+        except AttemptError as error:
+            failure = error
+        link.failure = failure
+        if not failure.is_retryable and not (is_accepted and failure.reason is Reason.SUBSCRIBERS):
+            raise failure.error()
+        lost_at, delay = lost_at or time.monotonic(), backoff.next(failure.retry_after)
+        if is_accepted and give_up_after is not None and time.monotonic() + delay >= lost_at + give_up_after:
+            raise failure.error()
+        link.scope.sleep(delay)
