@@ -3,10 +3,9 @@
 import json
 import signal
 import sys
-import time
 
 import synod
-from synod.machine import Machine, Replica
+from synod.machine import InvalidEntryError, Machine, Replica
 
 
 class Store(Machine):
@@ -16,12 +15,17 @@ class Store(Machine):
         self.values = {}
 
     def apply(self, entry):
-        command = json.loads(entry.payload)
-        if "set" in command:
-            key, value = command["set"]
-            before, self.values[key] = self.values.get(key), value
-            return before
-        return self.values.pop(command["delete"], None)
+        try:
+            command = json.loads(entry.payload)
+        except (ValueError, RecursionError) as error:
+            raise InvalidEntryError(f"not JSON: {error}") from None
+        match command:
+            case {"set": [str(key), value]}:
+                before, self.values[key] = self.values.get(key), value
+                return before
+            case {"delete": str(key)}:
+                return self.values.pop(key, None)
+        raise InvalidEntryError("neither set nor delete")
 
     def snapshot(self):
         return json.dumps(self.values).encode()
@@ -41,8 +45,6 @@ if __name__ == "__main__":
                 print(store.query(lambda machine: machine.values.get(key)))
             case ["follow"]:
                 signal.signal(signal.SIGTERM, lambda *_: sys.exit())
-                while True:  # until the signal, or an error of the replica
-                    store.query(lambda machine: None, local=True)
-                    time.sleep(1)
+                store.wait()  # raises the error that stops the replica
             case _:
                 sys.exit("usage: kv.py set KEY VALUE | delete KEY | get KEY | follow")

@@ -29,11 +29,25 @@ def test_every_member_has_the_same_values(synod_cluster):
     assert kv(leader, "get", "color") == "None"
 
 
-def test_a_program_that_follows_ends_with_its_replica(synod_cluster, synod_log):
-    """The last test: no store can read the log afterwards."""
-    synod_log.append("no command")
+def test_a_foreign_entry_is_skipped(synod_cluster, synod_log):
+    index = synod_log.append("hello").first_index
+    environment = {**os.environ, "SYNOD_SOCKET": synod_cluster.sockets[0]}
+    command = [sys.executable, str(PROGRAM), "set", "size", "large"]
+    done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=60, check=True)
+    assert f"entry {index} is invalid" in done.stderr
+
+
+def test_follow_exits_with_the_error_of_its_replica(synod_cluster, synod_log):
+    synod_cluster.backup()
+    synod_log.append("hello")
     environment = {**os.environ, "SYNOD_SOCKET": synod_cluster.sockets[0]}
     command = [sys.executable, str(PROGRAM), "follow"]
-    ended = subprocess.run(command, check=False, env=environment, stderr=subprocess.PIPE, text=True, timeout=60)
-    assert ended.returncode == 1
-    assert "the replica has stopped" in ended.stderr
+    with subprocess.Popen(command, env=environment, stderr=subprocess.PIPE, text=True) as follower:
+        try:
+            # The warning shows that it follows the old log.
+            assert "is invalid" in follower.stderr.readline()
+            synod_cluster.restore()
+            assert follower.wait(60) == 1
+            assert "OTHER_LOG" in follower.stderr.read()
+        finally:
+            follower.kill()

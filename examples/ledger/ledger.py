@@ -8,16 +8,29 @@ import os
 import signal
 import sys
 from collections import Counter
+from contextlib import suppress
 from typing import BinaryIO
 
 import synod
 
 #: Where money comes from at first. Only this account may be below zero, so that all balances add up to zero.
 BANK = "bank"
+#: The statement is synced, and its consumer advanced, after so many entries.
+SYNC_EVERY = 100
 
 
-class Refused(Exception):
+class Rejected(Exception):
     """A transfer that is not made, and why."""
+
+
+def parse(entry: synod.Entry) -> dict | None:
+    """The transfer in an entry. Every process skips any other entry, so they all agree."""
+    with suppress(ValueError, RecursionError):
+        match json.loads(entry.payload):
+            case {"id": str(), "from": str(), "to": str(), "amount": int()} as transfer:
+                return transfer
+    print(f"entry {entry.index} is not a transfer, and is skipped", file=sys.stderr)
+    return None
 
 
 class Ledger:
@@ -32,77 +45,87 @@ class Ledger:
     def follow(self) -> None:
         """Applies every transfer that was acknowledged before this call, at any member."""
         for entry in self.log.read(self.last + 1):
-            made = json.loads(entry.payload)
-            self.balances[made["from"]] -= made["amount"]
-            self.balances[made["to"]] += made["amount"]
-            self.transfers[made["id"]] = made
+            if made := parse(entry):
+                self.balances[made["from"]] -= made["amount"]
+                self.balances[made["to"]] += made["amount"]
+                self.transfers[made["id"]] = made
             self.last = entry.index
 
     def transfer(self, name: str, source: str, target: str, amount: int) -> bool:
-        """Moves money once under this name, however often it is called. Gives whether this call did."""
+        """Moves money once under this name, however often it is called. Returns whether this call did."""
         wanted = {"id": name, "from": source, "to": target, "amount": amount}
         if amount <= 0:
-            raise Refused("an amount is more than 0")
+            raise Rejected("an amount is more than 0")
         while True:
             self.follow()
             if name in self.transfers:
                 if self.transfers[name] != wanted:
-                    raise Refused(f"{name} was another transfer: {self.transfers[name]}")
+                    raise Rejected(f"{name} was another transfer: {self.transfers[name]}")
                 return False
             if source != BANK and self.balances[source] < amount:
-                raise Refused(f"{source} has only {self.balances[source]}")
+                raise Rejected(f"{source} has only {self.balances[source]}")
             try:
                 # What was decided above holds only if nothing has been appended since.
                 self.log.append(json.dumps(wanted), expected_index=self.last)
                 return True
-            except synod.UnexpectedIndex:
+            except synod.UnexpectedIndexError:
                 continue
 
 
-def write_statement(log: synod.Client, file: BinaryIO, consumer: str) -> None:
-    """Writes a line for each transfer, once, and goes on with new ones. Each line begins with the transfer's index, so that
-    the file itself says where to go on; the consumer keeps the log from being trimmed before."""
+def write_statement(file: BinaryIO, consumer: str) -> None:
+    """Writes a line for each transfer, once, and continues with new ones. The file stores its own position: the first
+    line has the log's id, and each other line starts with an index. The consumer keeps later entries from being trimmed."""
     fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    last, end = 0, 0
+    log_id, last, end = None, 0, 0
     file.seek(0)
     while (line := file.readline()).endswith(b"\n"):
-        last, end = int(line.split()[0]), file.tell()
+        if log_id is None:
+            log_id = line.split()[1].decode()
+        else:
+            last = int(line.split()[0])
+        end = file.tell()
     # A process that was killed may have left half a line.
     file.seek(end)
     file.truncate()
-    log.consumers.register(consumer)
-    for page in log.subscribe(last + 1).pages:
-        for entry in page:
-            made = json.loads(entry.payload)
-            line = f"{entry.index} {made['id']}: {made['from']} -> {made['to']} {made['amount']}\n"
-            file.write(line.encode())
-        if page:
-            file.flush()
-            os.fsync(file.fileno())
-            log.consumers.advance(consumer, page[-1].index)
+    # After a restore the same indexes hold other transfers. With the stored id the client then fails with OTHER_LOG.
+    with synod.Client(log_id=log_id) as log:
+        if log_id is None:
+            file.write(f"log {log.log_id()}\n".encode())
+        log.consumers.register(consumer)
+        for entry in log.subscribe(last + 1):
+            if made := parse(entry):
+                # As JSON, a name cannot break the line.
+                name, source, target = (json.dumps(made[field])[1:-1] for field in ("id", "from", "to"))
+                file.write(f"{entry.index} {name}: {source} -> {target} {made['amount']}\n".encode())
+                file.flush()
+                if entry.index - last >= SYNC_EVERY:
+                    os.fsync(file.fileno())
+                    last = entry.index
+                    log.consumers.advance(consumer, last)
 
 
 def main() -> None:
-    with synod.Client() as log:
-        match sys.argv[1:]:
-            case ["transfer", name, source, target, amount]:
-                try:
-                    print("made" if Ledger(log).transfer(name, source, target, int(amount)) else "made before")
-                except Refused as refused:
-                    sys.exit(f"refused: {refused}")
-            case ["balances"]:
+    match sys.argv[1:]:
+        case ["transfer", name, source, target, amount]:
+            with synod.Client() as log:
+                print("made" if Ledger(log).transfer(name, source, target, int(amount)) else "made before")
+        case ["balances"]:
+            with synod.Client() as log:
                 ledger = Ledger(log)
                 ledger.follow()
-                for account, balance in sorted(ledger.balances.items()):
-                    print(account, balance)
-            case ["statement", path]:
-                # The first process of a container ends at this signal only if it says so.
-                signal.signal(signal.SIGTERM, lambda *_: sys.exit())
-                with open(path, "ab+") as file:
-                    write_statement(log, file, f"statement-{os.uname().nodename}")
-            case _:
-                sys.exit("usage: ledger.py transfer ID FROM TO AMOUNT | balances | statement FILE")
+            for account, balance in sorted(ledger.balances.items()):
+                print(account, balance)
+        case ["statement", path]:
+            # The first process of a container ignores this signal unless it has a handler.
+            signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+            with open(path, "ab+") as file:
+                write_statement(file, f"statement-{os.uname().nodename}")
+        case _:
+            sys.exit("usage: ledger.py transfer ID FROM TO AMOUNT | balances | statement FILE")
 
 
 if __name__ == "__main__":
-    main()
+    try:
+        main()
+    except Rejected as rejected:
+        sys.exit(f"rejected: {rejected}")
