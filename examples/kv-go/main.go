@@ -3,9 +3,12 @@ package main
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
+	"errors"
 	"io"
 	"log"
+	"maps"
 	"net/http"
 	"os"
 
@@ -16,7 +19,14 @@ import (
 // store has all values. A command is an object of those to set.
 type store map[string]string
 
-func (s store) Apply(entry synod.Entry) error { return json.Unmarshal(entry.Payload, &s) }
+func (s store) Apply(entry synod.Entry) (any, error) {
+	var command store
+	if err := json.Unmarshal(entry.Payload, &command); err != nil {
+		return nil, errors.Join(machine.ErrInvalidEntry, err)
+	}
+	maps.Copy(s, command)
+	return nil, nil
+}
 func (s store) Restore(state io.Reader) error { clear(s); return json.NewDecoder(state).Decode(&s) }
 func (s store) Snapshot() (io.WriterTo, error) {
 	state, err := json.Marshal(s)
@@ -29,7 +39,10 @@ func main() {
 		log.Fatal(err)
 	}
 	values := store{}
-	replica := machine.Start(client, values)
+	replica, err := machine.Start(context.Background(), client, values)
+	if err != nil {
+		log.Fatal(err)
+	}
 	mux := http.NewServeMux()
 	mux.HandleFunc("PUT /{key}/{value}", func(w http.ResponseWriter, r *http.Request) {
 		command, _ := json.Marshal(store{r.PathValue("key"): r.PathValue("value")})
@@ -45,6 +58,6 @@ func main() {
 		io.WriteString(w, value)
 	})
 	go func() { log.Fatal(http.ListenAndServe(os.Args[1], mux)) }()
-	<-replica.Done() // It cannot go on with this log.
+	<-replica.Done() // The machine failed, or the log was restored.
 	log.Fatal(replica.Err())
 }

@@ -58,21 +58,21 @@ func start(ctx context.Context, t *testing.T, socket string) string {
 	}
 }
 
-// call makes a request that must succeed, and returns the answer.
+// call makes a request that must succeed, and returns the response.
 func call(ctx context.Context, t *testing.T, method, url string) string {
 	t.Helper()
 	request, err := http.NewRequestWithContext(ctx, method, url, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	answer, err := http.DefaultClient.Do(request)
+	response, err := http.DefaultClient.Do(request)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer answer.Body.Close()
-	body, err := io.ReadAll(answer.Body)
-	if err != nil || answer.StatusCode != http.StatusOK {
-		t.Fatalf("%s %s: %s: %s %v", method, url, answer.Status, body, err)
+	defer response.Body.Close()
+	body, err := io.ReadAll(response.Body)
+	if err != nil || response.StatusCode != http.StatusOK {
+		t.Fatalf("%s %s: %s: %s %v", method, url, response.Status, body, err)
 	}
 	return string(body)
 }
@@ -85,6 +85,15 @@ func TestKilledLeader(t *testing.T) {
 	var replicas []string
 	for _, socket := range cluster.Sockets {
 		replicas = append(replicas, start(ctx, t, socket))
+	}
+	// Entries that are no commands are skipped, and change nothing.
+	for _, foreign := range []string{"hello", "null", `{"half": "set", "other": 1}`} {
+		if _, err := cluster.Client(0).Append(ctx, []byte(foreign)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if value := call(ctx, t, http.MethodGet, replicas[0]+"/half"); value != "" {
+		t.Errorf("an invalid entry set %q", value)
 	}
 	leader := cluster.Leader()
 	writer, reader := replicas[(leader+1)%3], replicas[(leader+2)%3]

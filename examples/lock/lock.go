@@ -23,12 +23,14 @@ type Record struct {
 	Text string `json:"text,omitempty"`
 }
 
-// Lock is held by this process, as far as it knows. The log knows better: it refuses what is written by a holder that has
+// Lock is held by this process, as far as it knows. The log knows better: it rejects what is written by a holder that has
 // not read everything before it.
 type Lock struct {
-	// Holder is this process's name, Token its fencing token. Other systems can refuse a lower one than they have seen.
+	// Holder is this process's name, Token its fencing token. Other systems can reject a lower one than they have seen.
 	Holder string
 	Token  uint64
+	// LogID names the log of the token. Tokens of different logs, as before and after a restore, cannot be compared.
+	LogID string
 
 	client *synod.Client
 	// read is the last index of the log that this holder knows.
@@ -39,6 +41,10 @@ type Lock struct {
 
 // Take waits until the lock is free, or until its holder has written nothing for so long, and takes it.
 func Take(ctx context.Context, client *synod.Client, holder string, silence time.Duration) (*Lock, error) {
+	logID, err := client.LogID(ctx)
+	if err != nil {
+		return nil, err
+	}
 	var last uint64
 	var since time.Time
 	for {
@@ -50,19 +56,28 @@ func Take(ctx context.Context, client *synod.Client, holder string, silence time
 			last, since = at, time.Now()
 		}
 		if newest.Holder != "" && time.Since(since) < silence {
-			waiting, cancel := context.WithDeadline(ctx, since.Add(silence))
-			for range client.Subscribe(waiting, synod.FromIndex(tail+1)) {
-				break // There is another entry, or the time is over.
-			}
-			cancel()
+			awaitEntry(ctx, client, tail+1, since.Add(silence))
 			continue
 		}
-		lock := &Lock{Holder: holder, client: client, read: tail, own: at}
+		lock := &Lock{Holder: holder, LogID: logID, client: client, read: tail, own: at}
 		lock.Token, err = lock.Write(ctx, "")
 		if !errors.Is(err, ErrLost) {
 			return lock, err
 		}
 	}
+}
+
+// awaitEntry returns when the log has an entry at the index, or at the deadline. The next read reports any other error.
+func awaitEntry(ctx context.Context, client *synod.Client, index uint64, deadline time.Time) {
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	subscription, err := client.Subscribe(ctx, synod.FromIndex(index))
+	if err != nil {
+		<-ctx.Done()
+		return
+	}
+	defer subscription.Close()
+	_, _ = subscription.Next(ctx)
 }
 
 // Write appends a text if the lock is still held, and returns its index. An empty text only keeps the lock.
@@ -90,10 +105,10 @@ func (l *Lock) write(ctx context.Context, record Record) (uint64, error) {
 			l.read, l.own = appended.LastIndex, appended.LastIndex
 			return appended.LastIndex, nil
 		}
-		if !errors.Is(err, synod.ErrExpectedIndex) {
+		if !errors.Is(err, synod.ErrUnexpectedIndex) {
 			return 0, err
 		}
-		// The log refused it: there are entries that this holder has not read. They may have nothing to do with the lock.
+		// The log rejected it: there are entries that this holder has not read. They may have nothing to do with the lock.
 		tail, at, newest, err := find(ctx, l.client)
 		if err != nil {
 			return 0, err
@@ -111,7 +126,7 @@ func find(ctx context.Context, client *synod.Client) (tail, at uint64, newest Re
 	if err != nil || tail == 0 {
 		return tail, 0, Record{}, err
 	}
-	for entry, err := range client.Read(ctx, tail, synod.Reverse()) {
+	for entry, err := range client.Read(ctx, synod.FromIndex(tail), synod.Reverse()) {
 		if err != nil {
 			return 0, 0, Record{}, err
 		}

@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -85,7 +86,7 @@ func (h *holder) signal(signal os.Signal) {
 	}
 }
 
-// A holder goes on across a killed leader. One that was paused and replaced writes nothing any more.
+// A holder continues across a killed leader. One that was paused and replaced writes nothing any more.
 func TestReplacedHolder(t *testing.T) {
 	cluster := synodtest.Start(t, 3)
 	leader := cluster.Leader()
@@ -113,7 +114,7 @@ func TestReplacedHolder(t *testing.T) {
 	}
 
 	var texts []string
-	for entry, err := range cluster.Client((leader+2)%3).Subscribe(t.Context(), synod.FromFirst(), synod.UntilTail()) {
+	for entry, err := range cluster.Client((leader + 2) % 3).Read(t.Context()) {
 		var record Record
 		if err == nil {
 			err = json.Unmarshal(entry.Payload, &record)
@@ -127,5 +128,27 @@ func TestReplacedHolder(t *testing.T) {
 	}
 	if !slices.Equal(texts, []string{"one", "two", "three"}) {
 		t.Errorf("the log has %q", texts)
+	}
+}
+
+// A holder ignores foreign entries, and writes nothing into a restored log, although its expected index fits there.
+func TestRestoredLog(t *testing.T) {
+	cluster := synodtest.Start(t, 1)
+	ctx, client := t.Context(), cluster.Client(0)
+	if _, err := client.Append(ctx, []byte("hello")); err != nil {
+		t.Fatal(err)
+	}
+	cluster.Backup()
+	anna, err := Take(ctx, client, "anna", time.Minute)
+	if err != nil {
+		t.Fatal(err)
+	}
+	cluster.Restore()
+	ben, err := Take(ctx, cluster.Client(0), "ben", time.Minute)
+	if err != nil || ben.Token != anna.Token || ben.LogID == anna.LogID {
+		t.Fatalf("%+v after %+v: %v", ben, anna, err)
+	}
+	if _, err := anna.Write(ctx, "too late"); !errors.Is(err, synod.ErrOtherLog) {
+		t.Errorf("the holder in the old log: %v", err)
 	}
 }

@@ -1,5 +1,5 @@
 // Command lock takes a lock, and appends each line of standard input while it has it. At the end of the input it gives the
-// lock back. If another process has taken the lock, the log refuses the line, and the program ends with code 1.
+// lock back. If another process has taken the lock, the log rejects the line, and the program ends with code 1.
 package main
 
 import (
@@ -36,7 +36,7 @@ func run(ctx context.Context, holder string, silence time.Duration, input io.Rea
 	if err != nil {
 		return err
 	}
-	fmt.Printf("%s has the lock, with token %d\n", lock.Holder, lock.Token)
+	fmt.Printf("%s has the lock, with token %d of log %s\n", lock.Holder, lock.Token, lock.LogID)
 
 	lines, scanner := make(chan string), bufio.NewScanner(input)
 	go func() {

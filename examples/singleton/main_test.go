@@ -49,7 +49,7 @@ type news struct {
 }
 
 // start runs the program beside a member.
-func start(ctx context.Context, t *testing.T, member int, socket, file string, told chan<- news) {
+func start(ctx context.Context, t *testing.T, member int, socket, file string, output chan<- news) {
 	ctx, cancel := context.WithCancel(ctx)
 	program := exec.CommandContext(ctx, os.Args[0], "-lease", "4s", os.Args[0], file)
 	program.Env = append(os.Environ(), "SINGLETON_TEST=program", "SYNOD_SOCKET="+socket)
@@ -66,7 +66,7 @@ func start(ctx context.Context, t *testing.T, member int, socket, file string, t
 	go func() {
 		defer close(ended)
 		for lines := bufio.NewScanner(output); lines.Scan(); {
-			told <- news{member, lines.Text()}
+			output <- news{member, lines.Text()}
 		}
 		_ = program.Wait()
 	}()
@@ -81,20 +81,20 @@ func TestPausedAndKilledLeader(t *testing.T) {
 	cluster := synodtest.Start(t, 3)
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
-	told := make(chan news, 100)
+	output := make(chan news, 100)
 	file := t.TempDir() + "/lock"
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	for member, socket := range cluster.Sockets {
-		start(ctx, t, member, socket, file, told)
+		start(ctx, t, member, socket, file, output)
 	}
 	// next waits until the command runs beside another member.
 	next := func(before int) int {
 		t.Helper()
 		for {
 			select {
-			case news := <-told:
+			case news := <-output:
 				if news.line != "runs" {
 					t.Fatalf("member %d: %s", news.member, news.line)
 				}

@@ -16,7 +16,7 @@ import (
 
 // turn is the time in which this process may run the command: one leadership of its member.
 //
-// The log refuses an append with the fence of an older leadership. So each append that it takes proves that no other member
+// The log rejects an append with the fence of an older leadership. So each append that it takes proves that no other member
 // had begun to lead when it was sent, and extends the lease from that moment. The next leader's process waits, after its own
 // first append, for longer than a lease. By then the command here has been killed, also if this process hears of nothing.
 type turn struct {
@@ -35,7 +35,7 @@ func (t turn) take(ctx context.Context, client *synod.Client) {
 		if ctx.Err() != nil {
 			return
 		}
-		log.Printf("the lease is over, trying again: %v", err)
+		log.Printf("the lease is over, retrying: %v", err)
 		select {
 		case <-time.After(t.lease / 4):
 		case <-ctx.Done():

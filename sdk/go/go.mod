@@ -3,8 +3,10 @@ module synod.dev/sdk/go
 go 1.26.0
 
 require (
+	golang.org/x/sync v0.23.0
 	google.golang.org/grpc v1.85.0
 	google.golang.org/protobuf v1.36.12
+	pgregory.net/rapid v1.3.0
 )
 
 require (

@@ -6,98 +6,149 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
+	"log/slog"
 	"time"
 
 	"synod.dev/sdk/go/synod"
 )
 
-// memory is how large a checkpoint may be before it goes to a temporary file.
-const memory = 64 << 20
-
-// firstPause is the wait before the replica tries again. It doubles, up to a second.
-const firstPause = 20 * time.Millisecond
-
-// follow applies the log's entries until the context ends, or until trying again cannot help.
-func (r *Replica[R]) follow(ctx context.Context) error {
-	pause, restored, began := firstPause, false, false
+// follow applies entries until the replica stops, and returns why.
+func (r *Replica[R]) follow(entries *synod.Subscription) error {
 	for {
-		before := r.Applied()
-		var err error
-		if !restored {
-			err = r.restore(ctx)
-		}
-		if err == nil {
-			restored = true
-			if !began {
-				r.origin, began = r.Applied(), true
-				close(r.began)
-			}
-			err = r.apply(ctx)
-		}
-		if ctx.Err() != nil {
-			return nil
-		}
-		// Other failures may pass: the member is on its way into its cluster, or no member with the state can be reached.
-		var failure *synod.Error
-		if !errors.As(err, &failure) || failure.Reason == synod.ErrOtherLog || failure.Reason == synod.ErrOutOfOrder {
+		err := r.applyAll(entries)
+		if !errors.Is(err, synod.ErrCompacted) || r.stopped() != nil {
 			return err
 		}
-		if failure.Reason == synod.ErrCompacted {
-			if failure.Checkpoint <= r.Applied() {
-				return fmt.Errorf("entries up to %d are gone, and no checkpoint has them: %w", failure.FirstIndex-1, err)
-			}
-			restored = false
-		}
-		if r.Applied() > before {
-			pause = firstPause
-		}
-		select {
-		case <-time.After(pause):
-		case <-ctx.Done():
-		}
-		pause = min(2*pause, time.Second)
-	}
-}
-
-// apply applies entries until the subscription ends.
-func (r *Replica[R]) apply(ctx context.Context) error {
-	for entry, err := range r.client.Subscribe(ctx, synod.FromIndex(r.Applied()+1), synod.SameLog(&r.log)) {
+		// A replica that is far behind finds its next entry trimmed, and continues from a newer checkpoint.
+		err = r.retry("restore a checkpoint", func() (err error) {
+			entries, err = r.restoreAndSubscribe(r.ctx)
+			return err
+		})
 		if err != nil {
 			return err
 		}
-		r.state.Lock()
-		result := r.machine.Apply(entry)
-		r.mu.Lock()
-		r.applied = entry.Index
-		if len(r.proposals.open) > 0 {
-			r.proposals.results = append(r.proposals.results, result)
+	}
+}
+
+// retry repeats an attempt until it succeeds, or the replica cannot continue.
+func (r *Replica[R]) retry(what string, attempt func() error) error {
+	for delay := time.Second; ; delay = min(2*delay, 30*time.Second) {
+		err := attempt()
+		if err == nil {
+			return nil
 		}
-		r.waiters.reach(entry.Index)
-		r.mu.Unlock()
-		r.state.Unlock()
-		if r.leads.Load() && entry.Index >= r.saved.Load()+r.set.entries {
+		for _, fatal := range []synod.Reason{synod.ErrOtherLog, synod.ErrCompacted, synod.ErrOutOfOrder} {
+			if errors.Is(err, fatal) {
+				r.stop(err)
+			}
+		}
+		if err := r.stopped(); err != nil {
+			return err
+		}
+		slog.Warn("synod: cannot "+what+", and will retry", "error", err)
+		select {
+		case <-time.After(delay):
+		case <-r.ctx.Done():
+			return r.stopped()
+		}
+	}
+}
+
+func (r *Replica[R]) applyAll(entries *synod.Subscription) error {
+	defer entries.Close()
+	for {
+		entry, err := entries.Next(r.ctx)
+		if err == nil {
+			err = r.locked(r.ctx, exclusive, func() error { return r.apply(entry) })
+		}
+		if err != nil {
+			return err
+		}
+		if r.leads.Load() && r.unsaved() >= r.set.entries {
 			r.remind()
 		}
 	}
+}
+
+func (r *Replica[R]) apply(entry synod.Entry) error {
+	var out outcome[R]
+	err := r.call("Apply", entry.Index, func() error {
+		result, err := r.machine.Apply(entry)
+		if errors.Is(err, ErrInvalidEntry) {
+			slog.Warn("synod: skipping an invalid entry", "index", entry.Index, "error", err)
+			out.err = &EntryError{Index: entry.Index, Err: err}
+			return nil
+		}
+		out.result = result
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.applied = entry.Index
+	if len(r.proposals.open) > 0 {
+		r.proposals.results = append(r.proposals.results, out)
+	}
+	r.waiters.reach(entry.Index)
 	return nil
 }
 
-// restore goes on from the newest checkpoint, if it is newer than the state.
-func (r *Replica[R]) restore(ctx context.Context) error {
-	state, err := r.client.NewestCheckpoint(ctx, synod.Sequential)
-	if errors.Is(err, synod.ErrNoCheckpoint) {
-		return nil
+func (r *Replica[R]) restoreAndSubscribe(ctx context.Context) (*synod.Subscription, error) {
+	for {
+		if err := r.ensureCheckpoint(ctx); err != nil {
+			return nil, err
+		}
+		if err := r.restore(ctx); err != nil {
+			return nil, err
+		}
+		entries, err := r.client.Subscribe(ctx, synod.FromIndex(r.Applied()+1))
+		failure, ok := errors.AsType[*synod.Error](err)
+		if !ok || failure.Reason != synod.ErrCompacted {
+			return entries, err
+		}
+		if failure.Checkpoint <= r.Applied() {
+			return nil, trimmed(err)
+		}
 	}
+}
+
+func trimmed(cause error) error {
+	return fmt.Errorf("machine: the log was trimmed without a checkpoint, so the state cannot be rebuilt: restore a backup, "+
+		"or use a new log: %w", cause)
+}
+
+// ensureCheckpoint saves an empty checkpoint at index 0 if the log has none. Unlike a transfer, its first request ends at
+// the client's timeout if the member cannot be reached.
+func (r *Replica[R]) ensureCheckpoint(ctx context.Context) error {
+	listed, err := r.client.Checkpoints(ctx, synod.Linearizable)
+	if err != nil || len(listed) > 0 {
+		return err
+	}
+	_, rejection := r.client.SaveCheckpoint(ctx, 0, bytes.NewReader(nil))
+	if !errors.Is(rejection, synod.ErrSuperseded) && !errors.Is(rejection, synod.ErrCompacted) {
+		return rejection
+	}
+	if listed, err = r.client.Checkpoints(ctx, synod.Linearizable); err != nil || len(listed) > 0 {
+		return err
+	}
+	return trimmed(rejection)
+}
+
+// restore continues from the newest checkpoint, if it is newer than the state.
+func (r *Replica[R]) restore(ctx context.Context) error {
+	state, err := r.client.NewestCheckpoint(ctx, synod.Linearizable)
 	if err != nil {
 		return err
 	}
 	defer state.Close()
-	index := state.Checkpoint.Index
-	if index <= r.Applied() {
+	// An empty checkpoint at index 0 stands for the initial state.
+	index, applied := state.Checkpoint.Index, r.Applied()
+	if index <= applied && (applied > 0 || state.Checkpoint.Length == 0) {
 		return nil
 	}
-	// The machine gets a state only after its digest is compared.
+	// The machine gets a state only after its digest is verified.
 	whole := &spool{most: memory}
 	defer whole.close()
 	if _, err := io.Copy(whole, state); err != nil {
@@ -107,19 +158,25 @@ func (r *Replica[R]) restore(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	r.state.Lock()
-	defer r.state.Unlock()
-	if err := r.machine.Restore(reader); err != nil {
-		return fmt.Errorf("restore the state at %d: %w", index, err)
-	}
-	r.saved.Store(index)
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.applied = index
-	// What was applied elsewhere has no results here.
-	r.proposals.before, r.proposals.results = index, nil
-	r.waiters.reach(index)
-	return nil
+	return r.locked(ctx, exclusive, func() error {
+		if err := r.call("Restore", index, func() error { return r.machine.Restore(reader) }); err != nil {
+			return err
+		}
+		r.saved.Store(index)
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.applied = index
+		// What was applied elsewhere has no results here.
+		r.proposals.before, r.proposals.results = index, nil
+		r.waiters.reach(index)
+		return nil
+	})
+}
+
+// unsaved is the number of entries after the newest checkpoint.
+func (r *Replica[R]) unsaved() uint64 {
+	saved := r.saved.Load()
+	return max(r.Applied(), saved) - saved
 }
 
 func (r *Replica[R]) remind() {
@@ -129,65 +186,70 @@ func (r *Replica[R]) remind() {
 	}
 }
 
-// watchRole knows whether the member leads.
-func (r *Replica[R]) watchRole(ctx context.Context) {
-	for ctx.Err() == nil {
-		for role, err := range r.client.WatchRole(ctx) {
-			r.leads.Store(err == nil && role.Leads)
+// watchRole tracks whether the member leads, until the replica stops.
+func (r *Replica[R]) watchRole() {
+	_ = r.retry("watch the role", func() error {
+		for role, err := range r.client.WatchRole(r.ctx) {
+			r.leads.Store(role.Leads)
+			if err != nil {
+				return err
+			}
+			r.remind()
 		}
-		select {
-		case <-time.After(time.Second):
-		case <-ctx.Done():
-		}
-	}
+		return nil
+	})
 }
 
-// saveCheckpoints saves the state now and then, while the member leads.
-func (r *Replica[R]) saveCheckpoints(ctx context.Context) {
+// saveCheckpoints saves the state while the member leads, until the replica stops.
+func (r *Replica[R]) saveCheckpoints() {
 	ticker := time.NewTicker(r.set.interval)
 	defer ticker.Stop()
 	for {
+		least := r.set.entries
 		select {
-		case <-ctx.Done():
+		case <-r.ctx.Done():
 			return
 		case <-r.due:
 		case <-ticker.C:
+			least = 1
 		}
-		if !r.leads.Load() || r.Applied() <= r.saved.Load() {
-			continue
-		}
-		checkpoint, err := r.Checkpoint(ctx)
-		var failure *synod.Error
-		if errors.Is(err, synod.ErrSuperseded) && errors.As(err, &failure) {
-			// Another leader was faster.
-			r.saved.Store(failure.Checkpoint)
-			continue
-		}
-		if ctx.Err() == nil {
-			r.set.saved(checkpoint, err)
-		}
-		if err != nil {
-			// The next entry reminds again.
-			select {
-			case <-time.After(time.Second):
-			case <-ctx.Done():
+		_ = r.retry("save a checkpoint", func() error {
+			if !r.leads.Load() || r.unsaved() < least {
+				return nil
 			}
-		}
+			_, err := r.Checkpoint(r.ctx)
+			// Another replica has saved a newer one.
+			if failure, ok := errors.AsType[*synod.Error](err); ok && failure.Checkpoint > 0 {
+				r.saved.Store(failure.Checkpoint)
+				return nil
+			}
+			return err
+		})
 	}
 }
 
-// Checkpoint saves the state as it is now, whether or not the member leads.
+// Checkpoint saves the state as it is now, whether or not the member leads. Its timeout is that of
+// [synod.Client.SaveCheckpoint].
 func (r *Replica[R]) Checkpoint(ctx context.Context) (synod.Checkpoint, error) {
-	r.state.Lock()
-	snapshot, err := r.machine.Snapshot()
-	index := r.Applied()
-	r.state.Unlock()
+	if ctx == nil {
+		return synod.Checkpoint{}, invalid("ctx is nil")
+	}
+	var snapshot io.WriterTo
+	var index uint64
+	err := r.locked(ctx, exclusive, func() error {
+		index = r.Applied()
+		return r.call("Snapshot", index, func() (err error) { snapshot, err = r.machine.Snapshot(); return err })
+	})
 	if err != nil {
-		return synod.Checkpoint{}, fmt.Errorf("machine: snapshot at %d: %w", index, err)
+		return synod.Checkpoint{}, err
 	}
 	whole := &spool{most: memory}
 	defer whole.close()
-	if _, err := snapshot.WriteTo(whole); err != nil {
+	// An error of WriteTo may be that of the temporary file, so only a panic stops the replica.
+	if failed := r.call("WriteTo", index, func() error { _, err = snapshot.WriteTo(whole); return nil }); failed != nil {
+		return synod.Checkpoint{}, failed
+	}
+	if err != nil {
 		return synod.Checkpoint{}, fmt.Errorf("machine: write the snapshot at %d: %w", index, err)
 	}
 	reader, err := whole.reader()
@@ -199,48 +261,4 @@ func (r *Replica[R]) Checkpoint(ctx context.Context) (synod.Checkpoint, error) {
 		r.saved.Store(index)
 	}
 	return checkpoint, err
-}
-
-// spool holds a state in memory, or in a temporary file if it has more than `most` bytes.
-type spool struct {
-	most  int
-	small bytes.Buffer
-	large *os.File
-}
-
-func (s *spool) Write(part []byte) (int, error) {
-	if s.large == nil && s.small.Len()+len(part) > s.most {
-		file, err := os.CreateTemp("", "synod-state-")
-		if err != nil {
-			return 0, err
-		}
-		// The space is free again as soon as the file is closed.
-		if err := os.Remove(file.Name()); err != nil {
-			return 0, errors.Join(err, file.Close())
-		}
-		s.large = file
-		if _, err := s.small.WriteTo(file); err != nil {
-			return 0, err
-		}
-		s.small = bytes.Buffer{}
-	}
-	if s.large != nil {
-		return s.large.Write(part)
-	}
-	return s.small.Write(part)
-}
-
-func (s *spool) reader() (io.ReadSeeker, error) {
-	if s.large == nil {
-		return bytes.NewReader(s.small.Bytes()), nil
-	}
-	_, err := s.large.Seek(0, io.SeekStart)
-	return s.large, err
-}
-
-func (s *spool) close() {
-	if s.large != nil {
-		// It is only read from now on.
-		_ = s.large.Close()
-	}
 }

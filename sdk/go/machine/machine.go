@@ -8,22 +8,28 @@
 package machine
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
+	"math"
+	"runtime/debug"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"synod.dev/sdk/go/synod"
 )
 
-// Machine is an application's state and what changes it. R is what a command results in. The replica calls the methods one
-// at a time, and never while a query runs.
+// Machine is an application's state and what changes it. R is the result of a command. The replica calls the methods one
+// at a time, and never while a query runs. They may call the client, but must not wait for their own replica. A panic, or
+// an error other than [ErrInvalidEntry] from Apply, stops the replica with [ErrMachineFailed].
 type Machine[R any] interface {
 	// Apply changes the state by an entry. It must depend on the state and the entry alone: no clock, no randomness.
-	Apply(entry synod.Entry) R
+	// Return a rejection by the application as part of R.
+	Apply(entry synod.Entry) (R, error)
 	// Snapshot captures the state as it is now. It is written later, while further entries are applied. A *bytes.Buffer
 	// with the encoded state will do.
 	Snapshot() (io.WriterTo, error)
@@ -31,112 +37,136 @@ type Machine[R any] interface {
 	Restore(state io.Reader) error
 }
 
-// ErrNoResult: the command is in the log, but this replica does not have what Apply returned. It had applied the entry
-// before the command was proposed (a repeat under a key), or it went on from a checkpoint after the entry.
-var ErrNoResult = errors.New("the command is in the log, and this replica does not know its result")
-
 // Option changes how a replica works.
 type Option func(*settings)
 
 type settings struct {
 	entries  uint64
 	interval time.Duration
-	saved    func(synod.Checkpoint, error)
 }
 
-// CheckpointEvery saves a checkpoint after so many entries, 100,000 unless it is set.
-func CheckpointEvery(entries uint64) Option { return func(s *settings) { s.entries = max(entries, 1) } }
+// CheckpointEvery saves a checkpoint after so many entries, at least 1. The default is 10,000.
+func CheckpointEvery(entries uint64) Option { return func(s *settings) { s.entries = entries } }
 
-// CheckpointInterval saves a checkpoint after so long if there are new entries, 10 minutes unless it is set.
+// CheckpointInterval saves a checkpoint after so long if there are new entries. It must be more than 0; the default is 5
+// minutes.
 func CheckpointInterval(interval time.Duration) Option {
 	return func(s *settings) { s.interval = interval }
 }
 
-// OnCheckpoint has the function called after each attempt to save a checkpoint. One that failed is tried again.
-func OnCheckpoint(saved func(synod.Checkpoint, error)) Option {
-	return func(s *settings) { s.saved = saved }
+func (s *settings) apply(options []Option) error {
+	for at, option := range options {
+		if option == nil {
+			return invalid(fmt.Sprintf("options[%d] is nil", at))
+		}
+		option(s)
+	}
+	if s.entries == 0 || s.interval <= 0 {
+		return invalid(fmt.Sprintf("CheckpointEvery (%d) and CheckpointInterval (%v) must be more than 0", s.entries, s.interval))
+	}
+	return nil
 }
 
-// Replica is a machine that follows the log.
+// The weights in the semaphore that guards the machine.
+const (
+	shared    = 1
+	exclusive = math.MaxInt32
+)
+
+// errClosed is the cause of a replica that [Replica.Close] has stopped.
+var errClosed = closed("replica")
+
+// Replica is a machine that follows the log. Its warnings go to the default logger of log/slog.
 type Replica[R any] struct {
 	client  *synod.Client
 	machine Machine[R]
 	set     settings
-	cancel  context.CancelFunc
-	// done is closed when the replica has ended, and err says why.
-	done chan struct{}
-	err  error
+	// ctx ends when the replica stops, with the reason as its cause.
+	ctx  context.Context
+	stop context.CancelCauseFunc
+	// done is closed when its goroutines have ended.
+	done       chan struct{}
+	startIndex uint64
 
-	// began is closed when the replica has its first state, that of the checkpoint at origin or an empty one.
-	began  chan struct{}
-	origin uint64
-
-	// leads: its member leads, so that it saves checkpoints. due has a token if one is due.
+	// leads: its member leads, so that it saves checkpoints. due has a token if one may be due.
 	leads atomic.Bool
 	due   chan struct{}
 	// saved is the index of the newest checkpoint that the replica knows.
 	saved atomic.Uint64
 
-	// log is the name of the log that it follows.
-	log string
-
-	// state guards the machine. mu guards the rest; it is taken after state.
-	state     sync.RWMutex
+	// state guards the machine, as a read-write lock whose waits can be cancelled. mu guards the rest, and is taken after it.
+	state     *semaphore.Weighted
 	mu        sync.Mutex
 	applied   uint64
 	waiters   waiters
 	proposals proposals[R]
 }
 
-// Start begins to follow the log. The client may be used for other things, too, and must stay open.
-func Start[R any](client *synod.Client, machine Machine[R], options ...Option) *Replica[R] {
-	ctx, cancel := context.WithCancel(context.Background())
-	replica := &Replica[R]{
-		client: client, machine: machine, cancel: cancel, done: make(chan struct{}), due: make(chan struct{}, 1),
-		began: make(chan struct{}),
-		set:   settings{entries: 100_000, interval: 10 * time.Minute, saved: func(synod.Checkpoint, error) {}},
+// Start restores the newest checkpoint, and returns without waiting for the entries after it. If the log has no
+// checkpoint, it saves an empty one at index 0, so that retention trims no entry that the state needs.
+//
+// The context bounds only this call. The client must stay open, and may be used for other requests. After an error
+// nothing is left running.
+func Start[R any](ctx context.Context, client *synod.Client, machine Machine[R], options ...Option) (*Replica[R], error) {
+	if ctx == nil || client == nil || machine == nil {
+		return nil, invalid("ctx, client and machine must not be nil")
 	}
-	for _, option := range options {
-		option(&replica.set)
+	r := &Replica[R]{
+		client: client, machine: machine, done: make(chan struct{}), due: make(chan struct{}, 1),
+		state: semaphore.NewWeighted(exclusive), set: settings{entries: 10_000, interval: 5 * time.Minute},
 	}
+	if err := r.set.apply(options); err != nil {
+		return nil, err
+	}
+	r.ctx, r.stop = context.WithCancelCause(context.Background())
+	entries, err := r.restoreAndSubscribe(ctx)
+	if err != nil {
+		r.stop(err)
+		return nil, err
+	}
+	r.startIndex = r.applied
 	var others sync.WaitGroup
-	others.Go(func() { replica.watchRole(ctx) })
-	others.Go(func() { replica.saveCheckpoints(ctx) })
+	others.Go(r.watchRole)
+	others.Go(r.saveCheckpoints)
 	go func() {
-		replica.err = replica.follow(ctx)
-		cancel()
+		r.stop(r.follow(entries))
 		others.Wait()
-		close(replica.done)
+		close(r.done)
 	}()
-	return replica
+	return r, nil
 }
 
-// Close stops the replica. The machine is not used any more afterwards.
+// Close stops the replica, and waits for a running Apply. Later calls fail with [synod.ErrClosed]. It always returns nil.
 func (r *Replica[R]) Close() error {
-	r.cancel()
+	r.stop(errClosed)
 	<-r.done
 	return nil
 }
 
-// Done returns a channel that is closed when the replica has ended. It ends by itself only if it cannot go on: a state
-// could not be restored, or the log is not the one that it began with.
+// Done returns a channel that is closed when the replica has stopped: after Close, or because the machine failed, the log
+// was restored or the client was closed.
 func (r *Replica[R]) Done() <-chan struct{} { return r.done }
 
-// Err says why the replica has ended. Call it after Done is closed.
-func (r *Replica[R]) Err() error { return r.err }
-
-// Began waits until the replica has its first state, and returns the index of the checkpoint that it began with, 0 if there
-// was none.
-func (r *Replica[R]) Began(ctx context.Context) (uint64, error) {
-	select {
-	case <-r.began:
-		return r.origin, nil
-	case <-ctx.Done():
-		return 0, fmt.Errorf("machine: no state yet: %w", ctx.Err())
-	case <-r.done:
-		return 0, r.ended()
+// Err says why the replica has stopped. It is nil while it runs, and if Close stopped it.
+func (r *Replica[R]) Err() error {
+	if err := r.stopped(); err != errClosed {
+		return err
 	}
+	return nil
 }
+
+// stopped returns the error of every call once the replica has stopped.
+func (r *Replica[R]) stopped() error {
+	select {
+	case <-r.client.Done():
+		r.stop(closed("client"))
+	default:
+	}
+	return context.Cause(r.ctx)
+}
+
+// StartIndex returns the index of the checkpoint that the replica started from.
+func (r *Replica[R]) StartIndex() uint64 { return r.startIndex }
 
 // Applied returns the index of the last entry that is applied.
 func (r *Replica[R]) Applied() uint64 {
@@ -145,29 +175,64 @@ func (r *Replica[R]) Applied() uint64 {
 	return r.applied
 }
 
+// begin returns the context of a call. It has a deadline, and ends when the replica stops.
+func (r *Replica[R]) begin(ctx context.Context) (context.Context, context.CancelFunc, error) {
+	if ctx == nil {
+		return nil, nil, invalid("ctx is nil")
+	}
+	if err := r.stopped(); err != nil {
+		return nil, nil, err
+	}
+	deadline, ok := ctx.Deadline()
+	if !ok {
+		deadline = time.Now().Add(r.client.Timeout())
+	}
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	unlink := context.AfterFunc(r.ctx, cancel)
+	return ctx, func() { unlink(); cancel() }, nil
+}
+
 // Query calls read when everything is applied that was acknowledged before the call, anywhere. read sees the state between
-// two entries, and must not change it.
-func (r *Replica[R]) Query(ctx context.Context, read func()) error {
-	tail, err := r.client.Tail(ctx, synod.Linearizable)
+// two entries, and must not change it. Queries can run concurrently.
+func (r *Replica[R]) Query(ctx context.Context, read func()) error { return r.query(ctx, read, false) }
+
+// QueryLocal calls read with the state as it is here now, which may be behind. It works without a leader.
+func (r *Replica[R]) QueryLocal(ctx context.Context, read func()) error {
+	return r.query(ctx, read, true)
+}
+
+func (r *Replica[R]) query(ctx context.Context, read func(), local bool) error {
+	if read == nil {
+		return invalid("read is nil")
+	}
+	ctx, cancel, err := r.begin(ctx)
 	if err != nil {
 		return err
 	}
-	if err := r.Wait(ctx, tail); err != nil {
-		return err
+	defer cancel()
+	if !local {
+		tail, err := r.client.Tail(ctx, synod.Linearizable)
+		if err != nil {
+			return cmp.Or(r.stopped(), err)
+		}
+		if err := r.wait(ctx, tail); err != nil {
+			return err
+		}
 	}
-	r.QueryLocal(read)
-	return nil
-}
-
-// QueryLocal calls read with the state as it is here now, which may be behind. It works without a leader.
-func (r *Replica[R]) QueryLocal(read func()) {
-	r.state.RLock()
-	defer r.state.RUnlock()
-	read()
+	return r.locked(ctx, shared, func() error { read(); return nil })
 }
 
 // Wait returns when the entry at index is applied here.
 func (r *Replica[R]) Wait(ctx context.Context, index uint64) error {
+	ctx, cancel, err := r.begin(ctx)
+	if err != nil {
+		return err
+	}
+	defer cancel()
+	return r.wait(ctx, index)
+}
+
+func (r *Replica[R]) wait(ctx context.Context, index uint64) error {
 	r.mu.Lock()
 	if r.applied >= index {
 		r.mu.Unlock()
@@ -179,15 +244,43 @@ func (r *Replica[R]) Wait(ctx context.Context, index uint64) error {
 	case <-reached:
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("machine: entry %d is not applied here yet: %w", index, ctx.Err())
-	case <-r.done:
-		return r.ended()
+		return r.interrupted(ctx, fmt.Sprintf("entry %d is not applied here yet", index))
 	}
 }
 
-func (r *Replica[R]) ended() error {
-	if r.err != nil {
-		return fmt.Errorf("machine: the replica has ended: %w", r.err)
+// interrupted is the error of a wait whose context has ended.
+func (r *Replica[R]) interrupted(ctx context.Context, what string) error {
+	if err := r.stopped(); err != nil {
+		return err
 	}
-	return errors.New("machine: the replica is closed")
+	if ctx.Err() == context.DeadlineExceeded {
+		return &synod.Error{Reason: synod.ErrDeadline, Message: what}
+	}
+	return fmt.Errorf("machine: %s: %w", what, ctx.Err())
+}
+
+// locked gives use access to the machine, unless the replica has stopped.
+func (r *Replica[R]) locked(ctx context.Context, weight int64, use func() error) error {
+	if r.state.Acquire(ctx, weight) != nil {
+		return r.interrupted(ctx, "the machine is busy")
+	}
+	defer r.state.Release(weight)
+	if err := r.stopped(); err != nil {
+		return err
+	}
+	return use()
+}
+
+// call runs a method of the machine. A failure stops the replica before a query can see the state.
+func (r *Replica[R]) call(name string, index uint64, method func() error) (err error) {
+	defer func() {
+		if cause := recover(); cause != nil {
+			err = fmt.Errorf("panic: %v\n%s", cause, debug.Stack())
+		}
+		if err != nil {
+			r.stop(&EntryError{Index: index, Err: fmt.Errorf("%w in %s: %w", ErrMachineFailed, name, err)})
+			err = r.stopped()
+		}
+	}()
+	return method()
 }

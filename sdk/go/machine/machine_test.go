@@ -1,12 +1,14 @@
 package machine_test
 
 import (
+	"bufio"
 	"bytes"
 	"context"
 	"errors"
 	"io"
 	"slices"
 	"testing"
+	"testing/iotest"
 	"time"
 
 	"synod.dev/sdk/go/machine"
@@ -18,9 +20,19 @@ import (
 type counter struct {
 	count  int
 	broken error
+	// gate, if it is set, blocks Apply until it is closed.
+	gate chan struct{}
 }
 
-func (c *counter) Apply(synod.Entry) int { c.count++; return c.count }
+func (c *counter) Apply(entry synod.Entry) (int, error) {
+	if c.gate != nil {
+		<-c.gate
+	}
+	if c.count++; entry.Text() == "panic" {
+		panic("as asked")
+	}
+	return c.count, nil
+}
 
 func (c *counter) Snapshot() (io.WriterTo, error) {
 	return bytes.NewReader(slices.Repeat([]byte("x"), c.count)), nil
@@ -32,18 +44,28 @@ func (c *counter) Restore(state io.Reader) error {
 	return errors.Join(err, c.broken)
 }
 
+func start(t *testing.T, client *synod.Client, m machine.Machine[int], options ...machine.Option) *machine.Replica[int] {
+	t.Helper()
+	replica, err := machine.Start(t.Context(), client, m, options...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = replica.Close() })
+	return replica
+}
+
 func TestReplica(t *testing.T) {
 	cluster := synodtest.Start(t, 1)
 	client := cluster.Client(0)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 
-	first := machine.Start(client, machine.Machine[int](&counter{}))
+	first := start(t, client, &counter{})
 	if count, err := first.Propose(ctx, []byte("a"), synod.WithKey("a")); err != nil || count != 1 {
 		t.Fatalf("the first command gave %d, %v", count, err)
 	}
 	// The same append again has an index that was applied long ago: its result is not the one of another entry.
-	if count, err := first.Propose(ctx, []byte("a"), synod.WithKey("a")); !errors.Is(err, machine.ErrNoResult) {
+	if count, err := first.Propose(ctx, []byte("a"), synod.WithKey("a")); !errors.Is(err, machine.ErrResultUnknown) {
 		t.Errorf("a repeat gave %d, %v", count, err)
 	}
 	if count, err := first.Propose(ctx, []byte("b")); err != nil || count != 2 {
@@ -57,22 +79,81 @@ func TestReplica(t *testing.T) {
 		t.Error("a replica that is closed proposed something")
 	}
 
-	second := machine.Start(client, machine.Machine[int](&counter{}))
-	defer second.Close()
-	if index, err := second.Began(ctx); err != nil || index != 2 {
-		t.Errorf("it began at %d, %v", index, err)
+	second := start(t, client, &counter{})
+	if index := second.StartIndex(); index != 2 {
+		t.Errorf("it started at %d", index)
 	}
 	if count, err := second.Propose(ctx, []byte("d")); err != nil || count != 3 {
 		t.Errorf("after a checkpoint of 2, d gave %d, %v", count, err)
 	}
 
 	reason := errors.New("another version's state")
-	third := machine.Start(client, machine.Machine[int](&counter{broken: reason}))
-	<-third.Done()
-	if !errors.Is(third.Err(), reason) {
-		t.Errorf("it ended with %v", third.Err())
+	if _, err := machine.Start(ctx, client, &counter{broken: reason}); !errors.Is(err, reason) || !errors.Is(err, machine.ErrMachineFailed) {
+		t.Errorf("a state that cannot be restored: %v", err)
 	}
-	if err := third.Query(ctx, func() {}); !errors.Is(err, reason) {
-		t.Errorf("a query at a replica that has ended: %v", err)
+}
+
+func TestPanicStopsTheReplica(t *testing.T) {
+	replica := start(t, synodtest.Start(t, 1).Client(0), &counter{})
+	_, proposed := replica.Propose(t.Context(), []byte("panic"))
+	<-replica.Done()
+	_, saved := replica.Checkpoint(t.Context())
+	for _, err := range []error{proposed, saved, replica.Err(), replica.Wait(t.Context(), 0), replica.QueryLocal(t.Context(), t.Fail)} {
+		if at, ok := errors.AsType[*machine.EntryError](err); !ok || at.Index != 1 || !errors.Is(err, machine.ErrMachineFailed) {
+			t.Errorf("after a panic: %v", err)
+		}
+	}
+}
+
+func TestSlowReplayDelaysNeitherStartNorDeadlines(t *testing.T) {
+	client := synodtest.Start(t, 1).Client(0)
+	if _, err := client.Append(t.Context(), nil); err != nil {
+		t.Fatal(err)
+	}
+	slow := &counter{gate: make(chan struct{})}
+	replica := start(t, client, slow)
+	defer close(slow.gate)
+	short, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+	defer cancel()
+	_, err := replica.Propose(short, nil)
+	if at, ok := errors.AsType[*machine.EntryError](err); !ok || at.Index != 2 || !errors.Is(err, machine.ErrResultUnknown) {
+		t.Errorf("a proposal: %v", err)
+	}
+	shorter, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+	defer cancel()
+	if err := replica.QueryLocal(shorter, t.Fail); !errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("a query: %v", err)
+	}
+}
+
+// flaky cannot write its first snapshot.
+type flaky struct {
+	counter
+	failed bool
+}
+
+func (f *flaky) Snapshot() (io.WriterTo, error) {
+	if !f.failed {
+		f.failed = true
+		return bufio.NewReader(iotest.ErrReader(errors.New("as asked"))), nil
+	}
+	return f.counter.Snapshot()
+}
+
+func TestFailedCheckpointIsRetried(t *testing.T) {
+	client := synodtest.Start(t, 1).Client(0)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	if _, err := start(t, client, &flaky{}, machine.CheckpointEvery(1)).Propose(ctx, nil); err != nil {
+		t.Fatal(err)
+	}
+	for ; ; time.Sleep(20 * time.Millisecond) {
+		listed, err := client.Checkpoints(ctx, synod.Linearizable)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if listed[len(listed)-1].Index == 1 {
+			return
+		}
 	}
 }

@@ -3,32 +3,32 @@ package machine
 import (
 	"container/heap"
 	"context"
+	"errors"
 	"fmt"
 
 	"synod.dev/sdk/go/synod"
 )
 
-// Propose appends a command and returns what Apply returned for it here. The command is applied exactly once. If the
-// append fails, the error is the append's. An error after that wraps [ErrNoResult] or the context's: the command is in the
-// log.
+// Propose appends a command and returns what Apply returned for it here; the deadline covers both. The command is applied
+// exactly once. The error is that of the append, an [*EntryError], or the one that stopped the replica. If the replica
+// stops during the call, the command may be in the log.
 func (r *Replica[R]) Propose(ctx context.Context, command []byte, options ...synod.AppendOption) (R, error) {
-	proposal := r.propose(ctx, command, options)
-	return r.result(ctx, proposal)
+	return r.result(r.propose(ctx, command, options))
 }
 
-// Submit begins to propose a command and returns at once. Commands are applied in the order of these calls.
+// Submit is like Propose, but returns at once. Commands without a key are applied in the order of these calls.
 func (r *Replica[R]) Submit(ctx context.Context, command []byte, options ...synod.AppendOption) *Pending[R] {
 	proposal := r.propose(ctx, command, options)
 	pending := &Pending[R]{done: make(chan struct{})}
 	go func() {
-		pending.result, pending.err = r.result(ctx, proposal)
+		pending.result, pending.err = r.result(proposal)
 		pending.index = proposal.index
 		close(pending.done)
 	}()
 	return pending
 }
 
-// Pending is a command that is under way.
+// Pending is a command that is in flight.
 type Pending[R any] struct {
 	done   chan struct{}
 	index  uint64
@@ -39,7 +39,7 @@ type Pending[R any] struct {
 // Done returns a channel that is closed when the result is there.
 func (p *Pending[R]) Done() <-chan struct{} { return p.done }
 
-// Wait returns what came of the command.
+// Wait returns the outcome of the command.
 func (p *Pending[R]) Wait() (R, error) {
 	<-p.done
 	return p.result, p.err
@@ -53,13 +53,21 @@ func (p *Pending[R]) Index() uint64 {
 
 // proposal is a command whose result is awaited.
 type proposal struct {
+	ctx    context.Context
+	cancel context.CancelFunc
 	append *synod.Pending
 	index  uint64
 	// after is what was applied before the command was proposed. Its result can only come later.
 	after uint64
 	over  bool
-	// err is set if the replica had ended, and nothing was appended.
+	// err is set if nothing was appended.
 	err error
+}
+
+// outcome is what Apply returned.
+type outcome[R any] struct {
+	result R
+	err    error
 }
 
 // proposals has the results of all entries that may turn out to be a proposal's.
@@ -67,21 +75,20 @@ type proposals[R any] struct {
 	// open are in the order in which they were made, and so of their `after`.
 	open []*proposal
 	// results[0] is that of the entry after `before`.
-	results []R
+	results []outcome[R]
 	before  uint64
 }
 
 func (r *Replica[R]) propose(ctx context.Context, command []byte, options []synod.AppendOption) *proposal {
-	select {
-	case <-r.done:
-		return &proposal{err: r.ended()}
-	default:
+	ctx, cancel, err := r.begin(ctx)
+	if err != nil {
+		return &proposal{err: err}
 	}
 	r.mu.Lock()
 	if len(r.proposals.open) == 0 {
 		r.proposals.before = r.applied
 	}
-	proposal := &proposal{after: r.applied}
+	proposal := &proposal{ctx: ctx, cancel: cancel, after: r.applied}
 	r.proposals.open = append(r.proposals.open, proposal)
 	r.mu.Unlock()
 	proposal.append = r.client.Submit(ctx, []synod.NewEntry{{Payload: command}}, options...)
@@ -89,27 +96,34 @@ func (r *Replica[R]) propose(ctx context.Context, command []byte, options []syno
 }
 
 // result waits until the proposal's entry is applied here.
-func (r *Replica[R]) result(ctx context.Context, proposal *proposal) (R, error) {
+func (r *Replica[R]) result(proposal *proposal) (R, error) {
 	var none R
 	if proposal.err != nil {
 		return none, proposal.err
 	}
+	defer proposal.cancel()
 	defer r.close(proposal)
 	appended, err := proposal.append.Wait()
+	if stopped := r.stopped(); stopped != nil && errors.Is(err, context.Canceled) {
+		return none, stopped
+	}
 	if err != nil {
 		return none, err
 	}
 	proposal.index = appended.FirstIndex
-	if err := r.Wait(ctx, proposal.index); err != nil {
-		return none, err
+	if err := r.wait(proposal.ctx, proposal.index); err != nil {
+		if r.stopped() != nil {
+			return none, r.stopped()
+		}
+		return none, &EntryError{Index: proposal.index, Err: fmt.Errorf("%w: %w", ErrResultUnknown, err)}
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	at := proposal.index - r.proposals.before - 1
 	if proposal.index <= proposal.after || proposal.index <= r.proposals.before || at >= uint64(len(r.proposals.results)) {
-		return none, fmt.Errorf("machine: entry %d: %w", proposal.index, ErrNoResult)
+		return none, &EntryError{Index: proposal.index, Err: ErrResultUnknown}
 	}
-	return r.proposals.results[at], nil
+	return r.proposals.results[at].result, r.proposals.results[at].err
 }
 
 // close lets the results go that no proposal waits for any more.

@@ -13,7 +13,8 @@
 //     that name as both.
 //   - A log has no Term.
 //   - Observers, LeadershipTransfer and Restore are not there: delete these calls.
-//   - A snapshot that cannot be restored ends the FSM, and not the program: see [Raft.Done].
+//   - NewRaft waits for a leader and restores the newest snapshot, or fails. A later failure or a panic of the FSM stops the
+//     FSM, and not the program: see [Raft.Done].
 package raftfsm
 
 import (
@@ -55,31 +56,48 @@ func NewRaft(config *raft.Config, fsm raft.FSM) (*Raft, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := NewRaftWith(client, config, fsm)
+	r, err := NewRaftWith(client, config, fsm)
+	if err != nil {
+		return nil, errors.Join(err, client.Close())
+	}
 	r.owned = true
 	return r, nil
 }
 
 // NewRaftWith starts to apply the log of the client's member to the FSM.
-func NewRaftWith(client *synod.Client, config *raft.Config, fsm raft.FSM) *Raft {
-	ctx, cancel := context.WithCancel(context.Background())
-	r := &Raft{client: client, leaderCh: make(chan bool, 1), notify: config.NotifyCh}
-	r.state.Store(uint32(raft.Follower))
-	r.replica = machine.Start(client, machine.Machine[any](adapter{fsm}),
+func NewRaftWith(client *synod.Client, config *raft.Config, fsm raft.FSM) (*Raft, error) {
+	if config == nil || fsm == nil {
+		return nil, fmt.Errorf("raftfsm: %w: config and fsm must not be nil", synod.ErrInvalidArgument)
+	}
+	replica, err := machine.Start(context.Background(), client, adapter{fsm},
 		machine.CheckpointEvery(config.SnapshotThreshold), machine.CheckpointInterval(config.SnapshotInterval))
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	r := &Raft{client: client, replica: replica, leaderCh: make(chan bool, 1), notify: config.NotifyCh}
+	r.state.Store(uint32(raft.Follower))
 	r.ended.Go(func() { r.watch(ctx) })
 	r.ended.Go(func() {
 		<-r.replica.Done()
 		cancel()
 	})
-	return r
+	return r, nil
 }
 
-// watch knows whether the member leads. When the context ends it does not.
+// watch tracks whether the member leads. When the context ends it does not.
 func (r *Raft) watch(ctx context.Context) {
-	for role, err := range r.client.WatchRole(ctx) {
-		r.epoch.Store(max(r.epoch.Load(), role.FencingEpoch))
-		r.lead(ctx, err == nil && role.Leads)
+	for {
+		for role, err := range r.client.WatchRole(ctx) {
+			r.epoch.Store(max(r.epoch.Load(), role.FencingEpoch))
+			r.lead(ctx, err == nil && role.Leads)
+		}
+		// The member may have had too many subscribers. A permanent error stops the replica, and with it the context.
+		select {
+		case <-time.After(time.Second):
+		case <-ctx.Done():
+			return
+		}
 	}
 }
 
@@ -101,7 +119,7 @@ func (r *Raft) lead(ctx context.Context, leads bool) {
 		select {
 		case r.notify <- leads:
 		case <-ctx.Done():
-			// At the end a reader that is there is told.
+			// At the end a reader that is there is notified.
 			select {
 			case r.notify <- leads:
 			default:
@@ -110,8 +128,8 @@ func (r *Raft) lead(ctx context.Context, leads bool) {
 	}
 }
 
-// Done returns a channel that is closed when the FSM gets no more commands: after Shutdown, or because it cannot go on, as
-// when a snapshot could not be restored. End the program then; a new one begins with the newest snapshot.
+// Done returns a channel that is closed when the FSM gets no more commands: after Shutdown, or because it cannot continue, as
+// after a panic in Apply or a restore of the log. End the program then; a new one begins with the newest snapshot.
 func (r *Raft) Done() <-chan struct{} { return r.replica.Done() }
 
 // Err says why the FSM gets no more commands, nil after Shutdown. Call it after Done is closed.
@@ -177,7 +195,9 @@ func (r *Raft) Apply(command []byte, timeout time.Duration) raft.ApplyFuture {
 // raftError adds the error that raft has for the same.
 func raftError(err error) error {
 	switch {
-	case errors.Is(err, synod.ErrMaybeAppended):
+	case errors.Is(err, synod.ErrClosed):
+		return fmt.Errorf("%w: %w", raft.ErrRaftShutdown, err)
+	case errors.Is(err, synod.ErrOutcomeUnknown):
 		return fmt.Errorf("%w: %w", raft.ErrLeadershipLost, err)
 	case errors.Is(err, synod.ErrNotAppended) && errors.Is(err, context.DeadlineExceeded):
 		return fmt.Errorf("%w: %w", raft.ErrEnqueueTimeout, err)
@@ -205,7 +225,7 @@ func (r *Raft) Barrier(timeout time.Duration) raft.Future {
 // VerifyLeader's future has raft.ErrNotLeader unless the member leads still.
 func (r *Raft) VerifyLeader() raft.Future {
 	return run(0, func(ctx context.Context, _ *future) error {
-		// A quorum is asked. If another member leads by now, this one has heard it with the answer.
+		// A quorum is asked. If another member leads by now, this one has heard it with the response.
 		if _, err := r.client.Tail(ctx, synod.Linearizable); err != nil {
 			return err
 		}
@@ -285,7 +305,7 @@ func (r *Raft) AppliedIndex() uint64 { return r.replica.Applied() }
 func (r *Raft) LastIndex() uint64 {
 	ctx, cancel := bounded(time.Second)
 	defer cancel()
-	// A member that does not answer has nothing more to apply.
+	// A member that does not respond has nothing more to apply.
 	status, _ := r.client.Status(ctx)
 	return max(status.LastIndex, r.AppliedIndex())
 }
@@ -324,21 +344,28 @@ func (r *Raft) Shutdown() raft.Future {
 // adapter makes a machine of an FSM.
 type adapter struct{ fsm raft.FSM }
 
-func (a adapter) Apply(entry synod.Entry) any {
-	return a.fsm.Apply(&raft.Log{Index: entry.Index, Type: raft.LogCommand, Data: entry.Payload, AppendedAt: entry.Time})
+func (a adapter) Apply(entry synod.Entry) (any, error) {
+	return a.fsm.Apply(&raft.Log{Index: entry.Index, Type: raft.LogCommand, Data: entry.Payload, AppendedAt: entry.Time}), nil
 }
 
 func (a adapter) Snapshot() (io.WriterTo, error) {
 	snapshot, err := a.fsm.Snapshot()
-	return written{snapshot}, err
+	// As in raft, a snapshot that fails is retried. An error here would stop the replica.
+	return snapshotWriter{snapshot, err}, nil
 }
 
 func (a adapter) Restore(state io.Reader) error { return a.fsm.Restore(io.NopCloser(state)) }
 
-// written writes an FSM's snapshot.
-type written struct{ snapshot raft.FSMSnapshot }
+// snapshotWriter writes an FSM's snapshot.
+type snapshotWriter struct {
+	snapshot raft.FSMSnapshot
+	err      error
+}
 
-func (w written) WriteTo(target io.Writer) (int64, error) {
+func (w snapshotWriter) WriteTo(target io.Writer) (int64, error) {
+	if w.err != nil {
+		return 0, w.err
+	}
 	defer w.snapshot.Release()
 	sink := &sink{target: target}
 	err := w.snapshot.Persist(sink)

@@ -14,7 +14,9 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"synod.dev/sdk/go/machine"
 	"synod.dev/sdk/go/raftfsm"
+	"synod.dev/sdk/go/synod"
 	"synod.dev/sdk/go/synodtest"
 )
 
@@ -73,6 +75,15 @@ func leading(t *testing.T, r *raftfsm.Raft) {
 	}
 }
 
+func start(t *testing.T, client *synod.Client, config *raft.Config, fsm raft.FSM) *raftfsm.Raft {
+	t.Helper()
+	r, err := raftfsm.NewRaftWith(client, config, fsm)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return r
+}
+
 func check(t *testing.T, future raft.Future) {
 	t.Helper()
 	if err := future.Error(); err != nil {
@@ -87,7 +98,7 @@ func TestAcrossAKilledLeader(t *testing.T) {
 	machines, rafts := make([]*list, 3), make([]*raftfsm.Raft, 3)
 	for member := range rafts {
 		machines[member] = &list{}
-		rafts[member] = raftfsm.NewRaftWith(cluster.Client(member), config, machines[member])
+		rafts[member] = start(t, cluster.Client(member), config, machines[member])
 		defer func() { check(t, rafts[member].Shutdown()) }()
 	}
 	leader := cluster.Leader()
@@ -137,7 +148,7 @@ func TestAcrossAKilledLeader(t *testing.T) {
 	// A new replica begins with the snapshot.
 	cluster.Restart(leader)
 	fresh := &list{}
-	late := raftfsm.NewRaftWith(cluster.Client(leader), config, fresh)
+	late := start(t, cluster.Client(leader), config, fresh)
 	defer func() { check(t, late.Shutdown()) }()
 	for member, r := range append(rafts, late) {
 		check(t, r.Barrier(time.Minute))
@@ -147,35 +158,38 @@ func TestAcrossAKilledLeader(t *testing.T) {
 	}
 }
 
-// broken is an FSM that fails to restore a snapshot as soon as its member leads.
-type broken struct {
-	list
-	leads <-chan bool
-}
+// broken is an FSM that cannot restore a snapshot.
+type broken struct{ list }
 
-func (b *broken) Restore(io.ReadCloser) error {
-	<-b.leads
-	return errors.New("as asked")
-}
+func (b *broken) Restore(io.ReadCloser) error { return errors.New("as asked") }
 
-// A program whose FSM cannot go on is told so, and leads no more.
-func TestBrokenSnapshot(t *testing.T) {
+// panicking is an FSM that cannot apply a command.
+type panicking struct{ list }
+
+func (p *panicking) Apply(*raft.Log) any { panic("as asked") }
+
+// A program whose FSM fails gets the error, and no longer leads.
+func TestFailedFSM(t *testing.T) {
 	cluster := synodtest.Start(t, 1)
-	cluster.Leader()
-	first := raftfsm.NewRaftWith(cluster.Client(0), raft.DefaultConfig(), &list{})
+	first := start(t, cluster.Client(0), raft.DefaultConfig(), &list{})
 	defer func() { check(t, first.Shutdown()) }()
 	check(t, first.Apply([]byte("command"), time.Minute))
 	check(t, first.Snapshot())
+	if _, err := raftfsm.NewRaftWith(cluster.Client(0), raft.DefaultConfig(), &broken{}); !errors.Is(err, machine.ErrMachineFailed) {
+		t.Errorf("a snapshot that cannot be restored: %v", err)
+	}
 
-	config, told := raft.DefaultConfig(), make(chan bool, 2)
-	config.NotifyCh = told
-	second := raftfsm.NewRaftWith(cluster.Client(0), config, &broken{leads: told})
+	config, notified := raft.DefaultConfig(), make(chan bool, 2)
+	config.NotifyCh = notified
+	second := start(t, cluster.Client(0), config, &panicking{})
+	<-notified
+	check(t, first.Apply([]byte("command"), time.Minute))
 	select {
 	case <-second.Done():
 	case <-time.After(time.Minute):
 		t.Fatal("it does not end")
 	}
-	if err := second.Err(); err == nil || !strings.HasSuffix(err.Error(), "as asked") {
+	if err := second.Err(); err == nil || !strings.Contains(err.Error(), "as asked") {
 		t.Errorf("it ended with %v", err)
 	}
 	if state := second.State(); state != raft.Shutdown {
@@ -183,19 +197,19 @@ func TestBrokenSnapshot(t *testing.T) {
 	}
 	check(t, second.Shutdown())
 	select {
-	case leads := <-told:
+	case leads := <-notified:
 		if leads {
 			t.Error("it leads again")
 		}
 	default:
-		t.Error("it was not told that it leads no more")
+		t.Error("it was not notified that it leads no more")
 	}
 }
 
 // Members are the pods: a program's own changes of them succeed only if nothing is to be changed.
 func TestMembers(t *testing.T) {
 	cluster := synodtest.Start(t, 1)
-	r := raftfsm.NewRaftWith(cluster.Client(0), raft.DefaultConfig(), &list{})
+	r := start(t, cluster.Client(0), raft.DefaultConfig(), &list{})
 	defer func() { check(t, r.Shutdown()) }()
 	cluster.Leader()
 	configuration := r.GetConfiguration()
@@ -218,7 +232,7 @@ func TestMembers(t *testing.T) {
 // A program that waits until everything is applied sees the indexes meet.
 func TestStats(t *testing.T) {
 	cluster := synodtest.Start(t, 1)
-	r := raftfsm.NewRaftWith(cluster.Client(0), raft.DefaultConfig(), &list{})
+	r := start(t, cluster.Client(0), raft.DefaultConfig(), &list{})
 	defer func() { check(t, r.Shutdown()) }()
 	leading(t, r)
 	applied := r.Apply([]byte("command"), time.Minute)

@@ -2,6 +2,7 @@ package synod
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"sync"
 	"time"
@@ -12,7 +13,14 @@ import (
 	"synod.dev/sdk/go/synodpb"
 )
 
-// NewEntry is an entry that is appended.
+// A request beyond these limits is not sent.
+const (
+	requestEntries = 4_096
+	requestHeaders = 8_192
+	requestBytes   = 3 << 20
+)
+
+// NewEntry is an entry to append.
 type NewEntry struct {
 	Payload []byte
 	// Headers are kept beside the payload: at most 32, a name of 1 to 64 bytes of a-z, 0-9 and '-', a value of at most
@@ -24,43 +32,46 @@ type NewEntry struct {
 type Appended struct {
 	// FirstIndex and LastIndex are those of the first and the last entry.
 	FirstIndex, LastIndex uint64
-	// Repeated: an earlier try had appended the entries. The one that was answered added nothing.
+	// Repeated: an earlier attempt had already appended the entries.
 	Repeated bool
 }
 
 // AppendOption changes how entries are appended.
-type AppendOption func(*appending)
+type AppendOption func(*appendOptions)
 
-type appending struct {
+type appendOptions struct {
 	expected, fence *uint64
-	key             *synodpb.IdempotencyKey
+	key             *string
+	mintedAt        *uint64
 	headers         map[string]string
 }
 
 // WithExpectedIndex appends only if this is the log's last index; 0: only if the log is empty. Otherwise the append fails
-// with [ErrExpectedIndex], and the error's Tail is the last index.
-func WithExpectedIndex(index uint64) AppendOption { return func(a *appending) { a.expected = &index } }
+// with [ErrUnexpectedIndex], and the error's Tail is the last index.
+func WithExpectedIndex(index uint64) AppendOption {
+	return func(a *appendOptions) { a.expected = &index }
+}
 
 // WithFence appends only if no later leadership than this fencing epoch has started: for what an application does as the
 // leader. See [Client.WatchRole].
-func WithFence(epoch uint64) AppendOption { return func(a *appending) { a.fence = &epoch } }
+func WithFence(epoch uint64) AppendOption { return func(a *appendOptions) { a.fence = &epoch } }
 
-// WithKey names the append by 1 to 64 bytes that no other append has, such as an order's number. If it is repeated under
-// the same key, even by another process, it is appended once and answered with its indexes. Appends with a key are in no
+// WithKey names the append by 1 to 64 bytes that no other append has, such as an order's number. A retry with
+// the same key, even by another process, appends nothing and returns the same indexes. Appends with a key are in no
 // order among each other. The log remembers a key for an hour at least; see [WithMintedAt].
 func WithKey(key string) AppendOption {
-	return func(a *appending) { a.identity().Key = []byte(key) }
+	return func(a *appendOptions) { a.key = &key }
 }
 
-// WithMintedAt gives an index that was in the log when the key was made; keep it beside the key. With it a repeat that
+// WithMintedAt gives an index that was in the log when the key was made; keep it beside the key. It needs [WithKey]. A retry that
 // comes after the log has forgotten the key fails with [ErrKeyExpired], instead of being appended again.
 func WithMintedAt(index uint64) AppendOption {
-	return func(a *appending) { a.identity().MintedAt = &index }
+	return func(a *appendOptions) { a.mintedAt = &index }
 }
 
 // WithHeader adds a header to every entry of the append.
 func WithHeader(name, value string) AppendOption {
-	return func(a *appending) {
+	return func(a *appendOptions) {
 		if a.headers == nil {
 			a.headers = map[string]string{}
 		}
@@ -68,14 +79,7 @@ func WithHeader(name, value string) AppendOption {
 	}
 }
 
-func (a *appending) identity() *synodpb.IdempotencyKey {
-	if a.key == nil {
-		a.key = &synodpb.IdempotencyKey{}
-	}
-	return a.key
-}
-
-// Append appends an entry exactly once, or says why not. It tries until the context's deadline.
+// Append appends an entry exactly once, or says why not. It retries until the context's deadline.
 func (c *Client) Append(ctx context.Context, payload []byte, options ...AppendOption) (Appended, error) {
 	return c.Submit(ctx, []NewEntry{{Payload: payload}}, options...).Wait()
 }
@@ -86,34 +90,57 @@ func (c *Client) AppendMany(ctx context.Context, entries []NewEntry, options ...
 	return c.Submit(ctx, entries, options...).Wait()
 }
 
-// Submit begins an append and returns at once, so that one goroutine can have many under way. They are in the log in the
-// order of these calls, unless they have keys. The payloads are copied.
+// Submit begins an append and returns at once, so that one goroutine can have many in flight. They are in the log in the
+// order of these calls, unless they have keys. The entries are copied. If the context ends, the
+// append is not retried, but may have been appended.
 func (c *Client) Submit(ctx context.Context, entries []NewEntry, options ...AppendOption) *Pending {
-	set := appending{}
-	for _, option := range options {
-		option(&set)
+	pending := &Pending{client: c, done: make(chan struct{}), cancel: func() {}}
+	request, err := appendRequest(entries, options)
+	if err = cmp.Or(validContext(ctx), err); err == nil && ctx.Err() != nil {
+		err = interrupted(ctx)
 	}
-	request := &synodpb.AppendRequest{ExpectedIndex: set.expected, Fence: set.fence}
-	set.fill(request, entries)
-	ctx, cancel := c.bounded(ctx)
-	end, _ := ctx.Deadline()
-	pending := &Pending{client: c, done: make(chan struct{}), cancel: cancel, deadline: beforeEnd(end)}
-	if size := proto.Size(request); size > callBytes {
-		err := local(ErrCallTooLarge, "an append of about %d bytes is larger than any log takes: send several", size)
+	if err != nil {
 		pending.finish(Appended{}, err.with(ErrNotAppended))
 		return pending
 	}
-	if set.key == nil {
-		c.appender.push(ctx, pending, request)
-	} else {
-		request.Identity = &synodpb.AppendRequest_Key{Key: set.key}
-		go func() { pending.finish(c.appender.byKey(ctx, pending.deadline, request)) }()
-	}
+	ctx, pending.cancel = c.bounded(ctx)
+	end, _ := ctx.Deadline()
+	pending.deadline = beforeEnd(end)
+	c.appender.push(ctx, pending, request)
 	return pending
 }
 
+// appendRequest validates and copies an append. It rejects what might end the stream that all appends share.
+func appendRequest(entries []NewEntry, options []AppendOption) (*synodpb.AppendRequest, *Error) {
+	set := appendOptions{}
+	if err := applyOptions(&set, options); err != nil {
+		return nil, err
+	}
+	request := &synodpb.AppendRequest{ExpectedIndex: set.expected, Fence: set.fence}
+	if set.key != nil {
+		request.Identity = &synodpb.AppendRequest_Key{Key: &synodpb.IdempotencyKey{Key: []byte(*set.key), MintedAt: set.mintedAt}}
+	} else if set.mintedAt != nil {
+		return nil, invalid("WithMintedAt needs WithKey")
+	}
+	set.fill(request, entries)
+	headers := 0
+	for _, entry := range request.NewEntries {
+		headers += len(entry.Headers)
+		for name, value := range entry.Headers {
+			if err := cmp.Or(validText("the name of a header", name), validText("the value of a header", value)); err != nil {
+				return nil, err
+			}
+		}
+	}
+	if size := proto.Size(request); len(entries) > requestEntries || headers > requestHeaders || size > requestBytes {
+		return nil, local(ErrCallTooLarge, "the append has %d entries, %d headers and about %d bytes; the limits are %d "+
+			"entries, %d headers and 1 MiB: split it", len(entries), headers, size, requestEntries, requestHeaders)
+	}
+	return request, nil
+}
+
 // fill copies the entries into a request. Entries without headers are understood by every version of a member.
-func (a *appending) fill(request *synodpb.AppendRequest, entries []NewEntry) {
+func (a *appendOptions) fill(request *synodpb.AppendRequest, entries []NewEntry) {
 	plain := len(a.headers) == 0
 	for _, entry := range entries {
 		plain = plain && len(entry.Headers) == 0
@@ -134,12 +161,12 @@ func (a *appending) fill(request *synodpb.AppendRequest, entries []NewEntry) {
 	}
 }
 
-// beforeEnd is when the member shall answer, so that its answer is here before the context ends.
+// beforeEnd is when the member should respond, so that its response arrives before the context ends.
 func beforeEnd(end time.Time) time.Time {
 	return end.Add(-min(time.Until(end)/10, 100*time.Millisecond))
 }
 
-// Pending is an append that is under way.
+// Pending is an append that is in flight.
 type Pending struct {
 	client   *Client
 	done     chan struct{}
@@ -147,7 +174,7 @@ type Pending struct {
 	appended Appended
 	err      error
 	cancel   context.CancelFunc
-	// deadline is when the member is to answer.
+	// deadline is when the member should respond.
 	deadline time.Time
 	// sequence is its number in the session, 0 while it has none. The appender's lock guards it.
 	sequence uint64
@@ -156,20 +183,15 @@ type Pending struct {
 // Done returns a channel that is closed when the append has ended.
 func (p *Pending) Done() <-chan struct{} { return p.done }
 
-// Wait returns what came of the append.
+// Wait returns the outcome of the append.
 func (p *Pending) Wait() (Appended, error) {
 	<-p.done
 	return p.appended, p.err
 }
 
-// ended tells whether the caller has its answer.
+// ended reports whether the caller has the outcome.
 func (p *Pending) ended() bool {
-	select {
-	case <-p.done:
-		return true
-	default:
-		return false
-	}
+	return isDone(p.done)
 }
 
 func (p *Pending) finish(appended Appended, err error) {
@@ -183,62 +205,62 @@ func (p *Pending) finish(appended Appended, err error) {
 	})
 }
 
-// judgement is what a failed try says about an append.
-type judgement int
+// failureKind is what a failed attempt says about an append.
+type failureKind int
 
 const (
 	// decided: the log has decided, and this append is not in it.
-	decided judgement = iota
+	decided failureKind = iota
 	// reused: the name is taken by another append.
 	reused
-	// forgotten: this try appended nothing; the log does not remember whether an earlier one did.
+	// forgotten: this attempt appended nothing; the log does not remember whether an earlier one did.
 	forgotten
-	// perhaps: this try may have appended it.
-	perhaps
-	// passing: this try appended nothing, and the cause may be gone in a moment.
-	passing
-	// refused: this try appended nothing, and trying again does not help.
-	refused
+	// ambiguous: this attempt may have appended it.
+	ambiguous
+	// transient: this attempt appended nothing, and the cause may be gone in a moment.
+	transient
+	// rejected: this attempt appended nothing, and a retry does not help.
+	rejected
 )
 
-func judge(err *Error) judgement {
+func classify(err *Error) failureKind {
 	switch err.Reason {
-	case ErrExpectedIndex:
+	case ErrUnexpectedIndex:
 		return decided
 	case ErrKeyReused:
 		return reused
-	case ErrKeyExpired, ErrSequenceForgot, ErrSessionExpired:
+	case ErrKeyExpired, ErrSequenceForgotten, ErrSessionExpired:
 		return forgotten
 	}
 	switch {
 	case err.code == codes.Unimplemented:
-		return refused
+		return rejected
 	case err.Outcome != ErrNotAppended:
-		return perhaps
+		return ambiguous
 	}
 	switch err.Reason {
-	// A member that takes no part yet may be on its way into its cluster.
+	// A member that is not active yet may be on its way into its cluster.
 	case ErrBackpressure, ErrSequenceGap, ErrTooManySessions, ErrNotActive:
-		return passing
+		return transient
 	}
 	if err.code == codes.Unavailable {
-		return passing
+		return transient
 	}
-	return refused
+	return rejected
 }
 
-// last is the error of an append that trying longer does not help.
-func last(err *Error, maybe bool) *Error {
+// finalError is the error of an append that is not retried any more.
+func finalError(err *Error, maybe bool) *Error {
 	if maybe {
-		return err.with(ErrMaybeAppended)
+		return err.with(ErrOutcomeUnknown)
 	}
 	return err.with(ErrNotAppended)
 }
 
-func noAnswer() *Error {
-	return local(ErrOutcomeUnknown, "no answer came before the deadline, and whether it was appended is not known")
+func noResponse() *Error {
+	return local(ErrUndecided, "no response came before the deadline, and whether it was appended is not known")
 }
 
-func tooSlow() *Error {
+func neverSent() *Error {
 	return local(ErrBackpressure, "the deadline passed before the append could be sent")
 }

@@ -1,7 +1,9 @@
 package synod
 
 import (
+	"cmp"
 	"context"
+	"io"
 	"sync"
 	"time"
 
@@ -17,54 +19,55 @@ const (
 	openTimeout = 2 * time.Second
 	// closeTimeout is how long a member may take to close a session.
 	closeTimeout = 5 * time.Second
+	// streamRequests bounds the requests without a response. Each is an HTTP/2 frame, and the member's flood protection
+	// closes a connection with many more small frames that it has not read yet.
+	streamRequests = 1_024
 	// batch bounds the requests that are taken under one lock.
 	batch = 64
-	// looseBytes bounds the bytes under way of appends that have keys.
-	looseBytes = 16 << 20
+	// keyedBytes bounds the bytes in flight of appends that have keys.
+	keyedBytes = 16 << 20
 )
 
-// appender owns the append stream that all goroutines share. One goroutine sends what ordered says, another takes the
-// answers; both work under the lock, and never wait for the network while they hold it.
+// appender owns the append stream that all goroutines share. One goroutine sends what ordered says, another reads the
+// responses; both work under the lock, and never wait for the network while they hold it.
 type appender struct {
 	log synodpb.LogClient
 	// wake has a token if there may be something to send.
 	wake    chan struct{}
 	started sync.Once
-	// stopped is closed when nothing is sent any more.
-	stopped chan struct{}
-	ctx     context.Context
-	stop    context.CancelFunc
+	// appends counts the appends that have not ended, tasks the goroutines.
+	appends, tasks sync.WaitGroup
+	// ctx ends when Close has waited for the appends.
+	ctx  context.Context
+	stop context.CancelFunc
 
 	mu      sync.Mutex
 	ordered ordered
-	// loose are appends with keys that wait to be sent.
-	loose []*attempt
-	// room is what appends with keys may still have under way.
-	room int
-	// waiting are the requests that are sent and not answered, by their tags.
+	// keyed are appends with keys that wait to be sent.
+	keyed []*attempt
+	// freeBytes is what appends with keys may still have in flight.
+	freeBytes int
+	// waiting are the requests that are sent and have no response, by their tags.
 	waiting    map[uint64]waiter
 	tag        uint64
-	stream     *appendStream
+	stream     appendStream
 	connecting bool
 	opening    bool
 	closing    bool
-	// heldUntil: nothing of the session leaves before.
-	heldUntil time.Time
-	pause     pauses
+	// retryAt: nothing of the session is sent before.
+	retryAt time.Time
+	delays  backoff
 }
 
-type appendStream struct {
-	grpc.BidiStreamingClient[synodpb.AppendStreamRequest, synodpb.AppendStreamResponse]
-	cancel context.CancelFunc
-}
+type appendStream = grpc.BidiStreamingClient[synodpb.AppendStreamRequest, synodpb.AppendStreamResponse]
 
-// waiter waits for the answer to a tag: a number of the session, or one attempt of an append with a key.
+// waiter waits for the response to a tag: a number of the session, or one attempt of an append with a key.
 type waiter struct {
 	sequence uint64
 	attempt  *attempt
 }
 
-// attempt is one try of an append with a key. The appender's lock guards its fields.
+// attempt is one attempt of an append with a key. The appender's lock guards its fields.
 type attempt struct {
 	request  *synodpb.AppendRequest
 	deadline time.Time
@@ -74,11 +77,11 @@ type attempt struct {
 	sent, gone bool
 }
 
-// result is what came of a try.
+// result is the outcome of an attempt.
 type result struct {
 	appended Appended
 	err      *Error
-	// left is false if the request certainly never left.
+	// left is false if the request was certainly not sent.
 	left bool
 }
 
@@ -90,12 +93,14 @@ func (a *attempt) end(result result) {
 func newAppender(log synodpb.LogClient) *appender {
 	ctx, stop := context.WithCancel(context.Background())
 	return &appender{
-		log: log, wake: make(chan struct{}, 1), stopped: make(chan struct{}), ctx: ctx, stop: stop,
-		ordered: newOrdered(), room: looseBytes, waiting: map[uint64]waiter{}, pause: appendPauses(),
+		log: log, wake: make(chan struct{}, 1), ctx: ctx, stop: stop,
+		ordered: newOrdered(), freeBytes: keyedBytes, waiting: map[uint64]waiter{}, delays: appendBackoff(),
 	}
 }
 
-func appendPauses() pauses { return pauses{next: 10 * time.Millisecond, most: 500 * time.Millisecond} }
+func appendBackoff() backoff {
+	return backoff{next: 10 * time.Millisecond, most: 500 * time.Millisecond}
+}
 
 func (a *appender) signal() {
 	select {
@@ -104,40 +109,42 @@ func (a *appender) signal() {
 	}
 }
 
-// push puts an append of the session in its place in the order.
+// push queues an append. Without a key, its position in the queue is its position in the log.
 func (a *appender) push(ctx context.Context, caller *Pending, request *synodpb.AppendRequest) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.closing {
-		caller.finish(Appended{}, closed())
+		caller.finish(Appended{}, closed().with(ErrNotAppended))
 		return
 	}
-	a.started.Do(func() { go a.run() })
+	a.started.Do(func() { a.tasks.Go(a.run) })
+	a.appends.Add(1)
+	cancel := caller.cancel
+	if request.GetKey() != nil {
+		caller.cancel = func() { cancel(); a.appends.Done() }
+		a.tasks.Go(func() { caller.finish(a.byKey(ctx, caller.deadline, request)) })
+		return
+	}
 	a.ordered.waiting = append(a.ordered.waiting, job{caller: caller, request: request, size: proto.Size(request) + 64})
-	context.AfterFunc(ctx, func() {
+	stop := context.AfterFunc(ctx, func() {
 		a.mu.Lock()
 		defer a.mu.Unlock()
 		a.ordered.giveUp(caller, ctx.Err())
 		a.signal()
 	})
+	caller.cancel = func() { stop(); cancel(); a.appends.Done() }
 	a.signal()
 }
 
-func closed() *Error { return local(ErrTransport, "the client is closed").with(ErrNotAppended) }
-
 // run sends until the client is closed.
 func (a *appender) run() {
-	defer close(a.stopped)
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
-	for {
-		requests, stream, wait, done := a.advance()
-		if done {
-			return
-		}
+	for a.ctx.Err() == nil {
+		requests, stream, wait := a.advance()
 		for at, request := range requests {
 			if stream.Send(request) != nil {
-				// The answers' end says why. What was not sent may be tried again at no risk.
+				// The receiver gets the cause. What was not sent can be retried safely.
 				a.unsent(requests[at:])
 				break
 			}
@@ -149,39 +156,37 @@ func (a *appender) run() {
 		select {
 		case <-a.wake:
 		case <-timer.C:
+		case <-a.ctx.Done():
 		}
 	}
 }
 
 // advance starts what has to be started, and returns what can be sent now, or how long to wait if nothing can.
-func (a *appender) advance() ([]*synodpb.AppendStreamRequest, *appendStream, time.Duration, bool) {
+func (a *appender) advance() ([]*synodpb.AppendStreamRequest, appendStream, time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	now := time.Now()
-	held := a.heldUntil.After(now)
+	held := a.retryAt.After(now)
 	if a.ordered.needsSession() && !a.opening && !held {
 		a.opening = true
-		go a.openSession()
+		a.tasks.Go(a.openSession)
 	}
-	wanted := len(a.loose) > 0 || (a.ordered.hasWork() && !held)
+	wanted := len(a.keyed) > 0 || (a.ordered.hasWork() && !held)
 	if wanted && a.stream == nil && !a.connecting {
 		a.connecting = true
-		go a.connect()
-	}
-	if a.closing && a.ordered.idle() && len(a.waiting) == 0 && len(a.loose) == 0 {
-		return nil, nil, 0, true
+		a.tasks.Go(a.connect)
 	}
 	var requests []*synodpb.AppendStreamRequest
-	for a.stream != nil && len(a.loose) > 0 && len(a.waiting) < inFlight && len(requests) < batch {
-		attempt := a.loose[0]
-		a.loose = a.loose[1:]
+	for a.stream != nil && len(a.keyed) > 0 && len(a.waiting) < streamRequests && len(requests) < batch {
+		attempt := a.keyed[0]
+		a.keyed = a.keyed[1:]
 		if attempt.gone {
 			continue
 		}
 		attempt.sent = true
 		requests = append(requests, a.tagged(now, attempt.request, attempt.deadline, waiter{attempt: attempt}))
 	}
-	for a.stream != nil && !held && len(requests) < batch {
+	for a.stream != nil && !held && len(a.waiting) < streamRequests && len(requests) < batch {
 		sequence, request, deadline := a.ordered.take(now)
 		if request == nil {
 			break
@@ -190,9 +195,9 @@ func (a *appender) advance() ([]*synodpb.AppendStreamRequest, *appendStream, tim
 	}
 	wait := time.Hour
 	if held {
-		wait = a.heldUntil.Sub(now)
+		wait = a.retryAt.Sub(now)
 	}
-	return requests, a.stream, wait, false
+	return requests, a.stream, wait
 }
 
 func (a *appender) tagged(
@@ -204,37 +209,58 @@ func (a *appender) tagged(
 	return &synodpb.AppendStreamRequest{Tag: a.tag, Append: request, TimeoutMs: uint32(min(left, 1<<31))}
 }
 
-func (a *appender) connect() {
-	ctx, cancel := context.WithCancel(a.ctx)
-	answers, err := a.log.AppendStream(ctx)
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	defer a.signal()
-	a.connecting = false
+// open returns a stream once the member has accepted it for the client's log. Nothing is sent before, so the appends
+// that wait for a rejected stream are certainly not appended.
+func (a *appender) open(ctx context.Context) (appendStream, error) {
+	stream, err := a.log.AppendStream(ctx)
 	if err != nil {
-		cancel()
-		failure := failed(err)
-		for _, attempt := range a.loose {
-			attempt.end(result{err: failure})
-		}
-		a.loose = nil
-		a.ordered.cut(failure)
-		a.hold(0)
-		return
+		return nil, err
 	}
-	a.stream = &appendStream{BidiStreamingClient: answers, cancel: cancel}
-	go a.receive(a.stream)
+	headers, err := stream.Header()
+	switch {
+	case err != nil:
+		return nil, err
+	case headers == nil:
+		_, err = stream.Recv()
+		return nil, cmp.Or[error](err, local(ErrTransport, "the member sent no headers"))
+	case logIDIn(headers) == "":
+		return nil, noLog()
+	}
+	return stream, nil
 }
 
-// receive takes the answers of one stream until it breaks.
-func (a *appender) receive(stream *appendStream) {
-	defer stream.cancel()
+// connect runs one stream.
+func (a *appender) connect() {
+	ctx, cancel := context.WithCancel(a.ctx)
+	defer cancel()
+	stream, err := a.open(ctx)
+	a.mu.Lock()
+	a.connecting = false
+	if err == nil {
+		a.stream = stream
+	} else {
+		failure := failed(err)
+		for _, attempt := range a.keyed {
+			attempt.end(result{err: failure})
+		}
+		a.keyed = nil
+		a.cut(failure)
+	}
+	a.mu.Unlock()
+	a.signal()
+	if err == nil {
+		a.receive(stream)
+	}
+}
+
+// receive reads the responses of one stream until it breaks.
+func (a *appender) receive(stream appendStream) {
 	for {
-		answer, err := stream.Recv()
+		response, err := stream.Recv()
 		a.mu.Lock()
 		if err != nil {
 			failure := local(ErrTransport, "the member ended the stream")
-			if !isEnd(err) {
+			if err != io.EOF {
 				failure = failed(err)
 			}
 			a.cut(failure)
@@ -242,8 +268,8 @@ func (a *appender) receive(stream *appendStream) {
 			a.signal()
 			return
 		}
-		a.take(answer)
-		more := a.closing || a.ordered.hasWork() || len(a.loose) > 0
+		a.take(response)
+		more := a.ordered.hasWork() || len(a.keyed) > 0
 		a.mu.Unlock()
 		if more {
 			a.signal()
@@ -251,14 +277,14 @@ func (a *appender) receive(stream *appendStream) {
 	}
 }
 
-func (a *appender) take(answer *synodpb.AppendStreamResponse) {
-	waiter, ok := a.waiting[answer.GetTag()]
+func (a *appender) take(response *synodpb.AppendStreamResponse) {
+	waiter, ok := a.waiting[response.GetTag()]
 	if !ok {
 		return
 	}
-	delete(a.waiting, answer.GetTag())
-	if done := answer.GetAppended(); done != nil {
-		a.pause = appendPauses()
+	delete(a.waiting, response.GetTag())
+	if done := response.GetAppended(); done != nil {
+		a.delays = appendBackoff()
 		appended := Appended{FirstIndex: done.GetFirstIndex(), LastIndex: done.GetLastIndex(), Repeated: done.GetRepeated()}
 		if waiter.attempt != nil {
 			waiter.attempt.end(result{appended: appended, left: true})
@@ -267,8 +293,8 @@ func (a *appender) take(answer *synodpb.AppendStreamResponse) {
 		a.follow(a.ordered.appended(waiter.sequence, appended))
 		return
 	}
-	failure := local(ErrTransport, "the member gave an answer that this client does not know").with(ErrMaybeAppended)
-	if wire := answer.GetFailure(); wire != nil {
+	failure := local(ErrTransport, "the member sent a response that this client does not know").with(ErrOutcomeUnknown)
+	if wire := response.GetFailure(); wire != nil {
 		failure = fromFailure(wire)
 	}
 	if waiter.attempt != nil {
@@ -304,17 +330,20 @@ func (a *appender) follow(next next) {
 }
 
 // hold keeps the session's appends back for a while.
-func (a *appender) hold(hint time.Duration) { a.heldUntil = time.Now().Add(a.pause.after(hint)) }
+func (a *appender) hold(hint time.Duration) { a.retryAt = time.Now().Add(a.delays.after(hint)) }
 
 func (a *appender) cut(err *Error) {
 	a.stream = nil
 	for tag, waiter := range a.waiting {
 		delete(a.waiting, tag)
 		if waiter.attempt != nil {
-			waiter.attempt.end(result{err: err.with(ErrMaybeAppended), left: true})
+			waiter.attempt.end(result{err: err.with(ErrOutcomeUnknown), left: true})
 		}
 	}
 	a.ordered.cut(err)
+	if err.Reason == ErrOtherLog {
+		a.ordered.abandon(err)
+	}
 	a.hold(0)
 }
 
@@ -333,71 +362,71 @@ func (a *appender) openSession() {
 	failure := failed(err)
 	outcome := ErrNotAppended
 	if failure.Reason == ErrTransport || failure.Reason == ErrDeadline {
-		// The next try may come through.
-		outcome = ErrMaybeAppended
+		// The next attempt may succeed.
+		outcome = ErrOutcomeUnknown
 	}
 	if a.ordered.notOpened(failure.with(outcome)) {
 		a.hold(failure.RetryAfter)
 	}
 }
 
-// byKey appends by a key, and tries again until the deadline.
+// byKey appends with a key, and retries until the deadline.
 func (a *appender) byKey(ctx context.Context, deadline time.Time, request *synodpb.AppendRequest) (Appended, error) {
+	ctx, unlink := linked(ctx, a.ctx)
+	defer unlink()
 	maybe := false
-	pause := appendPauses()
-	failure := tooSlow()
+	delays := appendBackoff()
+	failure := neverSent()
 	for {
-		attempt, open := a.try(request, deadline)
-		if !open {
-			return Appended{}, last(closed(), maybe)
-		}
-		if attempt != nil {
+		if attempt := a.enqueue(request, deadline); attempt != nil {
 			result := a.await(ctx, attempt)
 			if result.err == nil {
 				return result.appended, nil
 			}
 			failure = result.err
 			if result.left {
-				switch judge(failure) {
+				switch classify(failure) {
 				case decided, reused:
 					return Appended{}, failure.with(ErrNotAppended)
 				case forgotten:
-					return Appended{}, failure.with(ErrMaybeAppended)
-				case refused:
-					return Appended{}, last(failure, maybe)
-				case perhaps:
+					return Appended{}, failure.with(ErrOutcomeUnknown)
+				case rejected:
+					return Appended{}, finalError(failure, maybe)
+				case ambiguous:
 					maybe = true
 				}
 			}
 		}
-		if !sleep(ctx, pause.after(failure.RetryAfter)) {
-			return Appended{}, last(failure, maybe).because(ctx.Err())
+		if failure.Reason == ErrOtherLog {
+			return Appended{}, finalError(failure, maybe)
+		}
+		if !sleep(ctx, delays.after(failure.RetryAfter)) {
+			if a.ctx.Err() != nil {
+				return Appended{}, finalError(closed(), maybe)
+			}
+			return Appended{}, finalError(failure, maybe).because(cmp.Or(ctx.Err(), context.DeadlineExceeded))
 		}
 	}
 }
 
-// try makes one attempt, unless there is no room. It returns false if the client is closed.
-func (a *appender) try(request *synodpb.AppendRequest, deadline time.Time) (*attempt, bool) {
+// enqueue queues one attempt. It returns nil if too many bytes are in flight.
+func (a *appender) enqueue(request *synodpb.AppendRequest, deadline time.Time) *attempt {
 	size := sizeOf(request)
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.closing {
-		return nil, false
+	if a.freeBytes < size {
+		return nil
 	}
-	if a.room < size {
-		return nil, true
-	}
-	a.started.Do(func() { go a.run() })
-	a.room -= size
+	a.freeBytes -= size
 	attempt := &attempt{request: request, deadline: deadline, done: make(chan struct{})}
-	a.loose = append(a.loose, attempt)
+	a.keyed = append(a.keyed, attempt)
 	a.signal()
-	return attempt, true
+	return attempt
 }
 
-func sizeOf(request *synodpb.AppendRequest) int { return min(proto.Size(request)+64, looseBytes) }
+func sizeOf(request *synodpb.AppendRequest) int { return min(proto.Size(request)+64, keyedBytes) }
 
-// await returns what came of an attempt, or what is known of it when the context ends.
+// await returns the outcome of an attempt, or what is known of it when the context ends.
 func (a *appender) await(ctx context.Context, attempt *attempt) result {
 	select {
 	case <-attempt.done:
@@ -405,7 +434,7 @@ func (a *appender) await(ctx context.Context, attempt *attempt) result {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.room += sizeOf(attempt.request)
+	a.freeBytes += sizeOf(attempt.request)
 	select {
 	case <-attempt.done:
 		return attempt.result
@@ -413,27 +442,33 @@ func (a *appender) await(ctx context.Context, attempt *attempt) result {
 	}
 	attempt.gone = true
 	if attempt.sent {
-		return result{err: noAnswer().with(ErrMaybeAppended), left: true}
+		return result{err: noResponse().with(ErrOutcomeUnknown), left: true}
 	}
-	return result{err: tooSlow()}
+	return result{err: neverSent()}
 }
 
-// close waits for the appends that are under way, and closes the session. One that stays open expires by itself.
-func (a *appender) close() {
+// close waits for the appends in flight until the timeout, and closes the session. One that stays open expires by itself.
+func (a *appender) close(timeout time.Duration) {
+	deadline := time.Now().Add(timeout)
 	a.mu.Lock()
-	first := !a.closing
 	a.closing = true
 	a.mu.Unlock()
-	a.started.Do(func() { close(a.stopped) })
-	a.signal()
-	<-a.stopped
-	a.mu.Lock()
-	session := a.ordered.session
-	a.mu.Unlock()
-	if first && session != 0 {
-		ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
+	var session uint64
+	abandon := sync.OnceFunc(func() {
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		session = a.ordered.session
+		a.ordered.abandon(closed())
+		a.stop()
+	})
+	timer := time.AfterFunc(timeout, abandon)
+	a.appends.Wait()
+	timer.Stop()
+	abandon()
+	a.tasks.Wait()
+	if session != 0 {
+		ctx, cancel := context.WithTimeout(context.Background(), min(time.Until(deadline), closeTimeout))
 		defer cancel()
 		_, _ = a.log.CloseSession(ctx, &synodpb.CloseSessionRequest{Session: session})
 	}
-	a.stop()
 }

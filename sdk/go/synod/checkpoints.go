@@ -1,13 +1,12 @@
 package synod
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
-	"errors"
 	"fmt"
 	"hash"
 	"io"
-	"sync"
 	"time"
 
 	"google.golang.org/grpc"
@@ -18,9 +17,9 @@ import (
 const (
 	// chunkBytes is one message of a state; a member takes up to 1 MiB.
 	chunkBytes = 512 << 10
-	// still is how long a transfer may stand still, and a second for each slowest bytes of the state more.
-	still   = 2 * time.Minute
-	slowest = 8 << 20
+	// transferTimeout fails a transfer without progress. It gets a second more for each slowest bytes of the state.
+	transferTimeout = 2 * time.Minute
+	slowest         = 8 << 20
 	// mismatches bounds how often a state is sent again that arrived as another.
 	mismatches = 2
 )
@@ -56,13 +55,16 @@ type ListedCheckpoint struct {
 
 // Checkpoints returns the checkpoints that the log names, ascending by index.
 func (c *Client) Checkpoints(ctx context.Context, consistency Consistency) ([]ListedCheckpoint, error) {
+	if err := consistency.validate(); err != nil {
+		return nil, err
+	}
 	request := &synodpb.ListCheckpointsRequest{Consistency: c.wire(consistency)}
-	answer, err := answered(ctx, c, c.checkpoints.List, request)
+	response, err := retry(ctx, c, c.checkpoints.List, request)
 	if err != nil {
 		return nil, err
 	}
-	list := make([]ListedCheckpoint, 0, len(answer.GetCheckpoints()))
-	for _, wire := range answer.GetCheckpoints() {
+	list := make([]ListedCheckpoint, 0, len(response.GetCheckpoints()))
+	for _, wire := range response.GetCheckpoints() {
 		checkpoint, err := checkpointOf(wire.GetCheckpoint())
 		if err != nil {
 			return nil, err
@@ -72,43 +74,35 @@ func (c *Client) Checkpoints(ctx context.Context, consistency Consistency) ([]Li
 	return list, nil
 }
 
-// progress ends a transfer in which nothing moves for too long.
+// progress ends a transfer that makes none for too long.
 type progress struct {
-	mu    sync.Mutex
-	timer *time.Timer
-	span  time.Duration
-	over  bool
+	timer   *time.Timer
+	timeout time.Duration
 }
 
-func watchProgress(ctx context.Context, length uint64) (context.Context, *progress, context.CancelFunc) {
-	ctx, cancel := context.WithCancel(ctx)
-	p := &progress{span: still + time.Duration(length/slowest)*time.Second}
-	p.timer = time.AfterFunc(p.span, func() {
-		p.mu.Lock()
-		p.over = true
-		p.mu.Unlock()
-		cancel()
+func (c *Client) watchProgress(ctx context.Context, length uint64) (context.Context, *progress, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	ctx, unlink := linked(ctx, c.ctx)
+	timeout := transferTimeout + time.Duration(length/slowest)*time.Second
+	timer := time.AfterFunc(timeout, func() {
+		cancel(abort{local(ErrStalled, "no progress for %s: is a quorum of members up, with free space on their disks?", timeout)})
 	})
-	return ctx, p, func() { p.timer.Stop(); cancel() }
+	return ctx, &progress{timer: timer, timeout: timeout}, func() { timer.Stop(); unlink(); cancel(nil) }
 }
 
-func (p *progress) note() { p.timer.Reset(p.span) }
-
-// stuck is the error of a transfer whose context ended.
-func (p *progress) stuck(cause error) *Error {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.over {
-		return local(ErrStalled, "nothing moved for %s: is a quorum of members up, with room on their disks?", p.span)
-	}
-	return interrupted(cause)
-}
+func (p *progress) note() { p.timer.Reset(p.timeout) }
 
 // SaveCheckpoint saves a state that has every entry up to index, which this client has read. It returns when a quorum of
 // members has the state on disk and the log names it. The state is read twice, for its digest and to send it, and must
-// not change meanwhile. A transfer that breaks goes on where it was, until nothing has moved for two minutes or the
+// not change meanwhile. A transfer that breaks resumes, until it makes no progress for two minutes or the
 // context ends. To save the same state again does no harm, and sends nothing twice.
 func (c *Client) SaveCheckpoint(ctx context.Context, index uint64, state io.ReadSeeker) (Checkpoint, error) {
+	if err := validContext(ctx); err != nil {
+		return Checkpoint{}, err
+	}
+	if state == nil {
+		return Checkpoint{}, nilArgument("state")
+	}
 	digest := sha256.New()
 	if _, err := state.Seek(0, io.SeekStart); err != nil {
 		return Checkpoint{}, unreadable(err)
@@ -120,22 +114,22 @@ func (c *Client) SaveCheckpoint(ctx context.Context, index uint64, state io.Read
 	wanted := Checkpoint{Index: index, Length: uint64(length)}
 	digest.Sum(wanted.Digest[:0])
 
-	ctx, progress, done := watchProgress(ctx, wanted.Length)
+	ctx, progress, done := c.watchProgress(ctx, wanted.Length)
 	defer done()
-	pause := newPauses()
-	for spoilt := 0; ; {
+	delays := newBackoff()
+	for damaged := 0; ; {
 		saved, failure := c.send(ctx, wanted, state, progress)
 		if failure == nil {
 			return saved, nil
 		}
 		if failure.Reason == ErrMismatch {
-			spoilt++
+			damaged++
 		}
-		if ctx.Err() != nil {
-			return Checkpoint{}, progress.stuck(ctx.Err())
-		}
-		if !failure.resumable() || spoilt > mismatches || !sleep(ctx, pause.after(failure.RetryAfter)) {
+		if damaged > mismatches {
 			return Checkpoint{}, failure
+		}
+		if err := delays.wait(ctx, failure); err != nil {
+			return Checkpoint{}, err
 		}
 	}
 }
@@ -178,18 +172,18 @@ func (c *Client) send(ctx context.Context, wanted Checkpoint, state io.ReadSeeke
 		finish := &synodpb.SaveFinish{Length: wanted.Length, Digest: wanted.Digest[:]}
 		err = stream.Send(&synodpb.SaveCheckpointRequest{Part: &synodpb.SaveCheckpointRequest_Finish{Finish: finish}})
 	}
-	// If the member takes no more, its answer says why.
-	if err != nil && !isEnd(err) {
+	// If the member takes no more, its response says why.
+	if err != nil && err != io.EOF {
 		return Checkpoint{}, failed(err)
 	}
-	answer, err := stream.CloseAndRecv()
+	response, err := stream.CloseAndRecv()
 	if err != nil {
 		return Checkpoint{}, failed(err)
 	}
-	return checkpointOf(answer.GetCheckpoint())
+	return checkpointOf(response.GetCheckpoint())
 }
 
-// State is a state that is fetched: its bytes, in their order. A transfer that breaks goes on where it was. The last
+// State is a state that is fetched: its bytes, in their order. A transfer that breaks resumes. The last
 // bytes come only if the whole has the digest that the log names.
 type State struct {
 	// Checkpoint says which state it is.
@@ -204,7 +198,9 @@ type State struct {
 	hash        hash.Hash
 	offset      uint64
 	rest        []byte
-	pause       pauses
+	delays      backoff
+	// err is returned by every Read after a failure.
+	err *Error
 }
 
 // FetchCheckpoint returns the state at an index, or [ErrNoCheckpoint]. Close it in any case. The context bounds the reading, too.
@@ -219,31 +215,23 @@ func (c *Client) NewestCheckpoint(ctx context.Context, consistency Consistency) 
 }
 
 func (c *Client) fetch(ctx context.Context, index *uint64, consistency Consistency) (*State, error) {
-	ctx, progress, done := watchProgress(ctx, 0)
+	if err := cmp.Or(validContext(ctx), consistency.validate()); err != nil {
+		return nil, err
+	}
+	ctx, progress, done := c.watchProgress(ctx, 0)
 	state := &State{
-		client: c, consistency: consistency, ctx: ctx, progress: progress, done: done, hash: sha256.New(), pause: newPauses(),
+		client: c, consistency: consistency, ctx: ctx, progress: progress, done: done, hash: sha256.New(), delays: newBackoff(),
 	}
 	for {
 		err := state.open(&synodpb.FetchCheckpointRequest{Index: index})
 		if err == nil {
 			return state, nil
 		}
-		if err = state.again(err); err != nil {
+		if err = state.delays.wait(ctx, err); err != nil {
 			done()
 			return nil, err
 		}
 	}
-}
-
-// again returns nil after a wait if trying again may help, otherwise the error.
-func (s *State) again(err *Error) *Error {
-	if s.ctx.Err() != nil {
-		return s.progress.stuck(s.ctx.Err())
-	}
-	if !err.resumable() || !sleep(s.ctx, s.pause.after(err.RetryAfter)) {
-		return err
-	}
-	return nil
 }
 
 func (s *State) open(request *synodpb.FetchCheckpointRequest) *Error {
@@ -264,22 +252,23 @@ func (s *State) open(request *synodpb.FetchCheckpointRequest) *Error {
 	return nil
 }
 
-// Read reads the next bytes of the state.
+// Read reads the next bytes of the state. After an error it returns the same one again.
 func (s *State) Read(buffer []byte) (int, error) {
-	for len(s.rest) == 0 {
+	for s.err == nil && len(s.rest) == 0 {
 		if s.offset >= s.Checkpoint.Length {
 			return 0, io.EOF
 		}
 		err := s.advance()
 		if err == nil {
-			s.pause = newPauses()
+			s.delays = newBackoff()
 			s.progress.note()
 			continue
 		}
 		s.stream = nil
-		if err = s.again(err); err != nil {
-			return 0, err
-		}
+		s.err = s.delays.wait(s.ctx, err)
+	}
+	if s.err != nil {
+		return 0, s.err
 	}
 	count := copy(buffer, s.rest)
 	s.rest = s.rest[count:]
@@ -294,7 +283,7 @@ func (s *State) advance() *Error {
 		}
 	}
 	message, err := s.stream.Recv()
-	if errors.Is(err, io.EOF) || err == nil && len(message.GetChunk()) == 0 {
+	if err == io.EOF || err == nil && len(message.GetChunk()) == 0 {
 		return local(ErrTransport, "the stream ended before the state")
 	}
 	if err != nil {

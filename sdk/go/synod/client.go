@@ -2,33 +2,40 @@
 //
 //	client, err := synod.NewClient()
 //	appended, err := client.Append(ctx, []byte("hello"))
-//	for entry, err := range client.Subscribe(ctx, synod.FromIndex(1)) { ... }
+//	subscription, err := client.Subscribe(ctx, synod.FromFirst())
+//	for entry, err := range subscription.All(ctx) { ... }
+//
+// docs/sdk-contract.md states what every method guarantees.
 //
 // # Exactly once
 //
 // [Client.Append] appends exactly once or says why not. The client numbers its appends in a session, so that the log
-// knows a repeat, and tries again until the context's deadline: across a change of the leader, a broken connection and
-// a restart of the member. An append ends in one of these ways:
+// recognises a duplicate, and retries until the context's deadline: across a change of the leader, a broken connection
+// and a restart of the member. An append ends in one of these ways:
 //
-//   - nil: the entries are in the log, once, at these indexes for ever.
+//   - nil: the entries are in the log, once, at these indexes.
 //   - [ErrNotAppended]: nothing of this append is in the log. Appending again cannot duplicate it.
-//   - [ErrMaybeAppended]: nobody could tell before the deadline, or the session expired meanwhile. Read the log first.
+//   - [ErrOutcomeUnknown]: no response came before the deadline, or the session expired meanwhile. Read the log first.
 //
-// A program that must not append twice although it was killed before the answer came gives the append a key
-// ([WithKey]), and repeats it under the same key when it is back.
+// A program that must not append twice although it was killed before the response came gives the append a key
+// ([WithKey]), and retries with the same key after its restart.
 //
 // All goroutines share one session and one stream. Appends are in the log in the order in which they were called.
 //
-// # Errors, deadlines
+// # Errors and deadlines
 //
-// Every error is an [*Error]. Compare it with a [Reason] or an [Outcome] by errors.Is. A context without a deadline gets
-// the client's timeout; only [Client.Subscribe] and [Client.WatchRole] go on until their context ends.
+// The error of a request is an [*Error]. Compare it with a [Reason], an [Outcome] or [ErrInvalidArgument] by errors.Is.
+// A context without a deadline gets the client's timeout, except in [Subscription.Next], [Client.WatchRole] and
+// transfers of checkpoints.
 package synod
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
+	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -45,9 +52,16 @@ const socketBytes = 107
 
 // Client speaks to one member's socket. It is safe for use by many goroutines, and meant to be shared by them.
 type Client struct {
-	timeout time.Duration
-	// Appends and states have connections of their own, so that no reader can hold them up.
-	appends, calls, states *grpc.ClientConn
+	timeout     time.Duration
+	connections []*grpc.ClientConn
+	binding     binding
+	// ctx ends when Close is called.
+	ctx       context.Context
+	cancel    context.CancelCauseFunc
+	closeOnce sync.Once
+	// tasks are the goroutines of subscriptions. spawning orders their start with Close.
+	tasks    sync.WaitGroup
+	spawning sync.Mutex
 
 	log         synodpb.LogClient
 	cluster     synodpb.ClusterClient
@@ -66,57 +80,100 @@ type settings struct {
 	socket  string
 	timeout time.Duration
 	events  func(ConnectionEvent)
+	logID   *string
 }
 
 // WithSocket names the socket. Without it the environment variable SYNOD_SOCKET does.
 func WithSocket(path string) Option { return func(s *settings) { s.socket = path } }
 
-// WithTimeout bounds calls whose context has no deadline: 30 seconds unless it is set.
+// WithTimeout bounds requests whose context has no deadline. It must be more than 0; the default is 30 seconds.
 func WithTimeout(timeout time.Duration) Option { return func(s *settings) { s.timeout = timeout } }
 
-// WithConnectionEvents has the function called with each change of a connection, one at a time. It must not block.
-func WithConnectionEvents(handle func(ConnectionEvent)) Option {
-	return func(s *settings) { s.events = handle }
+// WithLogID binds the client to the log whose id [Client.LogID] returned. Against another log, as after a restore, every
+// request fails with [ErrOtherLog]. Without it the client is bound to the log of its first response.
+func WithLogID(id string) Option { return func(s *settings) { s.logID = &id } }
+
+// WithConnectionEvents calls the listener for each change of a connection, one at a time and on a goroutine of its own.
+// The listener may block and may call the client. A panic in it is logged.
+func WithConnectionEvents(listener func(ConnectionEvent)) Option {
+	return func(s *settings) { s.events = listener }
 }
 
-// NewClient returns a client of the member behind a socket. It connects with the first call, and again whenever the
-// connection breaks. It fails only if no socket is named or no socket can have that path.
+func (s *settings) validate() *Error {
+	s.socket = strings.TrimPrefix(s.socket, "unix://")
+	switch {
+	case s.socket == "":
+		return invalid("no socket is named: in a pod the operator sets %s; elsewhere set it or use WithSocket", SocketVariable)
+	case len(s.socket) > socketBytes:
+		return invalid("the socket %s is %d bytes long: a socket's path has at most %d", s.socket, len(s.socket), socketBytes)
+	case s.timeout <= 0:
+		return invalid("WithTimeout must be more than 0, not %v", s.timeout)
+	case s.logID != nil && (*s.logID == "" || strings.ContainsFunc(*s.logID, func(r rune) bool { return r < '!' || r > '~' })):
+		return invalid("WithLogID must have what LogID returned, not %q", *s.logID)
+	}
+	return nil
+}
+
+// NewClient returns a client of the member behind a socket. It connects at the first request, and reconnects by itself.
+// It fails only with [ErrInvalidArgument].
 func NewClient(options ...Option) (*Client, error) {
 	set := settings{socket: os.Getenv(SocketVariable), timeout: 30 * time.Second}
-	for _, option := range options {
-		option(&set)
-	}
-	if set.socket == "" {
-		return nil, fmt.Errorf("synod: %s is not set: in a pod the operator sets it; elsewhere name a member's socket", SocketVariable)
-	}
-	if len(set.socket) > socketBytes {
-		return nil, fmt.Errorf("synod: %s is %d bytes long: a socket's path has at most %d", set.socket, len(set.socket), socketBytes)
+	if err := cmp.Or(applyOptions(&set, options), set.validate()); err != nil {
+		return nil, err
 	}
 	client := &Client{timeout: set.timeout}
-	herald := &herald{handle: set.events}
-	for _, connection := range []**grpc.ClientConn{&client.appends, &client.calls, &client.states} {
-		var err error
-		if *connection, err = connect(set.socket, herald); err != nil {
+	client.binding.id.Store(set.logID)
+	events := &eventQueue{listener: set.events}
+	// Appends and checkpoints have their own connections, so that no reader can block them.
+	for range 3 {
+		connection, err := connect(set.socket, events, &client.binding)
+		if err != nil {
 			return nil, fmt.Errorf("synod: %w", err)
 		}
+		client.connections = append(client.connections, connection)
 	}
-	client.log = synodpb.NewLogClient(client.calls)
-	client.cluster = synodpb.NewClusterClient(client.calls)
-	client.consumers = synodpb.NewConsumersClient(client.calls)
-	client.checkpoints = synodpb.NewCheckpointsClient(client.states)
-	client.appender = newAppender(synodpb.NewLogClient(client.appends))
+	appends, requests, checkpoints := client.connections[0], client.connections[1], client.connections[2]
+	client.ctx, client.cancel = context.WithCancelCause(context.Background())
+	client.log = synodpb.NewLogClient(requests)
+	client.cluster = synodpb.NewClusterClient(requests)
+	client.consumers = synodpb.NewConsumersClient(requests)
+	client.checkpoints = synodpb.NewCheckpointsClient(checkpoints)
+	client.appender = newAppender(synodpb.NewLogClient(appends))
 	return client, nil
 }
 
-// Close waits until every append that is under way is answered, at most until their deadlines, and closes the session
-// and the connections.
+// Close waits for the appends in flight, at most for the client's timeout, and releases connections and goroutines.
+// Everything else that waits, and every later request, fails with [ErrClosed]. It always returns nil.
 func (c *Client) Close() error {
-	c.appender.close()
-	for _, connection := range []*grpc.ClientConn{c.appends, c.calls, c.states} {
-		// Only a second Close fails, which changes nothing.
-		_ = connection.Close()
-	}
+	c.closeOnce.Do(func() {
+		c.spawning.Lock()
+		c.cancel(abort{closed()})
+		c.spawning.Unlock()
+		c.appender.close(c.timeout)
+		c.tasks.Wait()
+		for _, connection := range c.connections {
+			// Only a second Close fails.
+			_ = connection.Close()
+		}
+	})
 	return nil
+}
+
+// Done returns a channel that is closed when [Client.Close] is called.
+func (c *Client) Done() <-chan struct{} { return c.ctx.Done() }
+
+// Timeout returns the timeout of requests whose context has no deadline.
+func (c *Client) Timeout() time.Duration { return c.timeout }
+
+// spawn starts a goroutine that Close waits for. It returns false if the client is closed.
+func (c *Client) spawn(task func()) bool {
+	c.spawning.Lock()
+	defer c.spawning.Unlock()
+	if c.ctx.Err() != nil {
+		return false
+	}
+	c.tasks.Go(task)
+	return true
 }
 
 // NotBefore makes this client's [Sequential] reads show at least index: for an index that came from somewhere else, such
@@ -130,7 +187,7 @@ func (c *Client) NotBefore(index uint64) {
 	}
 }
 
-// Bounds says where the log begins and ends, at the member that was asked.
+// Bounds says where the log begins and ends, at the client's member.
 type Bounds struct {
 	// FirstIndex is the first index that can be read; one more than LastIndex if there is none.
 	FirstIndex uint64
@@ -146,10 +203,13 @@ func (c *Client) Tail(ctx context.Context, consistency Consistency) (uint64, err
 
 // Bounds returns where the log begins and ends.
 func (c *Client) Bounds(ctx context.Context, consistency Consistency) (Bounds, error) {
-	answer, err := answered(ctx, c, c.log.Tail, &synodpb.TailRequest{Consistency: c.wire(consistency)})
+	if err := consistency.validate(); err != nil {
+		return Bounds{}, err
+	}
+	response, err := retry(ctx, c, c.log.Tail, &synodpb.TailRequest{Consistency: c.wire(consistency)})
 	if err != nil {
 		return Bounds{}, err
 	}
-	c.NotBefore(answer.GetLastIndex())
-	return Bounds{FirstIndex: answer.GetFirstIndex(), LastIndex: answer.GetLastIndex()}, nil
+	c.NotBefore(response.GetLastIndex())
+	return Bounds{FirstIndex: response.GetFirstIndex(), LastIndex: response.GetLastIndex()}, nil
 }

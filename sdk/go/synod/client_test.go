@@ -58,7 +58,7 @@ func TestGoroutinesAcrossFaults(t *testing.T) {
 	group.Wait()
 
 	log := map[string][]uint64{}
-	for entry, err := range client.Read(ctx, 1) {
+	for entry, err := range client.Read(ctx) {
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -76,7 +76,7 @@ func TestGoroutinesAcrossFaults(t *testing.T) {
 	}
 }
 
-// A subscription goes on by itself after its member was killed: nothing is left out, nothing comes twice.
+// A subscription resumes after its member was killed: nothing is left out, nothing comes twice.
 func TestASubscriptionResumes(t *testing.T) {
 	cluster := synodtest.Start(t, 3)
 	own := (cluster.Leader() + 1) % 3
@@ -84,6 +84,10 @@ func TestASubscriptionResumes(t *testing.T) {
 	ctx := within(t, 2*time.Minute)
 
 	const all = 300
+	subscription, err := reader.Subscribe(ctx, synod.FromNow())
+	if err != nil {
+		t.Fatal(err)
+	}
 	go func() {
 		for count := range all {
 			if count == all/2 {
@@ -97,13 +101,9 @@ func TestASubscriptionResumes(t *testing.T) {
 		}
 	}()
 	next := 0
-	for entry, err := range reader.Subscribe(ctx, synod.FromNow()) {
+	for entry, err := range subscription.All(ctx) {
 		if err != nil {
 			t.Fatal(err)
-		}
-		if next == 0 {
-			// "Now" may be after some of them.
-			next = int(entry.Index) - 1
 		}
 		if string(entry.Payload) != fmt.Sprint(next) || int(entry.Index) != next+1 {
 			t.Fatalf("entry %d is %s, not %d", entry.Index, entry.Payload, next)
@@ -127,8 +127,8 @@ func TestContexts(t *testing.T) {
 	short, cancel := context.WithTimeout(ctx, 300*time.Millisecond)
 	_, err := client.Append(short, []byte("sent"))
 	cancel()
-	if !errors.Is(err, synod.ErrMaybeAppended) || !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("a member that does not answer: %v", err)
+	if !errors.Is(err, synod.ErrOutcomeUnknown) || !errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("a member that does not respond: %v", err)
 	}
 	stopped, stop := context.WithCancel(ctx)
 	pending := client.Submit(stopped, []synod.NewEntry{{Payload: []byte("given up")}})
@@ -144,20 +144,27 @@ func TestContexts(t *testing.T) {
 		t.Error(err)
 	}
 
+	subscription, err := client.Subscribe(ctx, synod.FromNow(), synod.GiveUpAfter(200*time.Millisecond))
+	if err != nil {
+		t.Fatal(err)
+	}
 	cluster.Kill(0)
 	other := cluster.Client(0, synod.WithTimeout(300*time.Millisecond))
 	var failure *synod.Error
 	if _, err := other.Append(context.Background(), []byte("never sent")); !errors.Is(err, synod.ErrNotAppended) || !errors.As(err, &failure) {
 		t.Errorf("a member that is not there: %v", err)
 	}
-	for _, err := range other.Subscribe(ctx, synod.FromFirst(), synod.GiveUpAfter(200*time.Millisecond)) {
-		if !errors.Is(err, synod.ErrTransport) {
-			t.Errorf("a subscription to a member that is not there: %v", err)
+	for range 2 {
+		if _, err := subscription.Next(ctx); !errors.Is(err, synod.ErrTransport) {
+			t.Errorf("a subscription that has lost its member: %v", err)
 		}
+	}
+	if _, err := other.Subscribe(context.Background(), synod.FromFirst()); !errors.Is(err, context.DeadlineExceeded) {
+		t.Errorf("a subscription to a member that is not there: %v", err)
 	}
 }
 
-// A client that is closed appends nothing more. What was under way is answered first.
+// A client that is closed appends nothing more. The appends in flight end first.
 func TestClose(t *testing.T) {
 	cluster := synodtest.Start(t, 1)
 	ctx := within(t, time.Minute)

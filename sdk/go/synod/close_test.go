@@ -9,20 +9,21 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	"synod.dev/sdk/go/synod"
 	"synod.dev/sdk/go/synodpb"
 )
 
-// vanishing takes appends, and breaks the stream before it answers: the log may have them.
+// vanishing takes appends, and breaks the stream before it responds: the log may have them.
 type vanishing struct {
 	synodpb.UnimplementedLogServer
 	taken chan struct{}
 }
 
 func (v *vanishing) AppendStream(stream grpc.BidiStreamingServer[synodpb.AppendStreamRequest, synodpb.AppendStreamResponse]) error {
-	if err := stream.SendHeader(nil); err != nil {
+	if err := stream.SendHeader(metadata.Pairs("synod-log", "a")); err != nil {
 		return err
 	}
 	if _, err := stream.Recv(); err != nil {
@@ -35,8 +36,8 @@ func (v *vanishing) AppendStream(stream grpc.BidiStreamingServer[synodpb.AppendS
 	return status.Error(codes.Unavailable, "the member ends")
 }
 
-// An append by key that may be in the log is not denied because the client is closed.
-func TestCloseDeniesNothing(t *testing.T) {
+// Close gives up at the client's timeout. An append that may be in the log then has an unknown outcome.
+func TestCloseKeepsAnUnknownOutcome(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "s")
 	listener, err := net.Listen("unix", socket)
 	if err != nil {
@@ -46,14 +47,14 @@ func TestCloseDeniesNothing(t *testing.T) {
 	synodpb.RegisterLogServer(server, member)
 	go func() { _ = server.Serve(listener) }()
 	t.Cleanup(server.Stop)
-	client, err := synod.NewClient(synod.WithSocket(socket))
+	client, err := synod.NewClient(synod.WithSocket(socket), synod.WithTimeout(100*time.Millisecond))
 	if err != nil {
 		t.Fatal(err)
 	}
 	pending := client.Submit(within(t, time.Minute), []synod.NewEntry{{Payload: []byte("a")}}, synod.WithKey("order-1"))
 	<-member.taken
 	_ = client.Close()
-	if _, err := pending.Wait(); !errors.Is(err, synod.ErrMaybeAppended) {
+	if _, err := pending.Wait(); !errors.Is(err, synod.ErrOutcomeUnknown) || !errors.Is(err, synod.ErrClosed) {
 		t.Errorf("it ended with %v", err)
 	}
 }

@@ -2,12 +2,13 @@ package synod
 
 import (
 	"context"
+	"log/slog"
 	"net"
 	"sync"
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/backoff"
+	grpcbackoff "google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/keepalive"
 )
@@ -21,8 +22,8 @@ const (
 	largestMessage = 8 << 20
 )
 
-// ConnectionEvent tells what became of a connection to the member. A client has up to three: appends, states of
-// checkpoints, and all other calls each have their own, made with the first call that needs it.
+// ConnectionEvent reports a change of a connection to the member. A client has up to three: appends,
+// checkpoints and all other requests each have their own, made at the first request that needs it.
 type ConnectionEvent struct {
 	// State is the new state.
 	State ConnectionState
@@ -36,52 +37,73 @@ type ConnectionState string
 const (
 	// Connected: the connection is there.
 	Connected ConnectionState = "connected"
-	// Lost: a connection ended. The next call that needs it makes it again.
+	// Lost: a connection ended. The next request that needs it makes it again.
 	Lost ConnectionState = "lost"
-	// Unreachable: a connection could not be made. Calls that need it are tried until their own deadlines.
+	// Unreachable: a connection could not be made. Requests that need it are retried until their own deadlines.
 	Unreachable ConnectionState = "unreachable"
 )
 
-// herald tells events, one at a time.
-type herald struct {
-	mu     sync.Mutex
-	handle func(ConnectionEvent)
+// eventQueue delivers events in order, on a goroutine that no connection waits for.
+type eventQueue struct {
+	listener func(ConnectionEvent)
+	mu       sync.Mutex
+	// events[0] is being delivered.
+	events []ConnectionEvent
 }
 
-func (h *herald) tell(event ConnectionEvent) {
-	if h.handle != nil {
-		h.mu.Lock()
-		defer h.mu.Unlock()
-		h.handle(event)
+func (q *eventQueue) send(event ConnectionEvent) {
+	if q.listener == nil {
+		return
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.events = append(q.events, event); len(q.events) == 1 {
+		go q.deliver(event)
 	}
 }
 
-// watched is a connection whose end is told.
-type watched struct {
+func (q *eventQueue) deliver(event ConnectionEvent) {
+	defer func() {
+		if cause := recover(); cause != nil {
+			slog.Error("synod: a connection listener panicked", "panic", cause)
+		}
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		if q.events = q.events[1:]; len(q.events) > 0 {
+			go q.deliver(q.events[0])
+		}
+	}()
+	q.listener(event)
+}
+
+// monitoredConn reports when it is closed.
+type monitoredConn struct {
 	net.Conn
-	herald *herald
+	events *eventQueue
 	once   sync.Once
 }
 
-func (w *watched) Close() error {
-	w.once.Do(func() { w.herald.tell(ConnectionEvent{State: Lost}) })
-	return w.Conn.Close()
+func (m *monitoredConn) Close() error {
+	m.once.Do(func() { m.events.send(ConnectionEvent{State: Lost}) })
+	return m.Conn.Close()
 }
 
-// connect returns a connection that dials the socket with its first call.
-func connect(socket string, herald *herald) (*grpc.ClientConn, error) {
+// connect returns a connection that dials the socket with its first request.
+func connect(socket string, events *eventQueue, id *binding) (*grpc.ClientConn, error) {
 	dial := func(ctx context.Context, _ string) (net.Conn, error) {
 		connection, err := new(net.Dialer).DialContext(ctx, "unix", socket)
 		if err != nil {
-			herald.tell(ConnectionEvent{State: Unreachable, Err: err})
+			events.send(ConnectionEvent{State: Unreachable, Err: err})
 			return nil, err
 		}
-		herald.tell(ConnectionEvent{State: Connected})
-		return &watched{Conn: connection, herald: herald}, nil
+		events.send(ConnectionEvent{State: Connected})
+		return &monitoredConn{Conn: connection, events: events}, nil
 	}
 	return grpc.NewClient("passthrough:///synod.socket",
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(dial),
+		grpc.WithUnaryInterceptor(id.unary),
+		grpc.WithStreamInterceptor(id.stream),
 		grpc.WithNoProxy(),
 		grpc.WithDisableServiceConfig(),
 		grpc.WithInitialWindowSize(streamWindow),
@@ -90,7 +112,7 @@ func connect(socket string, herald *herald) (*grpc.ClientConn, error) {
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 5 * time.Second}),
 		// A member on the same machine is back as soon as its socket is.
 		grpc.WithConnectParams(grpc.ConnectParams{
-			Backoff:           backoff.Config{BaseDelay: firstPause, Multiplier: 1.6, Jitter: 0.2, MaxDelay: 250 * time.Millisecond},
+			Backoff:           grpcbackoff.Config{BaseDelay: firstDelay, Multiplier: 1.6, Jitter: 0.2, MaxDelay: 250 * time.Millisecond},
 			MinConnectTimeout: 5 * time.Second,
 		}),
 	)

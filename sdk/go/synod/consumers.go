@@ -1,6 +1,7 @@
 package synod
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -12,15 +13,17 @@ import (
 // Consumer is a durable named position in the log, the same whichever member is asked. The log is not trimmed past the
 // slowest one, so a reader that goes by its consumer's position finds every entry after it, after any restart.
 //
-// A position goes back only by [Consumer.Seek], so each call may be repeated. Remove a consumer that is no longer used:
+// A position goes back only by [Consumer.Seek], so every request is idempotent. Remove a consumer that is no longer used:
 // it holds the whole log back.
 type Consumer struct {
 	client *Client
 	name   string
 }
 
-// Consumer returns the consumer of a name, 1 to 253 bytes. It asks nothing yet: register it first.
+// Consumer returns the consumer of a name, 1 to 253 bytes. It sends no request: register it first.
 func (c *Client) Consumer(name string) *Consumer { return &Consumer{client: c, name: name} }
+
+func (c *Consumer) validate() *Error { return validText("the name of the consumer", c.name) }
 
 // RegisterOption changes how a consumer is registered.
 type RegisterOption func(*synodpb.RegisterConsumerRequest)
@@ -41,38 +44,50 @@ func WithExpiry(expiry time.Duration) RegisterOption {
 type Registered struct {
 	// Index: it has processed every entry up to here. The next entry to read is the one after it.
 	Index uint64
-	// Created: this call registered it. Otherwise it was registered before, perhaps by an earlier try.
+	// Created: this call registered it. Otherwise it was registered before, perhaps by an earlier attempt.
 	Created bool
 }
 
 // Register registers the consumer where the log begins now. One that is registered stays where it is.
 func (c *Consumer) Register(ctx context.Context, options ...RegisterOption) (Registered, error) {
 	request := &synodpb.RegisterConsumerRequest{Name: c.name}
-	for _, option := range options {
-		option(request)
+	if err := cmp.Or(c.validate(), applyOptions(request, options)); err != nil {
+		return Registered{}, err
 	}
-	answer, err := answered(ctx, c.client, c.client.consumers.Register, request)
-	return Registered{Index: answer.GetIndex(), Created: answer.GetCreated()}, err
+	if expiry := request.GetExpiry().AsDuration(); expiry < 0 {
+		return Registered{}, invalid("WithExpiry must not be negative, as %v is", expiry)
+	}
+	response, err := retry(ctx, c.client, c.client.consumers.Register, request)
+	return Registered{Index: response.GetIndex(), Created: response.GetCreated()}, err
 }
 
 // Advance says that the consumer has processed every entry up to index. It returns its position, which is further on if
 // another call moved it there.
 func (c *Consumer) Advance(ctx context.Context, index uint64) (uint64, error) {
+	if err := c.validate(); err != nil {
+		return 0, err
+	}
 	request := &synodpb.AdvanceConsumerRequest{Name: c.name, Index: index}
-	answer, err := answered(ctx, c.client, c.client.consumers.Advance, request)
-	return answer.GetIndex(), err
+	response, err := retry(ctx, c.client, c.client.consumers.Advance, request)
+	return response.GetIndex(), err
 }
 
 // Seek puts the consumer anywhere in the log, back as well.
 func (c *Consumer) Seek(ctx context.Context, index uint64) (uint64, error) {
+	if err := c.validate(); err != nil {
+		return 0, err
+	}
 	request := &synodpb.SeekConsumerRequest{Name: c.name, Index: index}
-	answer, err := answered(ctx, c.client, c.client.consumers.Seek, request)
-	return answer.GetIndex(), err
+	response, err := retry(ctx, c.client, c.client.consumers.Seek, request)
+	return response.GetIndex(), err
 }
 
 // Remove forgets the consumer: the log may be trimmed past it.
 func (c *Consumer) Remove(ctx context.Context) error {
-	_, err := answered(ctx, c.client, c.client.consumers.Remove, &synodpb.RemoveConsumerRequest{Name: c.name})
+	if err := c.validate(); err != nil {
+		return err
+	}
+	_, err := retry(ctx, c.client, c.client.consumers.Remove, &synodpb.RemoveConsumerRequest{Name: c.name})
 	return err
 }
 
@@ -83,7 +98,7 @@ type ConsumerInfo struct {
 	Index uint64
 	// Lag is how many entries are after its position.
 	Lag uint64
-	// Expiry is after how long without a word it is forgotten; 0: never.
+	// Expiry is after how long without a request it is removed; 0: never.
 	Expiry time.Duration
 }
 
@@ -93,19 +108,25 @@ func infoOf(wire *synodpb.Consumer) ConsumerInfo {
 
 // Get returns the consumer's position, or [ErrUnknownConsumer].
 func (c *Consumer) Get(ctx context.Context, consistency Consistency) (ConsumerInfo, error) {
+	if err := cmp.Or(c.validate(), consistency.validate()); err != nil {
+		return ConsumerInfo{}, err
+	}
 	request := &synodpb.GetConsumerRequest{Name: c.name, Consistency: c.client.wire(consistency)}
-	answer, err := answered(ctx, c.client, c.client.consumers.Get, request)
-	return infoOf(answer.GetConsumer()), err
+	response, err := retry(ctx, c.client, c.client.consumers.Get, request)
+	return infoOf(response.GetConsumer()), err
 }
 
 // Consumers returns all consumers, by name.
 func (c *Client) Consumers(ctx context.Context, consistency Consistency) ([]ConsumerInfo, error) {
-	answer, err := answered(ctx, c, c.consumers.List, &synodpb.ListConsumersRequest{Consistency: c.wire(consistency)})
+	if err := consistency.validate(); err != nil {
+		return nil, err
+	}
+	response, err := retry(ctx, c, c.consumers.List, &synodpb.ListConsumersRequest{Consistency: c.wire(consistency)})
 	if err != nil {
 		return nil, err
 	}
-	list := make([]ConsumerInfo, 0, len(answer.GetConsumers()))
-	for _, consumer := range answer.GetConsumers() {
+	list := make([]ConsumerInfo, 0, len(response.GetConsumers()))
+	for _, consumer := range response.GetConsumers() {
 		list = append(list, infoOf(consumer))
 	}
 	return list, nil

@@ -15,18 +15,18 @@ import (
 	"synod.dev/sdk/go/synodpb"
 )
 
-// Error is the error of every call that failed. errors.Is compares it with a Reason or an Outcome, and with
-// context.Canceled and context.DeadlineExceeded if the context ended the call.
+// Error is the error of every failed request. errors.Is compares it with a [Reason], an [Outcome] and
+// [ErrInvalidArgument], and with context.Canceled and context.DeadlineExceeded if the context ended the request.
 type Error struct {
-	// Reason says why, for programs.
+	// Reason says why, for programs. It is empty for an invalid argument.
 	Reason Reason
 	// Message says why and what to do, for people.
 	Message string
-	// Outcome says what is known of an append. It is empty for other calls.
+	// Outcome says what is known of an append. It is empty for other requests.
 	Outcome Outcome
-	// RetryAfter is when to try again at the earliest, if the member gave a hint.
+	// RetryAfter is when to retry at the earliest, if the member gave a hint.
 	RetryAfter time.Duration
-	// Tail is the last index, for ErrExpectedIndex, ErrBeyondTail and ErrBehind.
+	// Tail is the last index, for ErrUnexpectedIndex, ErrBeyondTail and ErrBehind.
 	Tail uint64
 	// FirstIndex is the first index that can still be read, for ErrCompacted.
 	FirstIndex uint64
@@ -42,9 +42,11 @@ type Error struct {
 func (e *Error) Error() string {
 	text := fmt.Sprintf("%s (%s)", e.Message, e.Reason)
 	switch {
+	case e.cause == ErrInvalidArgument:
+		return "synod: invalid argument: " + e.Message
 	case e.Outcome == ErrNotAppended:
 		return "synod: not appended: " + text
-	case e.Outcome == ErrMaybeAppended && e.Reason != ErrOutcomeUnknown:
+	case e.Outcome == ErrOutcomeUnknown && e.Reason != ErrUndecided:
 		return "synod: it may or may not have been appended: " + text
 	}
 	return "synod: " + text
@@ -61,7 +63,7 @@ func (e *Error) Is(target error) bool {
 	return target == context.DeadlineExceeded && e.Reason == ErrDeadline
 }
 
-// Unwrap returns the context's error if that ended the call, and the system's if the state of a checkpoint could not be
+// Unwrap returns the context's error if that ended the request, and the system's if the state of a checkpoint could not be
 // read.
 func (e *Error) Unwrap() error { return e.cause }
 
@@ -116,26 +118,32 @@ func local(reason Reason, format string, args ...any) *Error {
 	return err
 }
 
+func closed() *Error { return local(ErrClosed, "the client is closed: create a new one") }
+
+func outOfOrder(got, due uint64) *Error {
+	return local(ErrOutOfOrder, "the member sent entry %d instead of %d", got, due)
+}
+
 // failed makes an *Error of what a gRPC call or a context returned.
 func failed(err error) *Error {
 	var known *Error
 	if errors.As(err, &known) {
 		return known
 	}
-	answer, ok := status.FromError(err)
+	rpcStatus, ok := status.FromError(err)
 	if !ok {
-		answer = status.FromContextError(err)
+		rpcStatus = status.FromContextError(err)
 	}
-	for _, detail := range answer.Details() {
+	for _, detail := range rpcStatus.Details() {
 		if failure, ok := detail.(*synodpb.Failure); ok {
 			return fromFailure(failure)
 		}
 	}
-	if answer.Code() == codes.DeadlineExceeded {
-		return local(ErrDeadline, "no answer came before the deadline")
+	if rpcStatus.Code() == codes.DeadlineExceeded {
+		return local(ErrDeadline, "no response came before the deadline")
 	}
-	transport := local(ErrTransport, "%s", answer.Message())
-	transport.code = answer.Code()
+	transport := local(ErrTransport, "%s", rpcStatus.Message())
+	transport.code = rpcStatus.Code()
 	return transport
 }
 
@@ -155,9 +163,8 @@ func (e *Error) because(cause error) *Error {
 	return &other
 }
 
-// resumable tells whether a stream that was cut by this error may go on, and a call whose repeats are harmless be
-// tried again.
-func (e *Error) resumable() bool {
+// retryable reports whether a stream may resume after this error, and an idempotent request be retried.
+func (e *Error) retryable() bool {
 	switch e.Reason {
 	case ErrBackpressure, ErrSlowReader:
 		return true

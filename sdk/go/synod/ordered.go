@@ -9,30 +9,28 @@ import (
 	"synod.dev/sdk/go/synodpb"
 )
 
-// The session's appends: numbered, kept until the log has decided them, and tried again in their order.
+// The appends of a session: numbered, retained until the log has decided them, and retried in order.
 //
 //	waiting --number, send--> in flight --decided--> settled --all before it too--> forgotten
-//	                 ^            |  (refused for now, or nobody knows)
-//	                 +--- kept <--+
+//	                 ^            |  (transient error, or unknown)
+//	                 +-- unsent <-+
 //
 // The rules (docs: protocol.md, "Sessions"):
-//   - Once a number may have left with some content, it is never given to another append. Only an append whose every try
-//     was certainly not appended gives its number back, and only the last one can.
-//   - After a failure nothing new leaves before every try under way is answered. Then all are sent again, in order.
-//   - A caller whose context ends is answered at once. If its number lies below others, a filler uses it up: an append that
-//     the log refuses whatever happens, because it expects an index that cannot be.
-//   - When the session has expired, an append that may have been appended under it ends as unknown, and never goes into a
-//     new session. The others do, in their order.
+//   - A sequence number that may have been sent with some content is never reused for another append. Only the last append
+//     can release its number, and only if none of its attempts can have been appended.
+//   - After a failure nothing is sent until every attempt in flight has a response. Then all are sent again, in order.
+//   - An append fails as soon as its context ends. If other numbers follow, a filler uses its number: a request that the
+//     log always rejects, because no log has the index that it expects.
+//   - When the session has expired, an append that may have been appended ends as unknown. The others move to a new
+//     session, in order.
 //
 // There is no I/O and no lock in here: the appender has both.
 
 const (
-	// inFlight bounds the unanswered appends of a client.
+	// inFlight bounds the unsettled appends of a client.
 	inFlight = 4_096
-	// inFlightBytes bounds the session's bytes under way.
+	// inFlightBytes bounds the session's bytes in flight.
 	inFlightBytes = 32 << 20
-	// callBytes bounds an append: the member would end the stream that all goroutines share.
-	callBytes = 3 << 20
 	// fillerTimeout is how long a member may keep a filler.
 	fillerTimeout = 5 * time.Second
 )
@@ -40,8 +38,8 @@ const (
 type stage int
 
 const (
-	kept stage = iota
-	flying
+	unsent stage = iota
+	sent
 	settled
 )
 
@@ -52,7 +50,7 @@ type numbered struct {
 	// caller is nil for a filler.
 	caller *Pending
 	stage  stage
-	// maybe: some try of this number may have been appended.
+	// maybe: some attempt of this number may have been appended.
 	maybe bool
 }
 
@@ -63,9 +61,9 @@ type job struct {
 	size    int
 }
 
-// next is what to do after an answer.
+// next is what to do after a response.
 type next struct {
-	// pause: wait before what failed is tried again, at least for hint.
+	// pause: wait before what failed is retried, at least for hint.
 	pause bool
 	hint  time.Duration
 }
@@ -73,19 +71,19 @@ type next struct {
 type ordered struct {
 	// session is 0 while there is none.
 	session uint64
-	// first is the number of calls[0].
+	// first is the number of slots[0].
 	first uint64
-	calls []*numbered
-	// sendFrom: no call below this number is to be sent.
+	slots []*numbered
+	// sendFrom: no slot below this number is to be sent.
 	sendFrom uint64
 	waiting  []job
-	// gone is how many callers in waiting, about, are answered.
+	// gone is how many callers in waiting, about, have ended.
 	gone int
-	// bytes are under way.
+	// bytes are in flight.
 	bytes int
-	// flights are the tries under way.
+	// flights are the attempts in flight.
 	flights int
-	// draining: something failed, and the answers to all tries under way are awaited.
+	// draining: something failed, and the responses to all attempts in flight are awaited.
 	draining bool
 	// expired: the session is gone.
 	expired bool
@@ -94,30 +92,26 @@ type ordered struct {
 
 func newOrdered() ordered { return ordered{first: 1, sendFrom: 1} }
 
-// idle: no caller waits.
-func (o *ordered) idle() bool {
-	for _, call := range o.calls {
-		if call.caller != nil {
-			return false
-		}
+// abandon fails all appends, and forgets the session.
+func (o *ordered) abandon(err *Error) {
+	for _, slot := range o.slots {
+		o.complete(slot, Appended{}, finalError(err, slot.maybe || slot.stage == sent))
 	}
 	for _, job := range o.waiting {
-		if !job.caller.ended() {
-			return false
-		}
+		job.caller.finish(Appended{}, err.with(ErrNotAppended))
 	}
-	return true
+	*o = newOrdered()
 }
 
-func (o *ordered) hasWork() bool      { return len(o.waiting) > 0 || len(o.calls) > 0 }
+func (o *ordered) hasWork() bool      { return len(o.waiting) > 0 || len(o.slots) > 0 }
 func (o *ordered) needsSession() bool { return o.session == 0 && len(o.waiting) > 0 }
 
 func (o *ordered) opened(session uint64) { o.session, o.first, o.sendFrom = session, 1, 1 }
 
-// notOpened returns whether trying again may help.
+// notOpened returns whether a retry may help.
 func (o *ordered) notOpened(err *Error) bool {
 	o.last = err
-	if verdict := judge(err); verdict == passing || verdict == perhaps {
+	if kind := classify(err); kind == transient || kind == ambiguous {
 		return true
 	}
 	for _, job := range o.waiting {
@@ -127,51 +121,51 @@ func (o *ordered) notOpened(err *Error) bool {
 	return false
 }
 
-// answer tells the caller, and makes room.
-func (o *ordered) answer(call *numbered, appended Appended, err error) {
-	if call.caller != nil {
-		call.caller.finish(appended, err)
-		call.caller = nil
-		o.bytes -= call.size
+// complete gives the caller the outcome, and frees its bytes.
+func (o *ordered) complete(slot *numbered, appended Appended, err error) {
+	if slot.caller != nil {
+		slot.caller.finish(appended, err)
+		slot.caller = nil
+		o.bytes -= slot.size
 	}
 }
 
-// fill makes the call a filler: its caller is answered, but its number must be used up.
+// fill makes the slot a filler: its append has ended, but its number must be used up.
 func (c *numbered) fill() {
 	never := uint64(math.MaxUint64)
 	c.request = &synodpb.AppendRequest{Entries: [][]byte{{}}, ExpectedIndex: &never}
 }
 
-// take returns what can leave now, the oldest first, with its number and when the member should give it up. It is then
-// under way until answered or cut.
+// take returns what can be sent now, the oldest first, with its number and when the member should give it up. It is then
+// in flight until its response or a disconnect.
 func (o *ordered) take(now time.Time) (uint64, *synodpb.AppendRequest, time.Time) {
 	if o.session == 0 || o.draining {
 		return 0, nil, now
 	}
 	at := int(max(o.sendFrom, o.first) - o.first)
-	for at < len(o.calls) && o.calls[at].stage != kept {
+	for at < len(o.slots) && o.slots[at].stage != unsent {
 		at++
 	}
-	if at >= len(o.calls) {
-		if len(o.calls) >= inFlight || !o.number() {
+	if at >= len(o.slots) {
+		if len(o.slots) >= inFlight || !o.number() {
 			return 0, nil, now
 		}
-		at = len(o.calls) - 1
+		at = len(o.slots) - 1
 	}
-	call, sequence := o.calls[at], o.first+uint64(at)
-	call.stage = flying
+	slot, sequence := o.slots[at], o.first+uint64(at)
+	slot.stage = sent
 	o.sendFrom = sequence + 1
 	o.flights++
 	deadline := now.Add(fillerTimeout)
-	if call.caller != nil {
-		deadline = call.caller.deadline
+	if slot.caller != nil {
+		deadline = slot.caller.deadline
 	}
 	identity := &synodpb.SessionCall{Session: o.session, Sequence: sequence, Acknowledged: o.first - 1}
 	return sequence, &synodpb.AppendRequest{
-		Entries:       call.request.Entries,
-		NewEntries:    call.request.NewEntries,
-		ExpectedIndex: call.request.ExpectedIndex,
-		Fence:         call.request.Fence,
+		Entries:       slot.request.Entries,
+		NewEntries:    slot.request.NewEntries,
+		ExpectedIndex: slot.request.ExpectedIndex,
+		Fence:         slot.request.Fence,
 		Identity:      &synodpb.AppendRequest_Session{Session: identity},
 	}, deadline
 }
@@ -190,91 +184,91 @@ func (o *ordered) number() bool {
 			continue
 		}
 		o.bytes += next.size
-		o.calls = append(o.calls, &numbered{request: next.request, size: next.size, caller: next.caller})
-		next.caller.sequence = o.first + uint64(len(o.calls)) - 1
+		o.slots = append(o.slots, &numbered{request: next.request, size: next.size, caller: next.caller})
+		next.caller.sequence = o.first + uint64(len(o.slots)) - 1
 		return true
 	}
 	return false
 }
 
-// find returns the call of a number, or nil if it is forgotten.
+// find returns the slot of a number, or nil if it is forgotten.
 func (o *ordered) find(sequence uint64) *numbered {
-	if sequence < o.first || sequence-o.first >= uint64(len(o.calls)) {
+	if sequence < o.first || sequence-o.first >= uint64(len(o.slots)) {
 		return nil
 	}
-	return o.calls[sequence-o.first]
+	return o.slots[sequence-o.first]
 }
 
-// appended is the answer to a try that the log took.
+// appended handles the response to an attempt that the log took.
 func (o *ordered) appended(sequence uint64, appended Appended) next {
-	call := o.find(sequence)
-	if call == nil || call.stage != flying {
+	slot := o.find(sequence)
+	if slot == nil || slot.stage != sent {
 		return next{}
 	}
 	o.flights--
-	return o.settle(call, appended, nil)
+	return o.settle(slot, appended, nil)
 }
 
-// failed is the answer to a try that failed. left is false if the request certainly never left.
+// failed handles the response to an attempt that failed. left is false if the request was certainly not sent.
 func (o *ordered) failed(sequence uint64, err *Error, left bool, now time.Time) next {
-	call := o.find(sequence)
-	if call == nil || call.stage != flying {
+	slot := o.find(sequence)
+	if slot == nil || slot.stage != sent {
 		return next{}
 	}
 	o.flights--
-	call.stage = kept
+	slot.stage = unsent
 	if left {
-		switch judge(err) {
+		switch classify(err) {
 		case decided, reused:
-			return o.settle(call, Appended{}, err.with(ErrNotAppended))
+			return o.settle(slot, Appended{}, err.with(ErrNotAppended))
 		case forgotten:
 			if err.Reason != ErrSessionExpired {
-				return o.settle(call, Appended{}, err.with(ErrMaybeAppended))
+				return o.settle(slot, Appended{}, err.with(ErrOutcomeUnknown))
 			}
 			o.expired = true
-		case refused:
-			o.answer(call, Appended{}, last(err, call.maybe))
-		case perhaps:
-			call.maybe = true
-		case passing:
+		case rejected:
+			o.complete(slot, Appended{}, finalError(err, slot.maybe))
+		case ambiguous:
+			slot.maybe = true
+		case transient:
 			// A log that was recovered without its last entries knows fewer of the session's numbers than were acknowledged.
 			// No later one will ever be the next.
 			due, known := strconv.ParseUint(err.Metadata["expected_sequence"], 10, 64)
 			o.expired = o.expired || known == nil && due < o.first
 		}
 	}
-	// The answer to the deadline is the end for the caller: another try comes too late.
-	if call.caller != nil && !now.Before(call.caller.deadline) {
-		o.answer(call, Appended{}, last(err, call.maybe))
+	// After its deadline an append is not retried.
+	if slot.caller != nil && !now.Before(slot.caller.deadline) {
+		o.complete(slot, Appended{}, finalError(err, slot.maybe))
 	}
-	if call.caller == nil {
-		call.fill()
+	if slot.caller == nil {
+		slot.fill()
 	}
 	o.last = err
 	o.draining = true
-	o.giveBack()
+	o.releaseNumbers()
 	return o.drained(err.RetryAfter)
 }
 
-// settle ends a call that the log has decided. With the calls before it, it is forgotten here, and soon there.
-func (o *ordered) settle(call *numbered, appended Appended, err error) next {
-	call.stage = settled
-	o.answer(call, appended, err)
-	for len(o.calls) > 0 && o.calls[0].stage == settled {
-		o.calls[0] = nil
-		o.calls = o.calls[1:]
+// settle ends a slot that the log has decided. With the slots before it, it is forgotten here, and soon there.
+func (o *ordered) settle(slot *numbered, appended Appended, err error) next {
+	slot.stage = settled
+	o.complete(slot, appended, err)
+	for len(o.slots) > 0 && o.slots[0].stage == settled {
+		o.slots[0] = nil
+		o.slots = o.slots[1:]
 		o.first++
 	}
 	return o.drained(0)
 }
 
-// cut: the stream broke, and nobody knows what came of the tries under way.
+// cut: the stream broke, and nobody knows what came of the attempts in flight.
 func (o *ordered) cut(err *Error) {
-	for _, call := range o.calls {
-		if call.stage == flying {
-			call.stage, call.maybe = kept, true
-			if call.caller == nil {
-				call.fill()
+	for _, slot := range o.slots {
+		if slot.stage == sent {
+			slot.stage, slot.maybe = unsent, true
+			if slot.caller == nil {
+				slot.fill()
 			}
 		}
 	}
@@ -283,33 +277,33 @@ func (o *ordered) cut(err *Error) {
 	o.drained(0)
 }
 
-// giveUp answers a caller whose context has ended.
+// giveUp fails an append whose context has ended.
 func (o *ordered) giveUp(caller *Pending, cause error) {
 	if caller.ended() {
 		return
 	}
-	call := o.find(caller.sequence)
-	if caller.sequence == 0 || call == nil || call.caller != caller {
+	slot := o.find(caller.sequence)
+	if caller.sequence == 0 || slot == nil || slot.caller != caller {
 		err := o.last
 		if err == nil {
-			err = tooSlow()
+			err = neverSent()
 		}
 		caller.finish(Appended{}, err.with(ErrNotAppended).because(cause))
 		o.forgetGone()
 		return
 	}
 	err := o.last
-	if err == nil || call.stage == flying {
-		err = noAnswer()
+	if err == nil || slot.stage == sent {
+		err = noResponse()
 	}
-	o.answer(call, Appended{}, last(err, call.maybe || call.stage == flying).because(cause))
-	if call.stage == kept {
-		call.fill()
+	o.complete(slot, Appended{}, finalError(err, slot.maybe || slot.stage == sent).because(cause))
+	if slot.stage == unsent {
+		slot.fill()
 	}
-	o.giveBack()
+	o.releaseNumbers()
 }
 
-// forgetGone drops jobs whose callers are answered, once they are more than half of all: many can end while the member is
+// forgetGone drops jobs that have ended, once they are more than half of all: many can end while the member is
 // away.
 func (o *ordered) forgetGone() {
 	o.gone++
@@ -319,18 +313,18 @@ func (o *ordered) forgetGone() {
 	}
 }
 
-// giveBack lets the last fillers go if no try of their numbers can have been appended.
-func (o *ordered) giveBack() {
-	for len(o.calls) > 0 {
-		call := o.calls[len(o.calls)-1]
-		if call.caller != nil || call.stage != kept || call.maybe {
+// releaseNumbers lets the last fillers go if no attempt of their numbers can have been appended.
+func (o *ordered) releaseNumbers() {
+	for len(o.slots) > 0 {
+		slot := o.slots[len(o.slots)-1]
+		if slot.caller != nil || slot.stage != unsent || slot.maybe {
 			return
 		}
-		o.calls = o.calls[:len(o.calls)-1]
+		o.slots = o.slots[:len(o.slots)-1]
 	}
 }
 
-// drained begins again once all tries under way are answered after a failure.
+// drained begins again once all attempts in flight have a response after a failure.
 func (o *ordered) drained(hint time.Duration) next {
 	if o.flights > 0 || !o.draining {
 		return next{}
@@ -338,7 +332,7 @@ func (o *ordered) drained(hint time.Duration) next {
 	o.draining = false
 	o.sendFrom = o.first
 	if !o.expired {
-		return next{pause: len(o.calls) > 0, hint: hint}
+		return next{pause: len(o.slots) > 0, hint: hint}
 	}
 	o.expired = false
 	o.session = 0
@@ -347,17 +341,17 @@ func (o *ordered) drained(hint time.Duration) next {
 		err = local(ErrSessionExpired, "the session has expired")
 	}
 	var again []job
-	for _, call := range o.calls {
-		if call.maybe {
-			o.answer(call, Appended{}, err.with(ErrMaybeAppended))
+	for _, slot := range o.slots {
+		if slot.maybe {
+			o.complete(slot, Appended{}, err.with(ErrOutcomeUnknown))
 		}
-		if call.caller != nil {
-			o.bytes -= call.size
-			call.caller.sequence = 0
-			again = append(again, job{caller: call.caller, request: call.request, size: call.size})
+		if slot.caller != nil {
+			o.bytes -= slot.size
+			slot.caller.sequence = 0
+			again = append(again, job{caller: slot.caller, request: slot.request, size: slot.size})
 		}
 	}
-	o.calls = nil
+	o.slots = nil
 	o.waiting = append(again, o.waiting...)
 	return next{}
 }

@@ -15,16 +15,16 @@ import (
 	"synod.dev/sdk/go/synodpb"
 )
 
-// The session's appends against a model of the log: whatever is lost, comes late or is refused on the way, what callers
-// are told is true.
+// The session's appends against a model of the log: whatever is lost, comes late or is rejected on the way, the outcome
+// of every append is true.
 
-func refusal(reason Reason, code codes.Code, outcome Outcome) *Error {
+func rejection(reason Reason, code codes.Code, outcome Outcome) *Error {
 	err := local(reason, "%s", reason).with(outcome)
 	err.code = code
 	return err
 }
 
-func noLeader() *Error { return refusal(ErrNoLeader, codes.Unavailable, ErrNotAppended) }
+func noLeader() *Error { return rejection(ErrNoLeader, codes.Unavailable, ErrNotAppended) }
 
 // remembered is what the model knows of a session.
 type remembered struct {
@@ -49,21 +49,21 @@ func (m *model) apply(request *synodpb.AppendRequest) (Appended, *Error) {
 	call := request.GetSession()
 	session := m.sessions[call.GetSession()]
 	if session == nil {
-		return Appended{}, refusal(ErrSessionExpired, codes.FailedPrecondition, ErrMaybeAppended)
+		return Appended{}, rejection(ErrSessionExpired, codes.FailedPrecondition, ErrOutcomeUnknown)
 	}
 	if known, ok := session.rows[call.Sequence]; ok {
 		if !slices.EqualFunc(known.request.Entries, request.Entries, slices.Equal[[]byte]) ||
 			known.request.GetExpectedIndex() != request.GetExpectedIndex() {
-			return Appended{}, refusal(ErrKeyReused, codes.AlreadyExists, ErrNotAppended)
+			return Appended{}, rejection(ErrKeyReused, codes.AlreadyExists, ErrNotAppended)
 		}
 		known.appended.Repeated = true
 		return known.appended, known.err
 	}
 	if call.Sequence <= session.acknowledged {
-		return Appended{}, refusal(ErrSequenceForgot, codes.FailedPrecondition, ErrMaybeAppended)
+		return Appended{}, rejection(ErrSequenceForgotten, codes.FailedPrecondition, ErrOutcomeUnknown)
 	}
 	if call.Sequence != session.last+1 {
-		gap := refusal(ErrSequenceGap, codes.FailedPrecondition, ErrNotAppended)
+		gap := rejection(ErrSequenceGap, codes.FailedPrecondition, ErrNotAppended)
 		gap.Metadata = map[string]string{"expected_sequence": fmt.Sprint(session.last + 1)}
 		return Appended{}, gap
 	}
@@ -77,7 +77,7 @@ func (m *model) apply(request *synodpb.AppendRequest) (Appended, *Error) {
 	result := row{request: request}
 	tail := uint64(len(m.entries))
 	if request.ExpectedIndex != nil && *request.ExpectedIndex != tail {
-		result.err = refusal(ErrExpectedIndex, codes.FailedPrecondition, ErrNotAppended)
+		result.err = rejection(ErrUnexpectedIndex, codes.FailedPrecondition, ErrNotAppended)
 	} else {
 		for _, entry := range request.Entries {
 			m.entries = append(m.entries, string(entry))
@@ -104,6 +104,21 @@ type world struct {
 	connection int
 	now        time.Time
 	callers    []*Pending
+}
+
+// idle: no caller waits.
+func (o *ordered) idle() bool {
+	for _, slot := range o.slots {
+		if slot.caller != nil {
+			return false
+		}
+	}
+	for _, job := range o.waiting {
+		if !job.caller.ended() {
+			return false
+		}
+	}
+	return true
 }
 
 func newWorld(t *testing.T) *world {
@@ -203,7 +218,7 @@ func (w *world) act(random *rand.Rand) {
 	case action < 16:
 		w.fail(at, noLeader(), false, true)
 	case action < 17:
-		w.fail(at, refusal(ErrOutcomeUnknown, codes.Unavailable, ErrMaybeAppended), true, true)
+		w.fail(at, rejection(ErrUndecided, codes.Unavailable, ErrOutcomeUnknown), true, true)
 	case action < 18:
 		w.fail(at, local(ErrTransport, "the connection broke"), false, false)
 	case action < 19:
@@ -217,7 +232,7 @@ func (w *world) act(random *rand.Rand) {
 	}
 }
 
-// heal applies everything in its order until every caller is told. What still floats may come late.
+// heal applies everything in its order until every append has ended. What still floats may come late.
 func (w *world) heal() {
 	w.t.Helper()
 	for range 10_000 {
@@ -229,7 +244,7 @@ func (w *world) heal() {
 		w.pass(time.Millisecond)
 	}
 	if !w.ordered.idle() {
-		w.t.Fatal("a caller was never told")
+		w.t.Fatal("an append never ended")
 	}
 	for len(w.floating) > 0 {
 		w.apply(0)
@@ -261,8 +276,8 @@ func (w *world) check() {
 			}
 			last = appended.FirstIndex
 		case errors.Is(err, ErrNotAppended) && len(places) > 0:
-			w.t.Errorf("%s was refused (%v) and is at %v", payload, err, places)
-		case !errors.Is(err, ErrNotAppended) && !errors.Is(err, ErrMaybeAppended):
+			w.t.Errorf("%s was rejected (%v) and is at %v", payload, err, places)
+		case !errors.Is(err, ErrNotAppended) && !errors.Is(err, ErrOutcomeUnknown):
 			w.t.Errorf("%s has no outcome: %v", payload, err)
 		}
 	}
@@ -270,11 +285,11 @@ func (w *world) check() {
 		w.t.Error("a filler was appended")
 	}
 	if w.ordered.bytes != 0 {
-		w.t.Errorf("%d bytes are counted as under way, and nothing is", w.ordered.bytes)
+		w.t.Errorf("%d bytes are counted as in flight, and nothing is", w.ordered.bytes)
 	}
 }
 
-func TestWhatCallersAreToldIsTrue(t *testing.T) {
+func TestEveryOutcomeIsTrue(t *testing.T) {
 	for seed := range uint64(5_000) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		world := newWorld(t)
@@ -289,7 +304,7 @@ func TestWhatCallersAreToldIsTrue(t *testing.T) {
 	}
 }
 
-// A refused call that nothing follows uses no number up, and needs no filler.
+// A rejected call that nothing follows uses no number up, and needs no filler.
 func TestTheLastNumberIsGivenBack(t *testing.T) {
 	world := newWorld(t)
 	world.call(10 * time.Millisecond)
@@ -339,7 +354,7 @@ func TestAFillerTakesThePlaceOfWhatTimedOut(t *testing.T) {
 	}
 	world.heal()
 	world.check()
-	if _, err := world.callers[0].Wait(); !errors.Is(err, ErrMaybeAppended) || !errors.Is(err, context.DeadlineExceeded) {
+	if _, err := world.callers[0].Wait(); !errors.Is(err, ErrOutcomeUnknown) || !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("the first ended with %v", err)
 	}
 	if _, err := world.callers[1].Wait(); err != nil {

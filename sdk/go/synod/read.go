@@ -1,8 +1,10 @@
 package synod
 
 import (
+	"cmp"
 	"context"
 	"iter"
+	"math"
 	"time"
 
 	"google.golang.org/protobuf/types/known/durationpb"
@@ -33,8 +35,15 @@ var (
 )
 
 // StaleBounded covers every append that was acknowledged at least so long before the call. Many such reads share one
-// question to the leader.
+// request to the leader.
 func StaleBounded(most time.Duration) Consistency { return Consistency{kind: staleBounded, max: most} }
+
+func (c Consistency) validate() *Error {
+	if c.max < 0 {
+		return invalid("StaleBounded must not be negative, as %v is", c.max)
+	}
+	return nil
+}
 
 func atLeast(index uint64) *synodpb.Consistency {
 	return &synodpb.Consistency{Kind: &synodpb.Consistency_Sequential{Sequential: &synodpb.Sequential{AtLeast: index}}}
@@ -63,6 +72,9 @@ type Entry struct {
 	Headers map[string]string
 }
 
+// Text returns the payload as a string. It does not check that it is UTF-8.
+func (e Entry) Text() string { return string(e.Payload) }
+
 func entryOf(wire *synodpb.Entry) Entry {
 	entry := Entry{Index: wire.GetIndex(), Payload: wire.GetPayload(), Headers: wire.GetHeaders()}
 	if wire.GetTime() != nil {
@@ -71,85 +83,119 @@ func entryOf(wire *synodpb.Entry) Entry {
 	return entry
 }
 
-// ReadOption changes what [Client.Read] gives. A [Consistency] is one.
-type ReadOption interface{ read(*reading) }
+// ReadOption changes what [Client.Read] returns. A [Consistency] is one, and so are [FromIndex] and [FromFirst].
+type ReadOption interface{ read(*readOptions) }
 
-type readOption func(*reading)
+type readOption func(*readOptions)
 
-func (o readOption) read(r *reading) { o(r) }
+func (o readOption) read(r *readOptions) { o(r) }
 
-func (c Consistency) read(r *reading) { r.consistency = c }
+func (c Consistency) read(r *readOptions) { r.consistency = c }
+
+func (s Start) read(r *readOptions) { r.start = &s }
 
 // Limit ends a read after so many entries.
-func Limit(entries uint64) ReadOption {
-	return readOption(func(r *reading) { r.left, r.limited = entries, true })
-}
+func Limit(entries uint64) ReadOption { return readOption(func(r *readOptions) { r.limit = entries }) }
 
-// Reverse gives the newest entries first, from the index back. From 0 it begins at the end of the log.
-func Reverse() ReadOption { return readOption(func(r *reading) { r.reverse = true }) }
+// Reverse returns the newest entries first, from [FromIndex] or else from the end of the log.
+func Reverse() ReadOption { return readOption(func(r *readOptions) { r.reverse = true }) }
 
-type reading struct {
+type readOptions struct {
+	start       *Start
 	consistency Consistency
 	reverse     bool
-	limited     bool
-	left        uint64
+	limit       uint64
 }
 
-// Read gives the entries from an index on, up to the end of the log as it was when the read began. It asks for a page at
-// a time. An error is the last thing that it gives.
-func (c *Client) Read(ctx context.Context, from uint64, options ...ReadOption) iter.Seq2[Entry, error] {
-	set := reading{}
-	for _, option := range options {
-		option.read(&set)
+func (r *readOptions) apply(options []ReadOption) *Error {
+	for at, option := range options {
+		if option == nil {
+			return invalid("options[%d] is nil", at)
+		}
+		option.read(r)
 	}
+	var err *Error
+	if r.start != nil {
+		if err = r.start.validate(); err == nil && r.start.kind != fromIndex && (r.reverse || r.start.kind != fromFirst) {
+			err = invalid("the start of a read must be FromIndex, or FromFirst without Reverse")
+		}
+	}
+	return cmp.Or(err, r.consistency.validate())
+}
+
+// Read iterates over the entries from a start, by default the first retained one, to the end that the log has when the
+// iteration begins. It requests a page at a time; without a deadline, the client's timeout applies to each. An error is
+// the last element.
+func (c *Client) Read(ctx context.Context, options ...ReadOption) iter.Seq2[Entry, error] {
+	set := readOptions{limit: math.MaxUint64}
+	misuse := cmp.Or(validContext(ctx), set.apply(options))
 	return func(yield func(Entry, error) bool) {
-		now := set
-		if err := c.pages(ctx, from, &now, yield); err != nil {
+		if misuse != nil {
+			yield(Entry{}, misuse)
+		} else if err := c.pages(ctx, set, yield); err != nil {
 			yield(Entry{}, err)
 		}
 	}
 }
 
-// pages gives entries until yield has enough, the read is at its end or a call fails.
-func (c *Client) pages(ctx context.Context, from uint64, set *reading, yield func(Entry, error) bool) error {
-	consistency := c.wire(set.consistency)
-	through := uint64(0)
-	for first := true; !set.limited || set.left > 0; first = false {
-		request := &synodpb.ReadRequest{From: from, Reverse: set.reverse, Consistency: consistency}
-		if set.limited {
-			request.Limit = set.left
-		}
-		page, err := answered(ctx, c, c.log.Read, request)
+// firstPage returns the first page of a read, and the index of its first entry.
+func (c *Client) firstPage(ctx context.Context, set readOptions) (*synodpb.ReadResponse, uint64, error) {
+	request := &synodpb.ReadRequest{Reverse: set.reverse, Limit: pageLimit(set.limit), Consistency: c.wire(set.consistency)}
+	if set.start != nil {
+		request.From = set.start.index
+	}
+	fromFirst := request.From == 0 && !set.reverse
+	if fromFirst {
+		request.From = 1
+	}
+	for {
+		page, err := retry(ctx, c, c.log.Read, request)
 		if err != nil {
-			return err
+			if failure := failed(err); fromFirst && failure.Reason == ErrCompacted && failure.FirstIndex > request.From {
+				request.From = failure.FirstIndex
+				continue
+			}
+		} else if set.reverse && (request.From == 0 || request.From > page.GetLastIndex()) {
+			return page, page.GetLastIndex(), nil
 		}
-		if first {
-			// How far the log reaches was asked once; the other pages must only not be older.
-			through = page.GetLastIndex()
-			consistency = atLeast(through)
-			c.NotBefore(through)
-		}
-		for at, wire := range page.GetEntries() {
-			if !set.reverse && wire.GetIndex() > through {
+		return page, request.From, err
+	}
+}
+
+// pageLimit is the limit of a request; 0 is the member's default.
+func pageLimit(left uint64) uint64 {
+	if left > math.MaxInt64 {
+		return 0
+	}
+	return left
+}
+
+// pages yields entries until the caller stops, the read ends or a request fails.
+func (c *Client) pages(ctx context.Context, set readOptions, yield func(Entry, error) bool) error {
+	if set.limit == 0 {
+		return nil
+	}
+	page, due, err := c.firstPage(ctx, set)
+	// The first page fixes the end; the others must only not be older.
+	last := page.GetLastIndex()
+	c.NotBefore(last)
+	for err == nil {
+		for _, wire := range page.GetEntries() {
+			if wire.GetIndex() != due {
+				return outOfOrder(wire.GetIndex(), due)
+			}
+			if due++; set.reverse {
+				due -= 2
+			}
+			if set.limit--; !yield(entryOf(wire), nil) || set.limit == 0 || due > last {
 				return nil
 			}
-			if first && at == 0 && set.reverse && from == 0 {
-				from = wire.GetIndex()
-			}
-			if wire.GetIndex() != from {
-				return local(ErrOutOfOrder, "the member gave entry %d instead of %d", wire.GetIndex(), from)
-			}
-			if from++; set.reverse {
-				from -= 2
-			}
-			set.left--
-			if !yield(entryOf(wire), nil) {
-				return nil
-			}
 		}
-		if len(page.GetEntries()) == 0 || page.GetNext() == 0 || (!set.reverse && from > through) {
+		if len(page.GetEntries()) == 0 || page.GetNext() == 0 {
 			return nil
 		}
+		request := &synodpb.ReadRequest{From: due, Reverse: set.reverse, Limit: pageLimit(set.limit), Consistency: atLeast(last)}
+		page, err = retry(ctx, c, c.log.Read, request)
 	}
-	return nil
+	return err
 }

@@ -1,6 +1,6 @@
 package synod
 
-// Reason says why a call failed. It is an error itself, so that a program can ask for it:
+// Reason says why a request failed. It is an error itself, so that a program can test for it:
 //
 //	if errors.Is(err, synod.ErrCompacted) { ... }
 //
@@ -12,61 +12,64 @@ func (r Reason) Error() string { return string(r) }
 
 // The reasons that an application can meet on its socket. A later version may give others.
 const (
-	ErrNoLeader         Reason = "NO_LEADER"
-	ErrOutcomeUnknown   Reason = "OUTCOME_UNKNOWN"
-	ErrDeadline         Reason = "DEADLINE"
-	ErrStopping         Reason = "STOPPING"
-	ErrBehind           Reason = "BEHIND"
-	ErrExpectedIndex    Reason = "EXPECTED_INDEX"
-	ErrSessionExpired   Reason = "SESSION_EXPIRED"
-	ErrSequenceGap      Reason = "SEQUENCE_GAP"
-	ErrSequenceForgot   Reason = "SEQUENCE_FORGOTTEN"
-	ErrKeyExpired       Reason = "KEY_EXPIRED"
-	ErrKeyReused        Reason = "KEY_REUSED"
-	ErrTooManyKeys      Reason = "TOO_MANY_KEYS"
-	ErrTooManySessions  Reason = "TOO_MANY_SESSIONS"
-	ErrNotActive        Reason = "NOT_ACTIVE"
-	ErrCompacted        Reason = "COMPACTED"
-	ErrBeyondTail       Reason = "BEYOND_TAIL"
-	ErrUnknownConsumer  Reason = "UNKNOWN_CONSUMER"
-	ErrTooManyConsumers Reason = "TOO_MANY_CONSUMERS"
-	ErrSuperseded       Reason = "SUPERSEDED"
-	ErrNoCheckpoint     Reason = "NO_CHECKPOINT"
-	ErrNoSource         Reason = "NO_SOURCE"
-	ErrMismatch         Reason = "MISMATCH"
-	ErrOffset           Reason = "OFFSET"
-	ErrStalled          Reason = "STALLED"
-	ErrChunkTooLarge    Reason = "CHUNK_TOO_LARGE"
-	ErrDisk             Reason = "DISK"
-	ErrBackpressure     Reason = "BACKPRESSURE"
-	ErrDiskFull         Reason = "DISK_FULL"
-	ErrEntryTooLarge    Reason = "ENTRY_TOO_LARGE"
-	ErrCallTooLarge     Reason = "CALL_TOO_LARGE"
-	ErrSubscribers      Reason = "SUBSCRIBERS"
-	ErrConnections      Reason = "CONNECTIONS"
-	ErrEmptyCall        Reason = "EMPTY_CALL"
-	ErrInvalid          Reason = "INVALID"
-	ErrMalformed        Reason = "MALFORMED"
-	ErrIndex            Reason = "INDEX"
-	ErrConsistency      Reason = "CONSISTENCY"
-	ErrTag              Reason = "TAG"
-	ErrUID              Reason = "UID"
-	ErrDamaged          Reason = "DAMAGED"
-	ErrDiskUnavailable  Reason = "DISK_UNAVAILABLE"
-	ErrUnreadable       Reason = "UNREADABLE"
-	ErrInternal         Reason = "INTERNAL"
-	ErrFormatLevel      Reason = "FORMAT_LEVEL"
-	ErrInvalidName      Reason = "INVALID_NAME"
-	ErrSlowReader       Reason = "SLOW_READER"
-	ErrOtherLog         Reason = "OTHER_LOG"
-	ErrFenced           Reason = "FENCED"
-	// ErrTransport: the call did not get through, or its answer did not.
+	ErrNoLeader Reason = "NO_LEADER"
+	// ErrUndecided is one of the reasons for the outcome [ErrOutcomeUnknown]: test for that one.
+	ErrUndecided         Reason = "OUTCOME_UNKNOWN"
+	ErrDeadline          Reason = "DEADLINE"
+	ErrStopping          Reason = "STOPPING"
+	ErrBehind            Reason = "BEHIND"
+	ErrUnexpectedIndex   Reason = "EXPECTED_INDEX"
+	ErrSessionExpired    Reason = "SESSION_EXPIRED"
+	ErrSequenceGap       Reason = "SEQUENCE_GAP"
+	ErrSequenceForgotten Reason = "SEQUENCE_FORGOTTEN"
+	ErrKeyExpired        Reason = "KEY_EXPIRED"
+	ErrKeyReused         Reason = "KEY_REUSED"
+	ErrTooManyKeys       Reason = "TOO_MANY_KEYS"
+	ErrTooManySessions   Reason = "TOO_MANY_SESSIONS"
+	ErrNotActive         Reason = "NOT_ACTIVE"
+	ErrCompacted         Reason = "COMPACTED"
+	ErrBeyondTail        Reason = "BEYOND_TAIL"
+	ErrUnknownConsumer   Reason = "UNKNOWN_CONSUMER"
+	ErrTooManyConsumers  Reason = "TOO_MANY_CONSUMERS"
+	ErrSuperseded        Reason = "SUPERSEDED"
+	ErrNoCheckpoint      Reason = "NO_CHECKPOINT"
+	ErrNoSource          Reason = "NO_SOURCE"
+	ErrMismatch          Reason = "MISMATCH"
+	ErrOffset            Reason = "OFFSET"
+	ErrStalled           Reason = "STALLED"
+	ErrChunkTooLarge     Reason = "CHUNK_TOO_LARGE"
+	ErrDisk              Reason = "DISK"
+	ErrBackpressure      Reason = "BACKPRESSURE"
+	ErrDiskFull          Reason = "DISK_FULL"
+	ErrEntryTooLarge     Reason = "ENTRY_TOO_LARGE"
+	ErrCallTooLarge      Reason = "CALL_TOO_LARGE"
+	ErrSubscribers       Reason = "SUBSCRIBERS"
+	ErrConnections       Reason = "CONNECTIONS"
+	ErrEmptyCall         Reason = "EMPTY_CALL"
+	ErrInvalid           Reason = "INVALID"
+	ErrMalformed         Reason = "MALFORMED"
+	ErrIndex             Reason = "INDEX"
+	ErrConsistency       Reason = "CONSISTENCY"
+	ErrTag               Reason = "TAG"
+	ErrUID               Reason = "UID"
+	ErrDamaged           Reason = "DAMAGED"
+	ErrDiskUnavailable   Reason = "DISK_UNAVAILABLE"
+	ErrUnreadable        Reason = "UNREADABLE"
+	ErrInternal          Reason = "INTERNAL"
+	ErrFormatLevel       Reason = "FORMAT_LEVEL"
+	ErrInvalidName       Reason = "INVALID_NAME"
+	ErrSlowReader        Reason = "SLOW_READER"
+	ErrOtherLog          Reason = "OTHER_LOG"
+	ErrFenced            Reason = "FENCED"
+	// ErrClosed: the client or the replica is closed.
+	ErrClosed Reason = "CLOSED"
+	// ErrTransport: the request or its response was lost.
 	ErrTransport Reason = "TRANSPORT"
 	// ErrOutOfOrder: the member gave another entry than the next one.
 	ErrOutOfOrder Reason = "OUT_OF_ORDER"
 )
 
-// Outcome says what is known of an append that failed. It is an error itself, so that a program can ask for it:
+// Outcome says what is known of an append that failed. It is an error itself, so that a program can test for it:
 //
 //	if errors.Is(err, synod.ErrNotAppended) { ... }
 type Outcome string
@@ -77,6 +80,6 @@ func (o Outcome) Error() string { return string(o) }
 const (
 	// ErrNotAppended: nothing of this append is in the log, and nothing will be. Appending again cannot duplicate it.
 	ErrNotAppended Outcome = "NOT_APPENDED"
-	// ErrMaybeAppended: the entries may be in the log, or may get there yet. Read the log before you append them again.
-	ErrMaybeAppended Outcome = "UNKNOWN"
+	// ErrOutcomeUnknown: the entries may be in the log, or may get there yet. Read the log before you append them again.
+	ErrOutcomeUnknown Outcome = "UNKNOWN"
 )

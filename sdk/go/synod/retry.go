@@ -2,6 +2,7 @@ package synod
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
 	"time"
 
@@ -9,44 +10,81 @@ import (
 )
 
 const (
-	firstPause   = 20 * time.Millisecond
-	longestPause = time.Second
-	// oneTry bounds a try of a call that may take longer as a whole: a member that hangs is asked again.
-	oneTry = 10 * time.Second
-	// silence ends a stream: a member says something on each every 10 s.
-	silence = 30 * time.Second
+	firstDelay = 20 * time.Millisecond
+	maxDelay   = time.Second
+	// attemptTimeout bounds one attempt, so that a request to a member that hangs is sent again.
+	attemptTimeout = 10 * time.Second
 )
 
-// pauses are the waits between tries. It doubles, and has some chance in it, so that clients do not return together.
-type pauses struct {
+// backoff is exponential backoff with jitter.
+type backoff struct {
 	next, most time.Duration
 }
 
-func newPauses() pauses { return pauses{next: firstPause, most: longestPause} }
+func newBackoff() backoff { return backoff{next: firstDelay, most: maxDelay} }
 
-// after returns how long to wait: at least as long as the member said.
-func (b *pauses) after(hint time.Duration) time.Duration {
+// after returns the next delay, which is at least the member's hint.
+func (b *backoff) after(hint time.Duration) time.Duration {
 	least := max(hint, b.next)
 	b.next = min(b.next*2, b.most)
 	return least + rand.N(least/2+1)
 }
 
-// sleep waits. It returns false if the context ends before, or would end.
+// wait returns nil when it is time to retry after a failure, or else the final error.
+func (b *backoff) wait(ctx context.Context, failure *Error) *Error {
+	retryable := failure.retryable()
+	switch {
+	case retryable && sleep(ctx, b.after(failure.RetryAfter)):
+		return nil
+	case ctx.Err() == context.Canceled:
+		return interrupted(ctx)
+	case retryable:
+		return failure.because(context.DeadlineExceeded)
+	}
+	return failure
+}
+
+// sleep returns false if the context ends before the time has passed, or would end.
 func sleep(ctx context.Context, span time.Duration) bool {
-	if end, ok := ctx.Deadline(); ok && time.Until(end) <= span {
+	if end, ok := ctx.Deadline(); ctx.Err() != nil || ok && time.Until(end) <= span {
 		return false
 	}
-	timer := time.NewTimer(span)
-	defer timer.Stop()
 	select {
-	case <-timer.C:
+	case <-time.After(span):
 		return true
 	case <-ctx.Done():
 		return false
 	}
 }
 
-// bounded gives a context that has a deadline the client's timeout otherwise.
+// abort is the cause of a context that this package has cancelled. It is not a plain *Error, because the cause of a
+// caller's context may be the error of another request.
+type abort struct{ err *Error }
+
+func (a abort) Error() string { return a.err.Error() }
+
+// interrupted is the error of a request whose context has ended.
+func interrupted(ctx context.Context) *Error {
+	if cause, ok := errors.AsType[abort](context.Cause(ctx)); ok {
+		return cause.err
+	}
+	if ctx.Err() == context.DeadlineExceeded {
+		return local(ErrDeadline, "the deadline passed").because(ctx.Err())
+	}
+	return local(ErrTransport, "the request was cancelled").because(ctx.Err())
+}
+
+// linked returns a context that also ends when the other one does, with the same cause.
+func linked(ctx, other context.Context) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	stop := context.AfterFunc(other, func() { cancel(context.Cause(other)) })
+	if other.Err() != nil {
+		cancel(context.Cause(other))
+	}
+	return ctx, func() { stop(); cancel(nil) }
+}
+
+// bounded gives the client's timeout to a context without a deadline.
 func (c *Client) bounded(ctx context.Context) (context.Context, context.CancelFunc) {
 	if _, ok := ctx.Deadline(); ok {
 		return context.WithCancel(ctx)
@@ -54,41 +92,28 @@ func (c *Client) bounded(ctx context.Context) (context.Context, context.CancelFu
 	return context.WithTimeout(ctx, c.timeout)
 }
 
-// answered makes a call whose repeats are harmless, again and again until it is answered or the context ends.
-func answered[Q, A any](
-	ctx context.Context, c *Client, call func(context.Context, Q, ...grpc.CallOption) (A, error), request Q,
+// retry sends an idempotent request until it succeeds, the context ends or the client is closed.
+func retry[Q, A any](
+	ctx context.Context, c *Client, rpc func(context.Context, Q, ...grpc.CallOption) (A, error), request Q,
 ) (A, error) {
 	var none A
+	if ctx == nil {
+		return none, nilArgument("ctx")
+	}
 	ctx, cancel := c.bounded(ctx)
 	defer cancel()
-	pause := newPauses()
+	ctx, unlink := linked(ctx, c.ctx)
+	defer unlink()
+	delays := newBackoff()
 	for {
-		if err := ctx.Err(); err != nil {
-			return none, interrupted(err)
-		}
-		try, end := context.WithTimeout(ctx, oneTry)
-		answer, err := call(try, request)
+		attempt, end := context.WithTimeout(ctx, attemptTimeout)
+		response, err := rpc(attempt, request)
 		end()
 		if err == nil {
-			return answer, nil
+			return response, nil
 		}
-		if ctx.Err() == context.Canceled {
-			return none, interrupted(ctx.Err())
-		}
-		failure := failed(err)
-		if !failure.resumable() || !sleep(ctx, pause.after(failure.RetryAfter)) {
-			if ctx.Err() == context.Canceled {
-				return none, interrupted(ctx.Err())
-			}
-			return none, failure
+		if err := delays.wait(ctx, failed(err)); err != nil {
+			return none, err
 		}
 	}
-}
-
-// interrupted is the error of a call whose context ended.
-func interrupted(cause error) *Error {
-	if cause == context.DeadlineExceeded {
-		return local(ErrDeadline, "the deadline passed").because(cause)
-	}
-	return local(ErrTransport, "the caller gave the call up").because(cause)
 }

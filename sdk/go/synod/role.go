@@ -2,20 +2,19 @@ package synod
 
 import (
 	"context"
-	"errors"
-	"io"
 	"iter"
 	"strings"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
 
 	"synod.dev/sdk/go/synodpb"
 )
 
-func isEnd(err error) bool { return errors.Is(err, io.EOF) }
-
 // Leadership says whether the member that the client speaks to leads.
 type Leadership struct {
 	// Leads: the application may act as the one that leads, under this epoch. It is false also while the member cannot be
-	// heard.
+	// reached.
 	Leads bool
 	// FencingEpoch is the newest leadership that the member has applied. In one log it only grows. Give it to [WithFence] with all that
 	// the application appends as the leader.
@@ -24,57 +23,60 @@ type Leadership struct {
 	Leader uint64
 }
 
-// WatchRole tells whether the member leads, now and whenever that changes, until the context ends. While the connection is
-// broken the member does not lead. An error is the last thing that it gives.
+// WatchRole iterates over the member's role, now and at each change, until the context ends. While the member cannot be
+// reached, it does not lead. An error is the last element.
 func (c *Client) WatchRole(ctx context.Context) iter.Seq2[Leadership, error] {
 	return func(yield func(Leadership, error) bool) {
-		var last Leadership
-		told := false
-		// tell returns false if the caller has enough.
-		tell := func(now Leadership) bool {
-			// A member that has just started has applied less at first.
-			// A leader keeps its own epoch: a lower one means that the log was replaced.
-			if !now.Leads {
-				now.FencingEpoch = max(now.FencingEpoch, last.FencingEpoch)
+		if ctx == nil {
+			yield(Leadership{}, nilArgument("ctx"))
+			return
+		}
+		var last *Leadership
+		err := c.roles(ctx, func(role Leadership) bool {
+			// A member that has restarted has applied less at first.
+			if last != nil && !role.Leads {
+				role.FencingEpoch = max(role.FencingEpoch, last.FencingEpoch)
 			}
-			if told && now == last {
+			if last != nil && role == *last {
 				return true
 			}
-			last, told = now, true
-			return yield(now, nil)
+			last = &role
+			return yield(role, nil)
+		})
+		if err != nil {
+			yield(Leadership{}, err)
 		}
-		pause := newPauses()
-		for {
-			stream, err := open(ctx, c.cluster.WatchRole, &synodpb.WatchRoleRequest{})
-			for err == nil {
-				var news *synodpb.WatchRoleResponse
-				if news, err = stream.next(); err != nil || news == nil {
-					break
-				}
-				pause = newPauses()
-				if !tell(Leadership{Leads: news.GetLeads(), FencingEpoch: news.GetFencingEpoch(), Leader: news.GetLeader()}) {
-					stream.close()
-					return
-				}
+	}
+}
+
+// roles reports the role until report returns false or the watch fails.
+func (c *Client) roles(ctx context.Context, report func(Leadership) bool) *Error {
+	ctx, unlink := linked(ctx, c.ctx)
+	defer unlink()
+	delays, accepted := newBackoff(), false
+	for {
+		var failure *Error
+		for role, err := range messages(ctx, c.cluster.WatchRole, &synodpb.WatchRoleRequest{}) {
+			if failure = err; err != nil {
+				break
 			}
-			if stream != nil {
-				stream.close()
+			delays, accepted = newBackoff(), true
+			if !report(Leadership{Leads: role.GetLeads(), FencingEpoch: role.GetFencingEpoch(), Leader: role.GetLeader()}) {
+				return nil
 			}
-			if ctx.Err() != nil {
-				yield(Leadership{}, interrupted(ctx.Err()))
-				return
-			}
-			// A member that takes no part any more does not lead.
-			if err != nil && !err.resumable() && err.Reason != ErrNotActive {
-				yield(Leadership{}, err)
-				return
-			}
-			if !tell(Leadership{}) {
-				return
-			}
-			if !sleep(ctx, pause.after(0)) {
-				<-ctx.Done()
-			}
+		}
+		if ctx.Err() != nil {
+			return interrupted(ctx)
+		}
+		// A member that is not active has a role, too: it does not lead.
+		if failure != nil && !failure.retryable() && failure.Reason != ErrNotActive && !(accepted && failure.Reason == ErrSubscribers) {
+			return failure
+		}
+		if !report(Leadership{}) {
+			return nil
+		}
+		if !sleep(ctx, delays.after(0)) {
+			<-ctx.Done()
 		}
 	}
 }
@@ -84,7 +86,7 @@ type Status struct {
 	// Member is its id, Name its pod's name.
 	Member uint64
 	Name   string
-	// State says whether it takes part: ACTIVE, or why not.
+	// State is ACTIVE, JOINING, RECOVERING, FENCED or another state.
 	State string
 	// Role is NONE, LEARNER, FOLLOWER, CANDIDATE or LEADER.
 	Role string
@@ -99,6 +101,8 @@ type Status struct {
 	WhyNot string
 	// Version is the program's.
 	Version string
+	// LogID is the id of its log, which may differ from the client's. It is empty if it belongs to no cluster.
+	LogID string
 	// Members are the cluster's, by id.
 	Members []Member
 }
@@ -110,25 +114,30 @@ type Member struct {
 	Voter bool
 }
 
-// Status returns what the member knows of itself and its cluster. It is answered in every state.
+// Status returns what the member knows of itself and its cluster. It succeeds in every state, and for any log.
 func (c *Client) Status(ctx context.Context) (Status, error) {
-	answer, err := answered(ctx, c, c.cluster.Status, &synodpb.StatusRequest{})
+	var headers metadata.MD
+	rpc := func(ctx context.Context, request *synodpb.StatusRequest, _ ...grpc.CallOption) (*synodpb.StatusResponse, error) {
+		return c.cluster.Status(ctx, request, grpc.Header(&headers))
+	}
+	response, err := retry(ctx, c, rpc, &synodpb.StatusRequest{})
 	if err != nil {
 		return Status{}, err
 	}
 	status := Status{
-		Member:       answer.GetMember(),
-		Name:         answer.GetName(),
-		State:        stateName(answer.GetState()),
-		Role:         strings.TrimPrefix(answer.GetRole().String(), "ROLE_"),
-		Leader:       answer.GetLeader(),
-		FencingEpoch: answer.GetFencingEpoch(),
-		LastIndex:    answer.GetLastIndex(),
-		Ready:        answer.GetReady(),
-		WhyNot:       answer.GetReason(),
-		Version:      answer.GetVersion(),
+		Member:       response.GetMember(),
+		Name:         response.GetName(),
+		State:        stateName(response.GetState()),
+		Role:         strings.TrimPrefix(response.GetRole().String(), "ROLE_"),
+		Leader:       response.GetLeader(),
+		FencingEpoch: response.GetFencingEpoch(),
+		LastIndex:    response.GetLastIndex(),
+		Ready:        response.GetReady(),
+		WhyNot:       response.GetReason(),
+		Version:      response.GetVersion(),
+		LogID:        logIDIn(headers),
 	}
-	for _, member := range answer.GetConfiguration().GetMembers() {
+	for _, member := range response.GetConfiguration().GetMembers() {
 		status.Members = append(status.Members, Member{ID: member.GetMember(), Name: member.GetName(), Voter: member.GetVoter()})
 	}
 	return status, nil

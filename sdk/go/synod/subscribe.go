@@ -1,225 +1,343 @@
 package synod
 
 import (
+	"cmp"
 	"context"
+	"io"
 	"iter"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/types/known/timestamppb"
 
 	"synod.dev/sdk/go/synodpb"
 )
 
-// logHeader names the log in requests and answers.
-const logHeader = "synod-log"
+// streamTimeout ends a stream without messages: a member sends a heartbeat every 10 s.
+const streamTimeout = 30 * time.Second
 
-// Start says where a subscription begins.
+// Start says where a subscription or a read starts. The zero value is invalid.
 type Start struct {
-	request func() *synodpb.SubscribeRequest
-	// next is the index of the first entry, if it is known.
-	next uint64
-	// waits: the first entry may be behind others that come before it.
-	waits bool
+	kind     startKind
+	index    uint64
+	consumer string
+	time     time.Time
 }
 
-// FromIndex begins at an index, from 1.
-func FromIndex(index uint64) Start {
-	return Start{next: index, request: func() *synodpb.SubscribeRequest {
-		return &synodpb.SubscribeRequest{Start: &synodpb.SubscribeRequest_From{From: index}}
-	}}
+type startKind uint8
+
+const (
+	fromIndex startKind = iota + 1
+	fromFirst
+	fromNow
+	fromConsumer
+	fromTime
+)
+
+// FromIndex starts at an index, from 1.
+func FromIndex(index uint64) Start { return Start{kind: fromIndex, index: index} }
+
+// FromFirst starts at the first retained entry.
+func FromFirst() Start { return Start{kind: fromFirst} }
+
+// FromNow starts a subscription after every entry that was acknowledged before [Client.Subscribe] was called.
+func FromNow() Start { return Start{kind: fromNow} }
+
+// FromConsumer starts a subscription after the position of a registered consumer.
+func FromConsumer(name string) Start { return Start{kind: fromConsumer, consumer: name} }
+
+// FromTime starts a subscription at the first entry of that time or later, even if it is still to come.
+func FromTime(at time.Time) Start { return Start{kind: fromTime, time: at} }
+
+func (s Start) validate() *Error {
+	switch {
+	case s.kind == 0:
+		return invalid("start is the zero value: use FromFirst, FromIndex or another Start")
+	case s.kind == fromIndex && s.index == 0:
+		return invalid("the index of FromIndex must be at least 1: FromFirst starts at the first retained entry")
+	case s.kind == fromTime && s.time.Unix() < 0:
+		return invalid("the time of FromTime must not be before 1970, as %v is", s.time)
+	}
+	return validText("the name of FromConsumer", s.consumer)
 }
 
-// FromFirst begins at the first entry that the member still has.
-func FromFirst() Start {
-	return Start{request: func() *synodpb.SubscribeRequest {
-		return &synodpb.SubscribeRequest{Start: &synodpb.SubscribeRequest_FirstRetained{FirstRetained: &synodpb.FirstRetained{}}}
-	}}
-}
-
-// FromNow begins after every entry that was acknowledged before the call.
-func FromNow() Start {
-	return Start{request: func() *synodpb.SubscribeRequest {
-		return &synodpb.SubscribeRequest{Start: &synodpb.SubscribeRequest_Now{Now: &synodpb.Now{}}}
-	}}
-}
-
-// FromConsumer begins after the position of a registered consumer.
-func FromConsumer(name string) Start {
-	return Start{request: func() *synodpb.SubscribeRequest {
-		return &synodpb.SubscribeRequest{Start: &synodpb.SubscribeRequest_Consumer{Consumer: name}}
-	}}
-}
-
-// FromTime begins with the first entry of that time or later, even if it is still to come.
-func FromTime(at time.Time) Start {
-	return Start{waits: true, request: func() *synodpb.SubscribeRequest {
-		return &synodpb.SubscribeRequest{Start: &synodpb.SubscribeRequest_Time{Time: timestamppb.New(at)}}
-	}}
+func (s Start) request() *synodpb.SubscribeRequest {
+	request := &synodpb.SubscribeRequest{}
+	switch s.kind {
+	case fromIndex:
+		request.Start = &synodpb.SubscribeRequest_From{From: s.index}
+	case fromFirst:
+		request.Start = &synodpb.SubscribeRequest_FirstRetained{FirstRetained: &synodpb.FirstRetained{}}
+	case fromNow:
+		request.Start = &synodpb.SubscribeRequest_Now{Now: &synodpb.Now{}}
+	case fromConsumer:
+		request.Start = &synodpb.SubscribeRequest_Consumer{Consumer: s.consumer}
+	case fromTime:
+		request.Start = &synodpb.SubscribeRequest_Time{Time: timestamppb.New(s.time)}
+	}
+	return request
 }
 
 // SubscribeOption changes how a subscription ends.
-type SubscribeOption func(*following)
+type SubscribeOption func(*subscribeOptions)
+
+type subscribeOptions struct {
+	until       *uint64
+	untilTail   bool
+	giveUpAfter *time.Duration
+}
 
 // UntilIndex ends the subscription with the entry at an index.
-func UntilIndex(index uint64) SubscribeOption {
-	return func(f *following) {
-		f.ends, f.end = true, func(r *synodpb.SubscribeRequest) { r.End = &synodpb.SubscribeRequest_Until{Until: index} }
-	}
+func UntilIndex(index uint64) SubscribeOption { return func(o *subscribeOptions) { o.until = &index } }
+
+// UntilTail ends the subscription with the last entry that was acknowledged before [Client.Subscribe] was called.
+func UntilTail() SubscribeOption { return func(o *subscribeOptions) { o.untilTail = true } }
+
+// GiveUpAfter fails the subscription if it cannot reconnect for so long, which must be more than 0. Without it there is
+// no limit.
+func GiveUpAfter(span time.Duration) SubscribeOption {
+	return func(o *subscribeOptions) { o.giveUpAfter = &span }
 }
 
-// UntilTail ends the subscription with the last entry that was acknowledged before the call.
-func UntilTail() SubscribeOption {
-	return func(f *following) {
-		f.ends, f.end = true, func(r *synodpb.SubscribeRequest) {
-			r.End = &synodpb.SubscribeRequest_Tail{Tail: &synodpb.AtTail{}}
-		}
+func (o *subscribeOptions) validate() *Error {
+	if o.until != nil && o.untilTail {
+		return invalid("UntilIndex and UntilTail exclude each other")
 	}
+	if o.giveUpAfter != nil && *o.giveUpAfter <= 0 {
+		return invalid("GiveUpAfter must be more than 0, not %v", *o.giveUpAfter)
+	}
+	return nil
 }
 
-// GiveUpAfter ends the subscription with an error if the member cannot be reached for so long. Without it the
-// subscription tries until its context ends.
-func GiveUpAfter(span time.Duration) SubscribeOption { return func(f *following) { f.patience = span } }
+// Subscription delivers the entries from a fixed start, then new ones as they are appended. It resumes after a
+// disconnect, without a gap or a duplicate. It is safe for concurrent use. Close it.
+type Subscription struct {
+	client *Client
+	cancel context.CancelFunc
+	// entries has no buffer, so an entry is either with a caller or still here.
+	entries  chan Entry
+	accepted chan struct{}
+	caughtUp atomic.Bool
+	// failure is why the last attempt failed.
+	failure atomic.Pointer[Error]
+	// done is closed when err is set.
+	done chan struct{}
+	err  error
 
-// SameLog keeps the log's name in a variable, for a later subscription that goes on where this one ended. If the member has
-// another log by then, as after a recovery, that one ends with ErrOtherLog: the same indexes could hold other entries.
-func SameLog(name *string) SubscribeOption { return func(f *following) { f.log = name } }
-
-// following is a subscription that resumes.
-type following struct {
-	client   *Client
-	start    Start
-	ends     bool
-	end      func(*synodpb.SubscribeRequest)
-	patience time.Duration
-
-	// next is the index that is due, 0 if it is not known yet.
-	next uint64
-	// log is what the first answer named: after a recovery the indexes would be another log's.
-	log   *string
-	pause pauses
-	// since is when the member was last heard.
-	since time.Time
+	// Only the subscription's goroutine uses these. start says where to resume.
+	start   Start
+	options subscribeOptions
+	delays  backoff
+	lostAt  time.Time
 }
 
-// Subscribe gives the entries from a start on, then new ones as they are appended. When the connection breaks it resumes
-// after the last entry that it gave: it skips nothing and repeats nothing. It ends when the context does, or with an error
-// that trying again cannot help. An error is the last thing that it gives.
-func (c *Client) Subscribe(ctx context.Context, start Start, options ...SubscribeOption) iter.Seq2[Entry, error] {
-	return func(yield func(Entry, error) bool) {
-		f := &following{client: c, start: start, next: start.next, log: new(string), pause: newPauses(), since: time.Now()}
-		for _, option := range options {
-			option(f)
-		}
-		for {
-			done, err := f.follow(ctx, yield)
-			if done {
-				return
-			}
-			if ctx.Err() != nil {
-				yield(Entry{}, interrupted(ctx.Err()))
-				return
-			}
-			lasting := f.patience > 0 && time.Since(f.since) >= f.patience
-			if !err.resumable() || lasting {
-				yield(Entry{}, err)
-				return
-			}
-			if !sleep(ctx, f.pause.after(err.RetryAfter)) {
-				<-ctx.Done()
-			}
-		}
+// Subscribe returns once the member has accepted the subscription; its start and its end are then fixed. The context
+// bounds only this call.
+func (c *Client) Subscribe(ctx context.Context, start Start, options ...SubscribeOption) (*Subscription, error) {
+	s := &Subscription{
+		client: c, entries: make(chan Entry), accepted: make(chan struct{}), done: make(chan struct{}),
+		start: start, delays: newBackoff(),
 	}
-}
-
-// follow gives entries until the stream breaks. It returns true if the subscription is at its end.
-func (f *following) follow(ctx context.Context, yield func(Entry, error) bool) (bool, *Error) {
-	if f.start.request == nil {
-		return false, local(ErrInvalid, "the subscription has no start: use FromIndex or another Start")
+	if err := cmp.Or(validContext(ctx), start.validate(), applyOptions(&s.options, options), s.options.validate()); err != nil {
+		return nil, err
 	}
-	request := f.start.request()
-	if f.next > 0 {
-		request.Start = &synodpb.SubscribeRequest_From{From: f.next}
-	}
-	if f.end != nil {
-		f.end(request)
-	}
-	if *f.log != "" {
-		ctx = metadata.AppendToOutgoingContext(ctx, logHeader, *f.log)
-	}
-	stream, err := open(ctx, f.client.log.Subscribe, request)
-	if err != nil {
-		return false, err
-	}
-	defer stream.close()
-	if header, err := stream.Header(); err == nil && *f.log == "" {
-		if names := header.Get(logHeader); len(names) > 0 {
-			*f.log = names[0]
-		}
-	}
-	for {
-		message, err := stream.next()
+	ctx, cancel := c.bounded(ctx)
+	defer cancel()
+	if s.options.untilTail {
+		// As an index, the end stays the same after a reconnect.
+		tail, err := c.Tail(ctx, Linearizable)
 		if err != nil {
-			return false, err
+			return nil, err
 		}
-		if message == nil {
-			return f.ends, local(ErrTransport, "the member ended the stream")
+		s.options.until = &tail
+	}
+	life, stop := linked(context.WithoutCancel(ctx), c.ctx)
+	s.cancel = stop
+	if !c.spawn(func() { s.run(life) }) {
+		stop()
+		return nil, closed()
+	}
+	select {
+	case <-s.accepted:
+	case <-s.done:
+		if !isDone(s.accepted) {
+			return nil, s.err
 		}
-		f.pause, f.since = newPauses(), time.Now()
-		// If nothing has come yet, this is where it resumes: a break must not skip what comes now.
-		if end := message.GetCaughtUp(); end != nil && f.next == 0 && !f.start.waits {
-			f.next = end.GetLastIndex() + 1
+	case <-ctx.Done():
+		failure := s.failure.Load()
+		_ = s.Close()
+		if failure != nil && ctx.Err() == context.DeadlineExceeded {
+			return nil, failure.because(ctx.Err())
 		}
-		if entries := message.GetEntries(); len(entries) > 0 {
-			f.client.NotBefore(entries[len(entries)-1].GetIndex())
+		return nil, interrupted(ctx)
+	}
+	return s, nil
+}
+
+// Next returns the next entry, or [io.EOF] at the subscription's end and after Close. It waits until the context ends;
+// the client's timeout does not apply. Such an error loses no entry, and Next can be called again. Any other error is
+// final, and is returned by every later call.
+func (s *Subscription) Next(ctx context.Context) (Entry, error) {
+	if ctx == nil {
+		return Entry{}, nilArgument("ctx")
+	}
+	if ctx.Err() != nil && !isDone(s.done) {
+		return Entry{}, interrupted(ctx)
+	}
+	select {
+	case entry := <-s.entries:
+		return entry, nil
+	case <-s.done:
+		return Entry{}, s.err
+	case <-ctx.Done():
+		if isDone(s.done) {
+			return Entry{}, s.err
 		}
+		return Entry{}, interrupted(ctx)
+	}
+}
+
+// All iterates over [Subscription.Next] until the end. An error is the last element. Leaving the loop does not close the
+// subscription.
+func (s *Subscription) All(ctx context.Context) iter.Seq2[Entry, error] {
+	return func(yield func(Entry, error) bool) {
+		for {
+			entry, err := s.Next(ctx)
+			if err == io.EOF || !yield(entry, err) || err != nil {
+				return
+			}
+		}
+	}
+}
+
+// CaughtUp reports whether the subscription has delivered what the log had at its start. The member reports that after
+// the last of those entries, so it becomes true a moment after Next has returned that one.
+func (s *Subscription) CaughtUp() bool { return s.caughtUp.Load() }
+
+// Close ends the subscription. It always returns nil.
+func (s *Subscription) Close() error {
+	s.cancel()
+	<-s.done
+	return nil
+}
+
+func (s *Subscription) run(ctx context.Context) {
+	defer close(s.done)
+	defer s.cancel()
+	for {
+		failure := s.receive(ctx)
+		switch {
+		case s.client.ctx.Err() != nil && failure != nil:
+			s.err = closed()
+		case ctx.Err() != nil && failure != nil:
+			s.err = io.EOF
+		case failure == nil:
+			s.caughtUp.Store(s.caughtUp.Load() || s.options.untilTail)
+			s.accept()
+			s.err = io.EOF
+		case !s.reconnects(failure):
+			s.err = failure
+		default:
+			s.failure.Store(failure)
+			sleep(ctx, s.delays.after(failure.RetryAfter))
+			continue
+		}
+		return
+	}
+}
+
+func (s *Subscription) accept() {
+	if !isDone(s.accepted) {
+		close(s.accepted)
+	}
+}
+
+func (s *Subscription) reconnects(failure *Error) bool {
+	if !isDone(s.accepted) {
+		return failure.retryable()
+	}
+	if s.lostAt.IsZero() {
+		s.lostAt = time.Now()
+	}
+	if limit := s.options.giveUpAfter; limit != nil && time.Since(s.lostAt) >= *limit {
+		return false
+	}
+	return failure.retryable() || failure.Reason == ErrSubscribers
+}
+
+// receive delivers the entries of one stream. It returns nil at the subscription's end.
+func (s *Subscription) receive(ctx context.Context) *Error {
+	request, until := s.start.request(), s.options.until
+	if until != nil {
+		request.End = &synodpb.SubscribeRequest_Until{Until: *until}
+	}
+	for message, err := range messages(ctx, s.client.log.Subscribe, request) {
+		if err != nil {
+			return err
+		}
+		s.delays, s.lostAt = newBackoff(), time.Time{}
+		if event := message.GetCaughtUp(); event != nil {
+			s.caughtUp.Store(true)
+			// If no entry has fixed the start yet, this does. The entry of a time may be later than the next one.
+			if s.start.kind != fromIndex && s.start.kind != fromTime {
+				s.start = FromIndex(event.GetLastIndex() + 1)
+			}
+		}
+		s.accept()
 		for _, wire := range message.GetEntries() {
-			if f.next != 0 && wire.GetIndex() != f.next {
-				return false, local(ErrOutOfOrder, "the member gave entry %d instead of %d", wire.GetIndex(), f.next)
+			if s.start.kind == fromIndex && wire.GetIndex() != s.start.index {
+				return outOfOrder(wire.GetIndex(), s.start.index)
 			}
-			f.next = wire.GetIndex() + 1
-			if !yield(entryOf(wire), nil) {
-				return true, nil
+			s.client.NotBefore(wire.GetIndex())
+			select {
+			case s.entries <- entryOf(wire):
+				s.start = FromIndex(wire.GetIndex() + 1)
+			case <-ctx.Done():
+				return interrupted(ctx)
 			}
+		}
+		if until != nil && s.start.index > *until {
+			return nil
+		}
+	}
+	if until != nil {
+		return nil
+	}
+	return local(ErrTransport, "the member ended the stream")
+}
+
+// messages iterates over a server stream. It fails if the member sends nothing for too long.
+func messages[Q, A any](
+	ctx context.Context, rpc func(context.Context, Q, ...grpc.CallOption) (grpc.ServerStreamingClient[A], error), request Q,
+) iter.Seq2[*A, *Error] {
+	return func(yield func(*A, *Error) bool) {
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		timeout := time.AfterFunc(attemptTimeout, cancel)
+		defer timeout.Stop()
+		stream, err := rpc(ctx, request)
+		for err == nil {
+			var message *A
+			if message, err = stream.Recv(); err == nil {
+				timeout.Stop()
+				if !yield(message, nil) {
+					return
+				}
+				timeout.Reset(streamTimeout)
+			}
+		}
+		if err != io.EOF {
+			yield(nil, failed(err))
 		}
 	}
 }
 
-// heard is a stream that ends if the member says nothing for too long.
-type heard[A any] struct {
-	grpc.ServerStreamingClient[A]
-	close context.CancelFunc
-	quiet *time.Timer
-}
-
-func open[Q, A any](
-	ctx context.Context, call func(context.Context, Q, ...grpc.CallOption) (grpc.ServerStreamingClient[A], error), request Q,
-) (*heard[A], *Error) {
-	ctx, cancel := context.WithCancel(ctx)
-	quiet := time.AfterFunc(oneTry, cancel)
-	stream, err := call(ctx, request)
-	if err == nil {
-		// A refusal has no header; the first message says it.
-		_, _ = stream.Header()
+func isDone(done <-chan struct{}) bool {
+	select {
+	case <-done:
+		return true
+	default:
+		return false
 	}
-	if err != nil {
-		cancel()
-		return nil, failed(err)
-	}
-	quiet.Reset(silence)
-	return &heard[A]{ServerStreamingClient: stream, quiet: quiet, close: func() { quiet.Stop(); cancel() }}, nil
-}
-
-// next returns the next message, or nil at the end of the stream.
-func (h *heard[A]) next() (*A, *Error) {
-	h.quiet.Reset(silence)
-	message, err := h.Recv()
-	if err == nil {
-		return message, nil
-	}
-	if isEnd(err) {
-		return nil, nil
-	}
-	return nil, failed(err)
 }

@@ -92,7 +92,7 @@ const (
 	Reason_REASON_ENTRY_TOO_LARGE Reason = 29
 	// The call is too large: send several calls.
 	Reason_REASON_CALL_TOO_LARGE Reason = 30
-	// Too many subscribers are connected: end some, or use another member.
+	// Too many subscriptions and role watches are open: close some, or use another member.
 	Reason_REASON_SUBSCRIBERS Reason = 31
 	// Too many connections are open: close some, or use another member.
 	Reason_REASON_CONNECTIONS Reason = 32
@@ -160,7 +160,7 @@ const (
 	Reason_REASON_NOT_THE_OPERATOR Reason = 63
 	// The reader took nothing for a minute although there were entries: go on at `next`.
 	Reason_REASON_SLOW_READER Reason = 66
-	// The call names another log than this member's, which was recovered or created again: start from its beginning.
+	// The request names another log than this member's, which was restored or created again: discard stored indexes, and create a new client.
 	Reason_REASON_OTHER_LOG Reason = 67
 	// A later leadership, `fencing_epoch`, has started since the `fence` of this append: only the current leader may append.
 	Reason_REASON_FENCED Reason = 68
@@ -168,6 +168,8 @@ const (
 	Reason_REASON_TRANSPORT Reason = 64
 	// From client libraries only: the member gave another entry than the next one.
 	Reason_REASON_OUT_OF_ORDER Reason = 65
+	// From client libraries only: the client or replica was closed. Create a new one.
+	Reason_REASON_CLOSED Reason = 69
 )
 
 // Enum value maps for Reason.
@@ -242,6 +244,7 @@ var (
 		68: "REASON_FENCED",
 		64: "REASON_TRANSPORT",
 		65: "REASON_OUT_OF_ORDER",
+		69: "REASON_CLOSED",
 	}
 	Reason_value = map[string]int32{
 		"REASON_UNSPECIFIED":        0,
@@ -313,6 +316,7 @@ var (
 		"REASON_FENCED":             68,
 		"REASON_TRANSPORT":          64,
 		"REASON_OUT_OF_ORDER":       65,
+		"REASON_CLOSED":             69,
 	}
 )
 
@@ -569,7 +573,7 @@ const file_synod_v1_errors_proto_rawDesc = "" +
 	"\x12_expected_sequenceB\r\n" +
 	"\v_checkpointB\a\n" +
 	"\x05_nextB\x10\n" +
-	"\x0e_fencing_epochJ\x04\b\x02\x10\x03J\x04\b\x04\x10\x05J\x04\b\x05\x10\x06R\fnot_appendedR\x0eretry_after_ms*\x91\r\n" +
+	"\x0e_fencing_epochJ\x04\b\x02\x10\x03J\x04\b\x04\x10\x05J\x04\b\x05\x10\x06R\fnot_appendedR\x0eretry_after_ms*\xa4\r\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10REASON_NO_LEADER\x10\x01\x12\x1a\n" +
@@ -642,7 +646,8 @@ const file_synod_v1_errors_proto_rawDesc = "" +
 	"\x10REASON_OTHER_LOG\x10C\x12\x11\n" +
 	"\rREASON_FENCED\x10D\x12\x14\n" +
 	"\x10REASON_TRANSPORT\x10@\x12\x17\n" +
-	"\x13REASON_OUT_OF_ORDER\x10A*Q\n" +
+	"\x13REASON_OUT_OF_ORDER\x10A\x12\x11\n" +
+	"\rREASON_CLOSED\x10E*Q\n" +
 	"\aOutcome\x12\x17\n" +
 	"\x13OUTCOME_UNSPECIFIED\x10\x00\x12\x18\n" +
 	"\x14OUTCOME_NOT_APPENDED\x10\x01\x12\x13\n" +

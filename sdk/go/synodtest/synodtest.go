@@ -1,4 +1,4 @@
-// Package synodtest runs a whole cluster for tests, and hurts it. It needs the program `synod`: the environment variable
+// Package synodtest runs a whole cluster for tests, and injects faults. It needs the program `synod`: the environment variable
 // SYNOD names it, or it is on the PATH.
 //
 //	cluster := synodtest.Start(t, 3)
@@ -26,8 +26,8 @@ import (
 	"synod.dev/sdk/go/synod"
 )
 
-// patience bounds the waits for the cluster.
-const patience = time.Minute
+// timeout bounds the waits for the cluster.
+const timeout = time.Minute
 
 // Cluster is a running cluster: a process for each member, each with a socket.
 type Cluster struct {
@@ -118,7 +118,7 @@ func (c *Cluster) Close() error {
 		if err := c.process.Signal(os.Interrupt); err == nil {
 			select {
 			case <-c.ended:
-			case <-time.After(patience):
+			case <-time.After(timeout):
 				_ = c.process.Kill()
 				<-c.ended
 			}
@@ -148,7 +148,7 @@ func (c *Cluster) Restart(member int) { c.fault("start", member) }
 // Pause stops a member: it does nothing until Resume.
 func (c *Cluster) Pause(member int) { c.fault("pause", member) }
 
-// Resume lets a paused member go on.
+// Resume lets a paused member continue.
 func (c *Cluster) Resume(member int) { c.fault("resume", member) }
 
 // Cut cuts a member's links to all others.
@@ -162,9 +162,15 @@ func (c *Cluster) Slow(member int, delay time.Duration) {
 	c.fault("slow", member, "--by", strconv.FormatInt(delay.Milliseconds(), 10))
 }
 
+// Backup saves the log for Restore. All members restart.
+func (c *Cluster) Backup() { c.dev("backup") }
+
+// Restore replaces the log with the last backup, under a new log id. All members restart.
+func (c *Cluster) Restore() { c.dev("restore") }
+
 // Leader waits until a member leads, and returns its number.
 func (c *Cluster) Leader() int {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	for ctx.Err() == nil {
 		leader, epoch := -1, uint64(0)
@@ -195,16 +201,16 @@ func (c *Cluster) status(ctx context.Context, member int) (synod.Status, error) 
 
 // running are the members that run and are not cut off.
 func (c *Cluster) running() []int {
-	var shown []struct {
+	var listed []struct {
 		Number int    `json:"number"`
 		State  string `json:"state"`
 		Cut    bool   `json:"is_cut"`
 	}
-	if err := json.Unmarshal(c.dev("show"), &shown); err != nil {
+	if err := json.Unmarshal(c.dev("show"), &listed); err != nil {
 		c.fail(err)
 	}
 	var members []int
-	for _, member := range shown {
+	for _, member := range listed {
 		if member.State == "running" && !member.Cut {
 			members = append(members, member.Number)
 		}
@@ -218,11 +224,11 @@ func (c *Cluster) fault(name string, member int, more ...string) {
 
 func (c *Cluster) dev(arguments ...string) []byte {
 	command := exec.Command(c.program, append([]string{"dev", "--dir", c.dir}, arguments...)...)
-	var said strings.Builder
-	command.Stderr = &said
+	var stderr strings.Builder
+	command.Stderr = &stderr
 	output, err := command.Output()
 	if err != nil {
-		c.fail(fmt.Errorf("synod dev %s: %w: %s", strings.Join(arguments, " "), err, said.String()))
+		c.fail(fmt.Errorf("synod dev %s: %w: %s", strings.Join(arguments, " "), err, stderr.String()))
 	}
 	return output
 }

@@ -4,8 +4,10 @@ package kv
 import (
 	"bytes"
 	"encoding/json"
+	"fmt"
 	"io"
 
+	"synod.dev/sdk/go/machine"
 	"synod.dev/sdk/go/synod"
 )
 
@@ -15,26 +17,30 @@ type Store map[string]string
 // Command is an entry of the log: {"set": ["color", "red"]} or {"delete": "color"}.
 type Command struct {
 	Set    []string `json:"set,omitempty"`
-	Delete string   `json:"delete,omitempty"`
+	Delete *string  `json:"delete,omitempty"`
 }
 
-// Apply carries out a command, and returns the key's previous value, or nil if it had none.
-func (s Store) Apply(entry synod.Entry) (previous *string) {
+// Apply executes a command, and returns the key's previous value, or nil if it had none.
+func (s Store) Apply(entry synod.Entry) (previous *string, err error) {
 	var command Command
-	if json.Unmarshal(entry.Payload, &command) != nil {
-		return nil // Not a command: every replica leaves it out.
-	}
-	key, sets := command.Delete, len(command.Set) == 2
-	if sets {
+	var key string
+	switch err := json.Unmarshal(entry.Payload, &command); {
+	case err != nil:
+		return nil, fmt.Errorf("%w: %w", machine.ErrInvalidEntry, err)
+	case len(command.Set) == 2:
 		key = command.Set[0]
+	case command.Delete != nil:
+		key = *command.Delete
+	default:
+		return nil, fmt.Errorf("%w: neither set nor delete", machine.ErrInvalidEntry)
 	}
 	if value, ok := s[key]; ok {
 		previous = &value
 	}
-	if delete(s, key); sets {
+	if delete(s, key); len(command.Set) == 2 {
 		s[key] = command.Set[1]
 	}
-	return previous
+	return previous, nil
 }
 
 // Snapshot captures all values.

@@ -11,7 +11,7 @@ import (
 	"synod.dev/sdk/go/synodtest"
 )
 
-// Commands go on across a killed leader, each is applied once, and all replicas have the same state.
+// Commands continue across a killed leader, each is applied once, and all replicas have the same state.
 func TestKilledLeader(t *testing.T) {
 	cluster := synodtest.Start(t, 3)
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
@@ -21,8 +21,12 @@ func TestKilledLeader(t *testing.T) {
 	replicas := make([]*machine.Replica[*string], 3)
 	for member := range stores {
 		stores[member] = kv.Store{}
-		replicas[member] = machine.Start(cluster.Client(member), stores[member])
-		defer replicas[member].Close()
+		replica, err := machine.Start(ctx, cluster.Client(member), stores[member])
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer replica.Close()
+		replicas[member] = replica
 	}
 
 	leader := cluster.Leader()

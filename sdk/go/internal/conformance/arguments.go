@@ -5,36 +5,42 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"synod.dev/sdk/go/examples/kv"
 	"synod.dev/sdk/go/synod"
 )
 
 // arguments are those of all calls.
 type arguments struct {
-	Entries         []payload    `json:"entries"`
-	Key             *string      `json:"key"`
-	MintedAt        *uint64      `json:"minted_at"`
-	ExpectedIndex   *uint64      `json:"expected_index"`
-	Fence           *uint64      `json:"fence"`
-	TimeoutMs       *int64       `json:"timeout_ms"`
-	From            uint64       `json:"from"`
-	Limit           *uint64      `json:"limit"`
-	Reverse         bool         `json:"reverse"`
-	Consistency     *consistency `json:"consistency"`
-	Start           *start       `json:"start"`
-	End             *end         `json:"end"`
-	Take            int          `json:"take"`
-	Count           int          `json:"count"`
-	Stream          uint64       `json:"stream"`
-	Name            string       `json:"name"`
-	Index           *uint64      `json:"index"`
-	ExpiryMs        *int64       `json:"expiry_ms"`
-	State           *payload     `json:"state"`
-	Size            int          `json:"size"`
-	CheckpointEvery *uint64      `json:"checkpoint_every"`
-	Local           bool         `json:"local"`
-	Command         kv.Command   `json:"command"`
+	Entries              []payload       `json:"entries"`
+	Key                  *string         `json:"key"`
+	MintedAt             *uint64         `json:"minted_at"`
+	ExpectedIndex        *uint64         `json:"expected_index"`
+	Fence                *uint64         `json:"fence"`
+	TimeoutMs            *int64          `json:"timeout_ms"`
+	CancelAfterMs        *int64          `json:"cancel_after_ms"`
+	Client               string          `json:"client"`
+	LogID                *string         `json:"log_id"`
+	Socket               *string         `json:"socket"`
+	CheckpointIntervalMs *int64          `json:"checkpoint_interval_ms"`
+	From                 *uint64         `json:"from"`
+	Limit                *uint64         `json:"limit"`
+	Reverse              bool            `json:"reverse"`
+	Consistency          *consistency    `json:"consistency"`
+	Start                *start          `json:"start"`
+	End                  *end            `json:"end"`
+	Take                 *int            `json:"take"`
+	Count                int             `json:"count"`
+	Stream               *uint64         `json:"stream"`
+	Name                 string          `json:"name"`
+	Index                *uint64         `json:"index"`
+	ExpiryMs             *int64          `json:"expiry_ms"`
+	State                *payload        `json:"state"`
+	Size                 int             `json:"size"`
+	CheckpointEvery      *uint64         `json:"checkpoint_every"`
+	Local                bool            `json:"local"`
+	Command              json.RawMessage `json:"command"`
 }
+
+func milliseconds(count int64) time.Duration { return time.Duration(count) * time.Millisecond }
 
 func (a arguments) index() uint64 {
 	if a.Index == nil {
@@ -93,16 +99,16 @@ func text(into object, content []byte) {
 	}
 }
 
-func shown(entry synod.Entry) object {
-	shown := object{"index": entry.Index}
-	text(shown, entry.Payload)
+func entryJSON(entry synod.Entry) object {
+	fields := object{"index": entry.Index}
+	text(fields, entry.Payload)
 	if len(entry.Headers) > 0 {
-		shown["headers"] = entry.Headers
+		fields["headers"] = entry.Headers
 	}
 	if !entry.Time.IsZero() {
-		shown["time"] = entry.Time.UTC().Format(time.RFC3339Nano)
+		fields["time"] = entry.Time.UTC().Format(time.RFC3339Nano)
 	}
-	return shown
+	return fields
 }
 
 type consistency struct{ synod.Consistency }
@@ -128,7 +134,7 @@ func (c *consistency) UnmarshalJSON(data []byte) error {
 	if err := json.Unmarshal(data, &bound); err != nil || bound.Ms == nil {
 		return usage("no consistency: %s", data)
 	}
-	c.Consistency = synod.StaleBounded(time.Duration(*bound.Ms) * time.Millisecond)
+	c.Consistency = synod.StaleBounded(milliseconds(*bound.Ms))
 	return nil
 }
 
@@ -181,13 +187,13 @@ func (e *end) UnmarshalJSON(data []byte) error {
 	return nil
 }
 
-func (a arguments) subscription() (synod.Start, []synod.SubscribeOption, error) {
+func (a arguments) subscription() (synod.Start, []synod.SubscribeOption) {
 	from := synod.FromFirst()
 	if a.Start != nil {
 		from = a.Start.Start
 	}
 	if a.End == nil {
-		return from, nil, nil
+		return from, nil
 	}
-	return from, []synod.SubscribeOption{a.End.SubscribeOption}, nil
+	return from, []synod.SubscribeOption{a.End.SubscribeOption}
 }

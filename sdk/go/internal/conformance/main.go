@@ -1,9 +1,10 @@
 // Command conformance is the adapter between the conformance suite and this SDK: sdk/conformance/README.md has its
-// protocol. It reads calls from standard input, one JSON object a line, and prints their answers.
+// protocol. It reads calls from standard input, one JSON object a line, and prints their responses.
 package main
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -23,20 +24,28 @@ type request struct {
 	Args json.RawMessage `json:"args"`
 }
 
-// object is an answer.
+// object is a response.
 type object map[string]any
 
-// later gives the answer of a call that is made already.
+// later waits for the result of a call that is already made.
 type later func() (any, error)
 
-type adapter struct {
+// call is a call of the suite, with its context and its client.
+type call struct {
+	arguments
+	ctx    context.Context
 	client *synod.Client
-	calls  map[string]func(arguments) (later, error)
+}
+
+type adapter struct {
+	calls map[string]func(call) later
 
 	mu      sync.Mutex
+	clients map[string]*synod.Client
 	events  []synod.ConnectionState
-	streams map[uint64]*stream
-	opened  uint64
+	// onLost is appended by the listener at the next lost connection.
+	onLost  []synod.NewEntry
+	streams map[uint64]*synod.Subscription
 	store   kv.Store
 	replica *machine.Replica[*string]
 }
@@ -49,16 +58,12 @@ func main() {
 }
 
 func run() error {
-	a := &adapter{streams: map[uint64]*stream{}, events: []synod.ConnectionState{}}
-	var err error
-	a.client, err = synod.NewClient(synod.WithConnectionEvents(func(event synod.ConnectionEvent) {
-		a.mu.Lock()
-		defer a.mu.Unlock()
-		a.events = append(a.events, event.State)
-	}))
+	a := &adapter{streams: map[uint64]*synod.Subscription{}, events: []synod.ConnectionState{}}
+	client, err := synod.NewClient(synod.WithConnectionEvents(a.listen))
 	if err != nil {
 		return err
 	}
+	a.clients = map[string]*synod.Client{"": client}
 	a.calls = a.table()
 	output := json.NewEncoder(os.Stdout)
 	output.SetEscapeHTML(false)
@@ -77,70 +82,91 @@ func run() error {
 		result := a.begin(request)
 		calls.Go(func() {
 			ok, err := result()
-			answer := object{"id": request.ID, "ok": ok}
+			response := object{"id": request.ID, "ok": ok}
 			if err != nil {
-				answer = object{"id": request.ID, "error": problem(err)}
+				response = object{"id": request.ID, "error": errorJSON(err)}
 			}
 			printing.Lock()
 			defer printing.Unlock()
-			// Nobody reads answers any more if this fails.
-			_ = output.Encode(answer)
+			// Nobody reads responses any more if this fails.
+			_ = output.Encode(response)
 		})
 	}
 	calls.Wait()
-	return a.client.Close()
+	return client.Close()
 }
 
 // begin makes a call, in the order of the lines.
 func (a *adapter) begin(request request) later {
-	call, known := a.calls[request.Call]
+	handle, known := a.calls[request.Call]
 	if !known {
-		return func() (any, error) { return nil, usage("there is no call %q", request.Call) }
+		return failure(usage("there is no call %q", request.Call))
 	}
-	var args arguments
+	var c call
 	if len(request.Args) > 0 {
-		if err := json.Unmarshal(request.Args, &args); err != nil {
-			return func() (any, error) { return nil, usage("arguments of %s: %v", request.Call, err) }
+		// Go's types cannot express an unknown option, or a value that does not decode.
+		decoder := json.NewDecoder(bytes.NewReader(request.Args))
+		decoder.DisallowUnknownFields()
+		if err := decoder.Decode(&c.arguments); err != nil {
+			return failure(usage("arguments of %s: %v", request.Call, err))
 		}
 	}
-	result, err := call(args)
-	if err != nil {
-		return func() (any, error) { return nil, err }
+	if c.TimeoutMs != nil && *c.TimeoutMs < 0 && request.Call != "client_open" {
+		return failure(usage("a context has a deadline, and cannot have a negative timeout"))
 	}
-	return result
+	a.mu.Lock()
+	c.client = a.clients[c.Client]
+	a.mu.Unlock()
+	ctx, cancel := context.WithCancel(context.Background())
+	if c.CancelAfterMs != nil {
+		time.AfterFunc(milliseconds(*c.CancelAfterMs), cancel)
+	}
+	c.ctx = ctx
+	stop := cancel
+	if c.TimeoutMs != nil {
+		c.ctx, stop = context.WithTimeout(ctx, milliseconds(*c.TimeoutMs))
+	}
+	result := handle(c)
+	return func() (any, error) {
+		defer cancel()
+		defer stop()
+		return result()
+	}
 }
 
-type usageError string
+func failure(err error) later { return func() (any, error) { return nil, err } }
 
-func (u usageError) Error() string { return string(u) }
+func usage(format string, args ...any) error {
+	return fmt.Errorf("%w: %s", synod.ErrInvalidArgument, fmt.Sprintf(format, args...))
+}
 
-func usage(format string, args ...any) error { return usageError(fmt.Sprintf(format, args...)) }
+// kinds are the suite's kinds of errors; the first match counts.
+var kinds = []struct {
+	err  error
+	name string
+}{
+	{synod.ErrInvalidArgument, "usage"},
+	{context.Canceled, "cancelled"},
+	{machine.ErrMachineFailed, "machine_failed"},
+	{machine.ErrInvalidEntry, "invalid_entry"},
+	{machine.ErrResultUnknown, "result_unknown"},
+	{synod.ErrUnexpectedIndex, "unexpected_index"},
+	{synod.ErrNotAppended, "not_appended"},
+	{synod.ErrOutcomeUnknown, "outcome_unknown"},
+}
 
-func problem(err error) object {
-	var failure *synod.Error
-	if !errors.As(err, &failure) {
-		var misuse usageError
-		if errors.As(err, &misuse) {
-			return object{"kind": "usage", "message": err.Error()}
+func errorJSON(err error) object {
+	fields := object{"kind": "request", "message": err.Error()}
+	for _, kind := range kinds {
+		if errors.Is(err, kind.err) {
+			fields["kind"] = kind.name
+			break
 		}
-		return object{"kind": "call", "message": err.Error()}
 	}
-	kind := "call"
-	switch {
-	case errors.Is(err, synod.ErrExpectedIndex):
-		kind = "unexpected_index"
-	case errors.Is(err, synod.ErrNotAppended):
-		kind = "refused"
-	case errors.Is(err, synod.ErrMaybeAppended):
-		kind = "unknown"
+	if at, ok := errors.AsType[*machine.EntryError](err); ok {
+		fields["metadata"] = object{"index": at.Index}
+	} else if failure, ok := errors.AsType[*synod.Error](err); ok && fields["kind"] != "usage" && fields["kind"] != "cancelled" {
+		fields["reason"], fields["metadata"] = failure.Reason, failure.Metadata
 	}
-	return object{"kind": kind, "reason": failure.Reason, "message": failure.Message, "metadata": failure.Metadata}
-}
-
-// span is the context of a call: with a deadline if it has one, and with the client's otherwise.
-func (a arguments) span() (context.Context, context.CancelFunc) {
-	if a.TimeoutMs == nil {
-		return context.WithCancel(context.Background())
-	}
-	return context.WithTimeout(context.Background(), time.Duration(*a.TimeoutMs)*time.Millisecond)
+	return fields
 }

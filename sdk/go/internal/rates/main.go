@@ -58,14 +58,19 @@ func run(span time.Duration) error {
 			return err
 		}},
 		{"linearizable reads of an entry", func(ctx context.Context, done *atomic.Int64) error {
-			for _, err := range client.Read(ctx, next.Add(1)%stored+1, synod.Limit(1)) {
+			for _, err := range client.Read(ctx, synod.FromIndex(next.Add(1)%stored+1), synod.Limit(1)) {
 				done.Add(1)
 				return err
 			}
 			return errors.New("nothing was read")
 		}},
 		{"entries by subscriptions", func(ctx context.Context, done *atomic.Int64) error {
-			for _, err := range client.Subscribe(ctx, synod.FromIndex(1), synod.UntilIndex(stored)) {
+			subscription, err := client.Subscribe(ctx, synod.FromFirst(), synod.UntilIndex(stored))
+			if err != nil {
+				return err
+			}
+			defer subscription.Close()
+			for _, err := range subscription.All(ctx) {
 				if err != nil {
 					return err
 				}

@@ -83,7 +83,7 @@ func main() {
 		log.Fatal(err)
 	}
 	go func() {
-		<-node.Done() // It cannot go on: the next container begins with the newest snapshot.
+		<-node.Done() // It cannot continue: the next container begins with the newest snapshot.
 		log.Fatal(node.Err())
 	}()
 	http.HandleFunc("POST /stock/{item}", func(w http.ResponseWriter, r *http.Request) {
