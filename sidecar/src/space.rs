@@ -277,6 +277,19 @@ fn tell(before: Room, now: Room, free: u64, inner: &Inner) {
     }
 }
 
+/// Number of former members' logs that a volume retains. Two, so that the log from before a recovery survives a renewal
+/// of the member that succeeds it.
+const FORMER_LOGS: usize = 2;
+
+/// Removes all logs of former members from a data directory except the newest [`FORMER_LOGS`]. Blocks.
+pub(crate) fn prune_former_logs(dir: &Path) -> io::Result<()> {
+    for log in synod_storage::former_logs(dir)?.iter().rev().skip(FORMER_LOGS) {
+        std::fs::remove_dir_all(log)?;
+        tracing::info!(log = %log.display(), "removed the log of a former member");
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -329,6 +342,15 @@ mod tests {
         full.look();
         assert!(full.give_up_former_log().unwrap() && !full.give_up_former_log().unwrap());
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 3);
+    }
+
+    #[test]
+    fn only_the_newest_former_logs_are_retained() {
+        let dir = tempfile::tempdir().unwrap();
+        let names = ["log.00000000000000a1", "log.00000000000000a2", "log.00000000000000a3", "log"];
+        names.iter().for_each(|name| std::fs::create_dir(dir.path().join(name)).unwrap());
+        prune_former_logs(dir.path()).unwrap();
+        assert_eq!(names.map(|name| dir.path().join(name).exists()), [false, true, true, true]);
     }
 
     #[test]

@@ -6,6 +6,7 @@ use crate::driver::{Driver, Fatal};
 use crate::recovery::Succession;
 use crate::server::admin::Renewal;
 use crate::shared::Shared;
+use crate::space::prune_former_logs;
 use crate::storage;
 use crate::telemetry::Metrics;
 use std::net::SocketAddr;
@@ -106,6 +107,10 @@ impl Supervisor {
     /// Starts a core on another log in the same directory.
     async fn begin_again(&self) -> Result<(Driver, MemberId), StartError> {
         let config = Config { cluster: None, ..self.config.clone() };
+        let dir = config.data_dir.clone();
+        if let Err(error) = blocking(move || prune_former_logs(&dir)).await {
+            tracing::warn!(%error, "the logs of former members cannot be removed");
+        }
         let disk = open_disk(&config).await?;
         let identity = identity(&self.config, &disk, self.peer_address);
         let member = identity.member;
