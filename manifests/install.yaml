@@ -71,6 +71,23 @@ spec:
           spec:
             description: 'A replicated log: its members, and the application that runs next to them.'
             properties:
+              commonMetadata:
+                description: |-
+                  Labels and annotations for every object of the cluster, including its PVCs and pods. A change restarts the pods one
+                  at a time.
+                nullable: true
+                properties:
+                  annotations:
+                    additionalProperties:
+                      type: string
+                    description: Annotations. The keys `synod.dev/*` are reserved.
+                    type: object
+                  labels:
+                    additionalProperties:
+                      type: string
+                    description: Labels. The keys `synod.dev/*` and `app.kubernetes.io/managed-by` are reserved.
+                    type: object
+                type: object
               disruption:
                 default:
                   budget: Quorum
@@ -378,6 +395,21 @@ spec:
                           rule: isQuantity(self)
                     required:
                     - max
+                    type: object
+                  metadata:
+                    description: Labels and annotations for the PVCs only. They override `commonMetadata`, and a change needs no restart.
+                    nullable: true
+                    properties:
+                      annotations:
+                        additionalProperties:
+                          type: string
+                        description: Annotations. The keys `synod.dev/*` are reserved.
+                        type: object
+                      labels:
+                        additionalProperties:
+                          type: string
+                        description: Labels. The keys `synod.dev/*` and `app.kubernetes.io/managed-by` are reserved.
+                        type: object
                     type: object
                   replaceLost:
                     description: When a member whose volume can no longer be used is replaced.
@@ -711,6 +743,26 @@ spec:
                 description: The pod of the leader.
                 nullable: true
                 type: string
+              leftoverPVCs:
+                description: PVCs with this cluster's names that no member uses. They may contain a copy of the log.
+                items:
+                  description: A PVC that no member uses.
+                  properties:
+                    name:
+                      description: Its name.
+                      type: string
+                    reason:
+                      description: Why it still exists.
+                      enum:
+                      - Retained
+                      - Unidentified
+                      - Pending
+                      type: string
+                  required:
+                  - name
+                  - reason
+                  type: object
+                type: array
               members:
                 description: The members, ordered by ordinal.
                 items:

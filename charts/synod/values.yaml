@@ -17,7 +17,8 @@ replicas: 1
 watchNamespaces: []
 
 # Whether the operator may read nodes and volumes of the whole cluster. Without
-# it the loss of a node is declared by hand (annotation synod.dev/replace).
+# it the loss of a node is declared by hand (annotation synod.dev/replace),
+# and a rolling restart does not check whether a node is cordoned.
 readNodes: true
 
 crd:

@@ -16,6 +16,7 @@ use crate::lock::lock;
 use crate::members::{Dialled, Members};
 use crate::metrics::Metrics;
 use crate::observed::NodeFacts;
+use crate::poll::LeaderPoll;
 use crate::status::Refusal;
 use crate::tls::Pair;
 use crate::turns::Turns;
@@ -96,6 +97,7 @@ pub struct Context {
     pub turns: Turns,
     nodes: Mutex<Option<(Timestamp, Option<Nodes>)>>,
     remembered: Mutex<BTreeMap<(String, String), Arc<Remembered>>>,
+    polls: Mutex<BTreeMap<(String, String), LeaderPoll>>,
     memory: Mutex<BTreeMap<String, Memory>>,
 }
 
@@ -124,6 +126,8 @@ struct Memory {
     cut_off: BTreeMap<String, Timestamp>,
     /// Time since which every reconcile has found a quorum without a leader.
     leaderless_since: Option<Timestamp>,
+    /// The last time at which no pod was missing.
+    complete_at: Option<Timestamp>,
 }
 
 /// The existing nodes.
@@ -179,6 +183,7 @@ impl Context {
             leases: Leases::default(),
             nodes: Mutex::default(),
             remembered: Mutex::default(),
+            polls: Mutex::default(),
             memory: Mutex::default(),
         }
     }
@@ -198,6 +203,17 @@ impl Context {
         self.turns.forget(uid);
         self.metrics.forget(namespace, name);
         self.read_again(namespace, name);
+        self.take_poll(namespace, name);
+    }
+
+    /// Stores what the next poll of a cluster's leader compares with.
+    pub(crate) fn set_poll(&self, namespace: &str, name: &str, poll: LeaderPoll) {
+        lock(&self.polls).insert((namespace.to_owned(), name.to_owned()), poll);
+    }
+
+    /// Removes and returns it.
+    pub(crate) fn take_poll(&self, namespace: &str, name: &str) -> Option<LeaderPoll> {
+        lock(&self.polls).remove(&(namespace.to_owned(), name.to_owned()))
     }
 
     /// How many changes of a cluster the watches have reported; `None` if they do not run.
@@ -279,6 +295,15 @@ impl Context {
         self.memory(uid, |m| {
             m.leaderless_since = is_leaderless.then(|| m.leaderless_since.unwrap_or(now));
             m.leaderless_since.map_or(0, |since| now.duration_since(since).as_secs())
+        })
+    }
+
+    /// Records whether the StatefulSet has all its pods. Returns the last time at which it had.
+    pub fn last_complete(&self, uid: &str, is_complete: bool) -> Option<Timestamp> {
+        let now = self.now();
+        self.memory(uid, |m| {
+            m.complete_at = is_complete.then_some(now).or(m.complete_at);
+            m.complete_at
         })
     }
 

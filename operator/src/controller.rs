@@ -32,6 +32,7 @@ use crate::names::LABEL_CLUSTER;
 use crate::observed::Observed;
 use crate::pauses::{LONGEST, after_failure, is_told_by_watches, jittered, pause, unless_told};
 use crate::plan::{self, GateKind, Plan, Step};
+use crate::poll;
 use crate::recovery;
 use crate::report::{announce, announce_changes, is_due, leave_to, tell_unseen, unreadable, write_status};
 use crate::status::{self, Refusal};
@@ -177,11 +178,11 @@ async fn reconcile(
 ) -> Result<Action, Infallible> {
     let (ns, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
     let span = info_span!("reconcile", object = format!("paxoscluster/{ns}/{name}"));
-    let started = Instant::now();
-    ctx.metrics.reconcile();
     let work = guarded(look(&ctx, &ns, &name)).instrument(span);
-    let result = tokio::time::timeout(PATIENCE, work).await.unwrap_or(Err(Error::TooLong));
-    ctx.metrics.took(started.elapsed().as_secs_f64());
+    let result = tokio::time::timeout(PATIENCE, work).await.unwrap_or_else(|_| {
+        ctx.metrics.took(PATIENCE.as_secs_f64());
+        Err(Error::TooLong)
+    });
     let pause = next_look(&ctx, &ns, &name, &cluster.uid().unwrap_or_default(), &result);
     Ok(Action::requeue(jittered(pause)))
 }
@@ -227,11 +228,23 @@ pub fn next_look(
 }
 
 /// Reconciles a cluster once, from fresh reads to the status, and takes at most one step. Returns the time
-/// until the next reconcile, unless a change triggers it earlier; `None` if the cluster is gone.
+/// until the next reconcile, unless a change triggers it earlier; `None` if the cluster is gone. Between two
+/// reconciles it only polls the leader.
 ///
 /// # Errors
 /// If the API server does not answer, or a member refuses.
 pub async fn look(ctx: &Context, ns: &str, name: &str) -> Result<Option<Duration>, Error> {
+    if let Some(pause) = poll::run(ctx, ns, name).await? {
+        return Ok(Some(pause));
+    }
+    let started = Instant::now();
+    ctx.metrics.reconcile();
+    let result = run_pipeline(ctx, ns, name).await;
+    ctx.metrics.took(started.elapsed().as_secs_f64());
+    result
+}
+
+async fn run_pipeline(ctx: &Context, ns: &str, name: &str) -> Result<Option<Duration>, Error> {
     let api: Api<PaxosCluster> = Api::namespaced(ctx.client.clone(), ns);
     let told = ctx.told(ns, name);
     let known = ctx.remembered(ns, name);
@@ -287,10 +300,11 @@ pub async fn look(ctx: &Context, ns: &str, name: &str) -> Result<Option<Duration
         ctx.turns.end(&desired.name.uid);
     }
     ctx.succeeded(&desired.name.uid);
-    Ok(Some(match plan.gate.as_ref().filter(|gate| is_told_by_watches(gate.kind, &read.observed)) {
+    let pause = match plan.gate.as_ref().filter(|gate| is_told_by_watches(gate.kind, &read.observed)) {
         Some(gate) => unless_told(ctx, &desired, gate.kind, &read.observed),
         None => pause(ctx, &desired, &plan, &outcome, at_rest),
-    }))
+    };
+    Ok(Some(poll::start(ctx, desired, &read, told, pause)))
 }
 
 /// Adds the observations that depend on how long a state has lasted.
@@ -337,7 +351,7 @@ async fn gather(
     };
     let raw = match known {
         Some(known) => known.raw.clone(),
-        None => match read(ctx, &desired).await {
+        None => match read(ctx, &desired, fresh.metadata.deletion_timestamp.is_some()).await {
             Ok(raw) => raw,
             Err(error @ Error::RestoredCopy { .. }) => {
                 let refusal = Refusal { reason: Reason::RestoredCopy, message: error.to_string() };
@@ -346,13 +360,12 @@ async fn gather(
             Err(error) => return Err(tell_unseen(ctx, api, &fresh, error).await),
         },
     };
-    Ok(ControlFlow::Continue((fresh, desired, raw)))
+    Ok(ControlFlow::Continue((fresh, raw.resolve(desired), raw)))
 }
 
-/// Whether a cluster's turn to be rolled ends: it is stable, or the user does not want it to change.
+/// Whether a cluster's turn to be rolled ends: it is stable, or it waits for its user.
 fn has_had_its_turn(desired: &Desired, observed: &Observed, plan: &Plan, nothing_done: bool) -> bool {
-    let still =
-        matches!(&plan.gate, Some(gate) if gate.forbids_writes() || gate.kind == GateKind::Hibernated);
+    let still = matches!(&plan.gate, Some(gate) if gate.forbids_writes() || matches!(gate.kind, GateKind::Hibernated | GateKind::RestartBlocked));
     // Not `Ready`: a refused size or Service, or a full disk, may last, and says nothing of the pods.
     let stable = || plan::View::new(desired, observed).is_rolled_out();
     still || (plan.step.is_none() && nothing_done && stable())

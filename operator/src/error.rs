@@ -1,6 +1,5 @@
 //! Errors of a reconcile. The controller logs each of them once, with its causes.
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use thiserror::Error;
 
 use crate::crd::Reason;
@@ -43,14 +42,27 @@ pub enum Error {
     },
     /// The name of an object that we need is taken by someone else's object.
     #[error(
-        "{kind:?} {name} exists and does not belong to this PaxosCluster: use another name for the cluster, or, \
-         if nobody needs it, delete it"
+        "{kind:?} {name} exists and does not belong to this PaxosCluster: delete it, or recreate it under another \
+         name"
     )]
     NameConflict {
         /// Kind of the object.
         kind: crate::build::Kind,
         /// Its name.
         name: String,
+    },
+    /// An ownerless object of an earlier version records no namespace, so it may be a restored copy.
+    #[error(
+        "{kind:?} {name} has no owner and records no namespace: if it was created in this namespace, run `kubectl annotate \
+         {kind:?} {name} {ANNOTATION_NAMESPACE}={namespace}` to have it adopted; if it was restored from another one, delete it"
+    )]
+    UnknownOrigin {
+        /// Kind of the object.
+        kind: crate::build::Kind,
+        /// Its name.
+        name: String,
+        /// The namespace in which it is.
+        namespace: String,
     },
     /// An object was restored from a backup of another namespace.
     #[error(
@@ -76,8 +88,8 @@ pub enum Error {
         /// Its name.
         name: String,
     },
-    /// An object was created since it was looked for.
-    #[error("{object} was made meanwhile")]
+    /// An object was created or deleted since it was read.
+    #[error("{object} has changed since it was read")]
     Moved {
         /// The object.
         object: String,
@@ -110,7 +122,9 @@ impl Error {
     pub fn refusal(&self) -> Option<Refusal> {
         let (reason, message) = match self {
             Error::Template(_) => (Reason::InvalidTemplate, self.to_string()),
-            Error::NameConflict { .. } => (Reason::NameConflict, self.to_string()),
+            Error::NameConflict { .. } | Error::UnknownOrigin { .. } => {
+                (Reason::NameConflict, self.to_string())
+            }
             Error::RestoredCopy { .. } => (Reason::RestoredCopy, self.to_string()),
             Error::Secret { .. } | Error::Tls(_) => (Reason::InvalidSpec, self.to_string()),
             // Excludes temporary errors: a conflict, a missing object, an overloaded server.
@@ -139,7 +153,7 @@ impl Error {
             Error::Member { .. } => "member",
             Error::Tls(_) => "tls",
             Error::Secret { .. } => "secret",
-            Error::NameConflict { .. } => "name_conflict",
+            Error::NameConflict { .. } | Error::UnknownOrigin { .. } => "name_conflict",
             Error::RestoredCopy { .. } => "restored_copy",
             Error::Leftover { .. } => "leftover",
             Error::Moved { .. } => "conflict",
@@ -155,39 +169,6 @@ pub(crate) fn code(error: &kube::Error) -> Option<u16> {
     match error {
         kube::Error::Api(status) => Some(status.code),
         _ => None,
-    }
-}
-
-/// Fails if an object was built for another namespace than the cluster's. docs: decisions/0110.
-pub(crate) fn check_origin(meta: &ObjectMeta, name: &ClusterName) -> Result<(), Error> {
-    match meta.annotations.as_ref().and_then(|annotations| annotations.get(ANNOTATION_NAMESPACE)) {
-        Some(origin) if *origin != name.namespace => Err(Error::RestoredCopy {
-            object: meta.name.clone().unwrap_or_default(),
-            origin: origin.clone(),
-            cluster: Box::new(name.clone()),
-        }),
-        _ => Ok(()),
-    }
-}
-
-/// Fails if an object is not ours: permanently if it is a stranger's, and until it is gone if it belongs to a
-/// deleted cluster of the same name.
-pub(crate) fn check_owner(
-    meta: &ObjectMeta,
-    name: &ClusterName,
-    kind: crate::build::Kind,
-) -> Result<(), Error> {
-    let owners = meta.owner_references.as_deref().unwrap_or_default();
-    if owners.iter().any(|o| o.uid == name.uid) {
-        return Ok(());
-    }
-    check_origin(meta, name)?;
-    let object = meta.name.clone().unwrap_or_default();
-    let predecessor = owners.iter().any(|o| o.kind == "PaxosCluster" && o.name == name.name);
-    if predecessor {
-        Err(Error::Leftover { kind, name: object })
-    } else {
-        Err(Error::NameConflict { kind, name: object })
     }
 }
 

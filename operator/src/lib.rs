@@ -44,11 +44,13 @@ pub mod members;
 pub mod metrics;
 pub mod names;
 pub mod observed;
+mod ownership;
 mod pauses;
 pub mod plan;
 #[cfg(feature = "planted")]
 pub mod planted;
 pub mod plugin;
+mod poll;
 pub mod recovery;
 mod report;
 #[cfg(any(test, feature = "planted"))]

@@ -11,6 +11,8 @@ pub const FIELD_MANAGER: &str = "synod-operator";
 pub const MANAGED_BY: &str = "synod-operator";
 /// Label that names the cluster.
 pub const LABEL_CLUSTER: &str = "synod.dev/cluster";
+/// Label that names the tool that manages an object.
+pub const LABEL_MANAGED_BY: &str = "app.kubernetes.io/managed-by";
 /// Label with a pod's role in the configuration: `voter`, `learner` or `none`.
 pub const LABEL_ROLE: &str = "synod.dev/role";
 /// Kubernetes' label with the zone of a node, and of the pods on it.
@@ -41,6 +43,10 @@ pub const ANNOTATION_APPLIED: &str = "synod.dev/applied";
 /// Annotation of every object and pod that the operator builds: the namespace for which it was built. In any other namespace
 /// the object is a restored copy.
 pub const ANNOTATION_NAMESPACE: &str = "synod.dev/namespace";
+/// Annotation of an object with labels or annotations from the spec: their keys, so that they can be removed again.
+pub const ANNOTATION_CUSTOM_KEYS: &str = "synod.dev/custom-keys";
+/// Annotation of the StatefulSet: [`ClusterName::tls_id`], in case both Secrets are lost.
+pub const ANNOTATION_TLS_ID: &str = "synod.dev/tls-id";
 /// Annotation of the disruption budget: the pods that it counts.
 pub const ANNOTATION_COUNTED: &str = "synod.dev/counted";
 /// Annotation of the StatefulSet: the replicas that the operator wrote last.
@@ -53,6 +59,8 @@ pub const ANNOTATION_TEMPLATE: &str = "synod.dev/template";
 pub const ANNOTATION_TURN: &str = "synod.dev/upgrading";
 /// Name of the sidecar's container.
 pub const CONTAINER: &str = "synod";
+/// Name of the pod's volume for the ConfigMap.
+pub const CONFIG_VOLUME: &str = "synod-config";
 /// Name of the volume claim template.
 pub const CLAIM: &str = "data";
 /// Port for the traffic between members.
@@ -71,13 +79,40 @@ pub struct ClusterName {
     pub namespace: String,
     /// Name of the PaxosCluster; also of its StatefulSet.
     pub name: String,
-    /// UID of the PaxosCluster, which is part of the names in its certificates.
+    /// UID of the PaxosCluster.
     pub uid: String,
+    /// The id in its certificates: the UID of the PaxosCluster for which the first ones were issued. It survives an
+    /// adoption, because a running member rejects certificates with another id.
+    pub tls_id: String,
+    /// Whether the ConfigMap and the Secrets have the names of earlier versions, without `synod`. docs: decisions/0121.
+    pub has_legacy_names: bool,
     /// DNS domain of the Kubernetes cluster, such as `cluster.local`.
     pub domain: String,
 }
 
 impl ClusterName {
+    /// The names of a new cluster.
+    pub fn new(namespace: &str, name: &str, uid: &str, domain: &str) -> ClusterName {
+        ClusterName {
+            namespace: namespace.to_owned(),
+            name: name.to_owned(),
+            uid: uid.to_owned(),
+            tls_id: uid.to_owned(),
+            has_legacy_names: false,
+            domain: domain.to_owned(),
+        }
+    }
+
+    /// The same cluster with the names of earlier versions.
+    pub fn legacy(&self) -> ClusterName {
+        ClusterName { has_legacy_names: true, ..self.clone() }
+    }
+
+    fn suffixed(&self, suffix: &str) -> String {
+        let infix = if self.has_legacy_names { "" } else { "-synod" };
+        format!("{}{infix}-{suffix}", self.name)
+    }
+
     /// Name of the pod at an ordinal.
     pub fn pod(&self, ordinal: u32) -> String {
         format!("{}-{ordinal}", self.name)
@@ -111,17 +146,17 @@ impl ClusterName {
 
     /// The ConfigMap with the peers' addresses.
     pub fn config_map(&self) -> String {
-        format!("{}-config", self.name)
+        self.suffixed("config")
     }
 
     /// The Secret that the pods mount.
     pub fn tls_secret(&self) -> String {
-        format!("{}-tls", self.name)
+        self.suffixed("tls")
     }
 
     /// The Secret that holds the authority's key; no pod mounts it.
     pub fn ca_secret(&self) -> String {
-        format!("{}-ca", self.name)
+        self.suffixed("ca")
     }
 
     /// DNS name of the pod at an ordinal.
@@ -137,12 +172,17 @@ impl ClusterName {
 
     /// The URI in the certificate of a member's pod. docs: security.md, "Who is trusted".
     pub fn member_uri(&self, ordinal: u32) -> String {
-        format!("spiffe://synod.dev/ns/{}/cluster/{}/member/{}", self.namespace, self.uid, self.pod(ordinal))
+        format!(
+            "spiffe://synod.dev/ns/{}/cluster/{}/member/{}",
+            self.namespace,
+            self.tls_id,
+            self.pod(ordinal)
+        )
     }
 
     /// The URI in the operator's own client certificate for this cluster.
     pub fn operator_uri(&self) -> String {
-        format!("spiffe://synod.dev/ns/{}/cluster/{}/operator", self.namespace, self.uid)
+        format!("spiffe://synod.dev/ns/{}/cluster/{}/operator", self.namespace, self.tls_id)
     }
 
     /// Label selector of the pods, in the form that `/scale` publishes.
@@ -162,12 +202,7 @@ mod tests {
     use super::*;
 
     fn name() -> ClusterName {
-        ClusterName {
-            namespace: "ns".into(),
-            name: "demo".into(),
-            uid: "u".into(),
-            domain: "cluster.local".into(),
-        }
+        ClusterName::new("ns", "demo", "u", "cluster.local")
     }
 
     #[test]

@@ -5,7 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 
+use k8s_openapi::api::core::v1::{Taint, Toleration};
 use k8s_openapi::jiff::Timestamp;
+use serde_json::Value;
 use synod_types::ParseError;
 pub use synod_types::{Ballot, MemberState};
 use uuid::Uuid;
@@ -55,6 +57,8 @@ pub struct Observed {
     pub without_space: BTreeSet<u32>,
     /// `minAvailable` of our disruption budget, if there is one.
     pub budget: Option<i32>,
+    /// Whether the budget lacks its owner, or has other metadata than the spec requests.
+    pub budget_outdated: bool,
     /// Whether the API server refused our budget recently. The refusal is reported, and nothing
     /// waits for the budget.
     pub budget_refused: bool,
@@ -101,12 +105,49 @@ impl Write {
 }
 
 /// A node.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct NodeFacts {
     /// Its labels. Volumes are bound by these, never by the node's name.
     pub labels: BTreeMap<String, String>,
     /// Whether a person declared the node shut down (taint `node.kubernetes.io/out-of-service`).
     pub out_of_service: bool,
+    /// Whether its Ready condition is false or unknown.
+    pub not_ready: bool,
+    /// The taints that keep new pods away, including that of a cordon.
+    pub taints: Vec<Taint>,
+}
+
+/// Why a node accepts no new pod of this cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Obstacle {
+    /// The node.
+    pub node: String,
+    /// The reason.
+    pub kind: ObstacleKind,
+}
+
+/// Reasons why a node accepts no new pod.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ObstacleKind {
+    /// It is not ready.
+    NotReady,
+    /// It is cordoned.
+    Cordoned,
+    /// It has a taint with this key, which the pod does not tolerate.
+    Tainted(String),
+    /// Unknown: reading the node failed.
+    Unreadable,
+}
+
+/// The volume claim template of a StatefulSet, which is immutable.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ClaimTemplate {
+    /// The storage request.
+    pub size: String,
+    /// The storage class.
+    pub storage_class: Option<String>,
+    /// Its name, labels and annotations.
+    pub metadata: Value,
 }
 
 /// The StatefulSet.
@@ -138,8 +179,8 @@ pub struct SetFacts {
     pub deleting: bool,
     /// Whether it has fields that the operator never sets, and that contradict those that it sets.
     pub contradicts: bool,
-    /// The storage request in its claim template, which never changes.
-    pub claim_size: Option<String>,
+    /// Its volume claim template.
+    pub claim_template: Option<ClaimTemplate>,
 }
 
 /// A pod.
@@ -178,6 +219,14 @@ pub struct PodFacts {
     pub idle: bool,
     /// Why it cannot run; `None` if it can.
     pub trouble: Option<Trouble>,
+    /// The newest warning Event, as `REASON: message`, while it is scheduled and has no address.
+    pub warning: Option<String>,
+    /// Whether Kubernetes has marked it not ready because its kubelet stopped reporting.
+    pub node_is_silent: bool,
+    /// Its tolerations, including those that admission has added.
+    pub tolerations: Vec<Toleration>,
+    /// Why no node that can use its volume would accept it. Checked only if it is unschedulable or due for a restart.
+    pub obstacle: Option<Obstacle>,
 }
 
 /// Why a pod cannot run.
@@ -236,6 +285,10 @@ pub struct ClaimFacts {
     /// Whether its volume is bound to a node that does not exist. This is checked only if a
     /// member does not answer.
     pub stranded: bool,
+    /// Whether it lacks the cluster's label, and was found by its name.
+    pub unlabelled: bool,
+    /// The merge patch that brings its labels and annotations up to date.
+    pub metadata_patch: Option<Value>,
 }
 
 /// A leadership that a person ends. No other one has its ballot, so a request is carried out at most once.

@@ -37,7 +37,7 @@ pub(crate) fn pause(
         (Outcome::Refused(_), _, _) => {
             doubled(Duration::from_secs(2), ctx.waits(uid, "eviction").saturating_sub(1) / 4, LONGEST)
         }
-        (Outcome::Again | Outcome::Deferred, _, _) => Duration::from_millis(100),
+        (Outcome::Again | Outcome::Adopted | Outcome::Deferred, _, _) => Duration::from_millis(100),
         // A step that has no effect must not be repeated twenty times a second.
         (Outcome::Done, _, Some(step)) => {
             let again = ctx.repeats(uid, &apply::describe(desired, step)).saturating_sub(1);
@@ -106,6 +106,7 @@ fn patience(gate: GateKind) -> (Duration, Duration) {
         | GateKind::QuorumAtRisk
         | GateKind::QuorumLost
         | GateKind::Refused
+        | GateKind::RestartBlocked
         | GateKind::Unreachable => (Duration::from_secs(1), LOOK),
     }
 }

@@ -94,6 +94,15 @@ bugs! {
     RefusedStepRepeated = "refused-step-stops-the-rest",
     MiscountIgnored = "budget-ignores-a-refused-label",
     HungDisksIgnored = "available-while-most-disks-hang",
+    OrphansNotAdopted = "orphans-not-adopted",
+    SpareLearnerIgnored = "learner-not-promoted-during-a-replacement",
+    NodeCauseHidden = "node-that-is-down-not-named",
+    MountCauseHidden = "mount-error-not-named",
+    UnlabelledPvcsIgnored = "unlabelled-pvcs-ignored",
+    LeftoversUnreported = "leftover-pvcs-not-reported",
+    LeaderNotPolled = "leader-not-polled",
+    BudgetOpenWithoutQuorum = "budget-open-without-a-quorum",
+    CordonIgnored = "pod-evicted-from-a-cordoned-node",
 }
 
 thread_local! {

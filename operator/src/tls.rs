@@ -24,6 +24,9 @@ const OPERATOR_LIFE: Duration = Duration::hours(24);
 /// Largest expected difference between clocks: certificates are valid from this long before they are issued.
 const SKEW: Duration = Duration::hours(1);
 
+/// What precedes [`ClusterName::tls_id`] in the common name of a CA.
+const CA_NAME_PREFIX: &str = "synod ";
+
 /// A certificate could not be created or read.
 #[derive(Debug, Error)]
 pub enum TlsError {
@@ -100,7 +103,14 @@ impl Authority {
         if parsed.public_key().subject_public_key.data.as_ref() != key.public_key_raw() {
             return Err(failed("ca.key does not belong to ca.crt".into()));
         }
-        Ok(Authority { name: name.clone(), pair, issuer: Issuer::new(authority_params(name), key) })
+        let tls_id = tls_id(&pair.certificate).unwrap_or_else(|| name.tls_id.clone());
+        let name = ClusterName { tls_id, ..name.clone() };
+        Ok(Authority { issuer: Issuer::new(authority_params(&name), key), name, pair })
+    }
+
+    /// The cluster for which it issues certificates, with the id that is in its own certificate.
+    pub fn cluster(&self) -> &ClusterName {
+        &self.name
     }
 
     /// Its certificate and key.
@@ -179,10 +189,18 @@ fn distinguished_name(common_name: &str) -> DistinguishedName {
 /// key signs under the name that is in its certificate.
 fn authority_params(name: &ClusterName) -> CertificateParams {
     let mut params = CertificateParams::default();
-    params.distinguished_name = distinguished_name(&format!("synod {}", name.uid));
+    params.distinguished_name = distinguished_name(&format!("{CA_NAME_PREFIX}{}", name.tls_id));
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
     params
+}
+
+/// The [`ClusterName::tls_id`] in the first CA certificate of a bundle; `None` if the operator did not issue it.
+pub fn tls_id(bundle: &str) -> Option<String> {
+    let (_, pem) = x509_parser::pem::parse_x509_pem(bundle.as_bytes()).ok()?;
+    let parsed = pem.parse_x509().ok()?;
+    let common_name = parsed.subject().iter_common_name().next()?.as_str().ok()?;
+    common_name.strip_prefix(CA_NAME_PREFIX).map(str::to_owned)
 }
 
 /// When a certificate is valid; `None` if it cannot be parsed.
@@ -234,12 +252,7 @@ mod tests {
     use super::*;
 
     fn name() -> ClusterName {
-        ClusterName {
-            namespace: "ns".into(),
-            name: "demo".into(),
-            uid: "0b9c".into(),
-            domain: "cluster.local".into(),
-        }
+        ClusterName::new("ns", "demo", "0b9c", "cluster.local")
     }
 
     fn at(days: i64) -> OffsetDateTime {
@@ -277,7 +290,7 @@ mod tests {
         let pair = authority.member(2, at(0)).unwrap();
         assert!(!is_stale(&pair.certificate, &name(), 2, at(0)));
         assert!(is_stale(&pair.certificate, &name(), 1, at(0)));
-        assert!(is_stale(&pair.certificate, &ClusterName { uid: "other".into(), ..name() }, 2, at(0)));
+        assert!(is_stale(&pair.certificate, &ClusterName { tls_id: "other".into(), ..name() }, 2, at(0)));
         assert!(!is_stale(&pair.certificate, &ClusterName { domain: "other".into(), ..name() }, 2, at(0)));
     }
 

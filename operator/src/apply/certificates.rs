@@ -22,10 +22,15 @@ use crate::observed::{Observed, Trust};
 use crate::tls::{Authority, bundle, is_due, is_stale};
 use crate::validate::Desired;
 
+use super::adoption::acquire;
 use super::objects::applying;
+use super::steps::merging;
 
 /// Seconds between two reads of the Secrets, which are read by name only and never watched.
 const LOOK_SECONDS: i64 = 60;
+/// The component labels of the two Secrets.
+const CA_COMPONENT: &str = "authority";
+const TLS_COMPONENT: &str = "tls";
 
 /// Creates what is missing or due, and takes the next step of a change of the authority.
 pub(super) async fn ensure(
@@ -36,12 +41,20 @@ pub(super) async fn ensure(
 ) -> Result<(), Error> {
     let count = prepared_ordinals(desired, size);
     let rotate = read.observed.rotate.clone().unwrap_or_default();
-    let (uid, key, hash) = (&desired.name.uid, "Certificates", format!("{count}/{rotate}"));
+    let (uid, key, hash) =
+        (&desired.name.uid, "Certificates", format!("{count}/{rotate}/{:?}", desired.metadata));
     if ctx.applied_within(uid, key, &hash, LOOK_SECONDS) {
         return Ok(());
     }
-    let stored = authority(ctx, desired).await?;
-    let live = secret(ctx, desired, &desired.name.tls_secret()).await?;
+    let mut stored = authority(ctx, desired).await?;
+    let mut live = secret(ctx, desired, &desired.name.tls_secret()).await?;
+    let secrets =
+        [(stored.as_mut().map(|stored| &mut stored.secret), CA_COMPONENT), (live.as_mut(), TLS_COMPONENT)];
+    for (secret, component) in secrets {
+        if let Some(secret) = secret {
+            update_metadata(ctx, desired, secret, component).await?;
+        }
+    }
     let standing = Standing::of(live.as_ref());
     let authority = match stored {
         None => found(ctx, desired, &rotate).await?,
@@ -64,6 +77,34 @@ pub(super) async fn ensure(
         // The members must be asked again, based on the Secrets as they are now.
         ctx.read_again(&desired.name.namespace, &desired.name.name);
     }
+    Ok(())
+}
+
+/// Adopts a Secret if it is an orphan, and updates its labels and annotations. Its data may not be written for months.
+async fn update_metadata(
+    ctx: &Context,
+    desired: &Desired,
+    secret: &mut Secret,
+    component: &str,
+) -> Result<(), Error> {
+    let name = secret.name_any();
+    let is_adopted = acquire(ctx, desired, build::Kind::Secret, &secret.metadata).await?;
+    let patch = build::metadata_patch(&build::metadata(desired, &name, component), &secret.metadata);
+    let api: Api<Secret> = Api::namespaced(ctx.client.clone(), &desired.name.namespace);
+    let updated = match patch {
+        Some(mut patch) => {
+            patch["uid"] = secret.uid().into();
+            api.patch(&name, &merging(), &Patch::Merge(json!({ "metadata": patch }))).await
+        }
+        None if is_adopted => api.get(&name).await,
+        None => return Ok(()),
+    };
+    let updated = updated.map_err(Error::api(format!("updating the metadata of the Secret {name}")))?;
+    // Later writes are conditional on the new version, and must not overwrite data that was not read.
+    if updated.data != secret.data {
+        return Err(Error::Moved { object: format!("Secret {name}") });
+    }
+    *secret = updated;
     Ok(())
 }
 
@@ -170,7 +211,7 @@ async fn renew(
     rotate: &str,
 ) -> Result<Authority, Error> {
     let name = &desired.name;
-    let made = Authority::new(name, offset(ctx.now()))?;
+    let made = Authority::new(stored.authority.cluster(), offset(ctx.now()))?;
     let mut value = authority_secret(desired, &made, Some(&stored.authority), rotate);
     value["metadata"]["resourceVersion"] = stored.secret.resource_version().into();
     let api: Api<Secret> = Api::namespaced(ctx.client.clone(), &name.namespace);
@@ -192,7 +233,7 @@ fn authority_secret(
         data["previous.crt"] = previous.pair().certificate.clone().into();
         data["previous.key"] = previous.pair().key.clone().into();
     }
-    let mut value = secret_value(desired, &desired.name.ca_secret(), "authority", data);
+    let mut value = secret_value(desired, &desired.name.ca_secret(), CA_COMPONENT, data);
     if !rotate.is_empty() {
         value["metadata"]["annotations"][ANNOTATION_ROTATE] = rotate.into();
     }
@@ -220,7 +261,7 @@ async fn pairs(
         let (crt, key) = (format!("{}.crt", name.pod(ordinal)), format!("{}.key", name.pod(ordinal)));
         let stands = |field: &str| live.map(|s| text(s, field)).unwrap_or_default();
         let (old_crt, old_key) = (stands(&crt), stands(&key));
-        let stale = old_key.is_empty() || is_stale(&old_crt, name, ordinal, now);
+        let stale = old_key.is_empty() || is_stale(&old_crt, authority.cluster(), ordinal, now);
         (data[&crt], data[&key]) = if next.reissue || stale {
             changed = true;
             let pair = authority.member(ordinal, now)?;
@@ -233,7 +274,7 @@ async fn pairs(
         return Ok(next.settled);
     }
     let secret = name.tls_secret();
-    let mut value = secret_value(desired, &secret, "tls", data);
+    let mut value = secret_value(desired, &secret, TLS_COMPONENT, data);
     if next.issued {
         value["metadata"]["annotations"][ANNOTATION_ISSUER] = fingerprint(newest).into();
     } else if let Some(issuer) = standing.issuer {
@@ -258,7 +299,7 @@ fn secret_value(desired: &Desired, name: &str, component: &str, data: Value) -> 
         "apiVersion": "v1",
         "kind": "Secret",
         "type": "Opaque",
-        "metadata": build::metadata(&desired.name, name, component),
+        "metadata": build::metadata(desired, name, component),
         "data": bytes,
     })
 }
@@ -269,8 +310,7 @@ mod tests {
     use crate::names::ClusterName;
 
     fn authority() -> String {
-        let name =
-            ClusterName { namespace: "ns".into(), name: "demo".into(), uid: "u".into(), domain: "d".into() };
+        let name = ClusterName::new("ns", "demo", "u", "d");
         let now = time::OffsetDateTime::from_unix_timestamp(1_700_000_000).unwrap();
         Authority::new(&name, now).unwrap().pair().certificate.clone()
     }

@@ -23,11 +23,18 @@ pub(super) async fn patch(desk: &mut Desk<'_>, plan: &Plan) -> Result<bool, Erro
         let (key, hash) = match &patch.change {
             ClaimChange::Own(owned) => (format!("claim/{claim}/owner"), owned.to_string()),
             ClaimChange::Resize(size) => (format!("claim/{claim}/size"), size.clone()),
+            ClaimChange::Metadata(metadata) => (format!("claim/{claim}/metadata"), metadata.to_string()),
         };
         match &patch.change {
             ClaimChange::Own(owned) => {
                 let work = own(ctx, desired, patch.ordinal, &patch.uid, *owned);
                 owners_fit &= desk.attempt(&key, &hash, work).await?;
+            }
+            ClaimChange::Metadata(metadata) => {
+                let doing = format!("labelling PVC {claim}");
+                let work =
+                    write(ctx, desired, patch.ordinal, &patch.uid, json!({ "metadata": metadata }), doing);
+                desk.attempt(&key, &hash, work).await?;
             }
             ClaimChange::Resize(size) => {
                 let request = json!({ "spec": { "resources": { "requests": { "storage": size } } } });

@@ -4,6 +4,7 @@
 //! resourceVersion that the plan was based on, and deletes and evictions carry the UID, so that an operator
 //! that was suspended cannot act on an old plan.
 
+mod adoption;
 mod certificates;
 mod claims;
 pub(crate) mod finalizer;
@@ -21,6 +22,7 @@ use crate::status::Refusal;
 use crate::validate::Desired;
 
 pub(crate) use objects::{budget_key, set_key};
+pub(crate) use recount::uncount;
 pub use steps::describe;
 pub(crate) use steps::moved_on;
 
@@ -33,6 +35,8 @@ pub enum Outcome {
     Nothing,
     /// The StatefulSet was written, and must be read again before the next action.
     Again,
+    /// The StatefulSet was adopted, and must be read again before the next action.
+    Adopted,
     /// The API server refused the step, or a part of it. The next plan knows that, and goes on with other steps.
     Deferred,
     /// The disruption budget does not allow an eviction now. This is an answer, not a failure.
@@ -64,6 +68,9 @@ pub async fn carry_out(
         return Ok(Outcome::Nothing);
     }
     objects::surroundings(&mut desk, plan.size).await?;
+    if desired.has_orphaned_set && desk.attempt("Adoption", "", adoption::adopt_all(ctx, desired)).await? {
+        return Ok(Outcome::Adopted);
+    }
     let budget = ctx.refused(&desired.name.uid, &budget_key(desired), "");
     desk.refusals.extend(budget.filter(|_| read.observed.budget_refused));
     recount::recount(&mut desk, &read.observed, &[]).await?;

@@ -10,15 +10,17 @@ use serde_json::{Value, json};
 use crate::build::{self, Kind, Object};
 use crate::context::Context;
 use crate::crd::{ConditionType, Reason};
-use crate::dereference::{Dereferenced, owned};
-use crate::error::{Error, check_owner, code, gone_is_fine};
+use crate::dereference::Dereferenced;
+use crate::error::{Error, code, gone_is_fine};
 use crate::names::{
     ANNOTATION_GENERATION, ANNOTATION_SIZE, ANNOTATION_TEMPLATE, ANNOTATION_TURN, FIELD_MANAGER,
 };
 use crate::observed::{Observed, SetFacts, Write};
+use crate::ownership::{Ownership, check_owner};
 use crate::validate::{Desired, Part};
 use crate::watched::stamp;
 
+use super::adoption::{acquire, check_not_deleted};
 use super::steps::merging;
 use super::{Desk, Put};
 
@@ -73,7 +75,7 @@ pub(super) async fn ensure_now(ctx: &Context, desired: &Desired, object: &Object
     let seen = ctx.watched.stamp(object.kind, &desired.name.namespace, &object.name);
     let live = api.get_metadata_opt(&object.name).await.map_err(Error::api(doing()))?;
     if let Some(live) = &live {
-        check_owner(&live.metadata, &desired.name, object.kind)?;
+        acquire(ctx, desired, object.kind, &live.metadata).await?;
     }
     let applied = api.patch(&object.name, &applying(), &Patch::Apply(&object.value)).await;
     let left = stamp(&applied.map_err(Error::api(doing()))?);
@@ -97,8 +99,12 @@ pub(super) async fn remove(ctx: &Context, desired: &Desired, kind: Kind, name: &
     let api = api(ctx, desired, kind);
     let doing = || format!("removing {kind:?} {name}");
     let live = api.get_metadata_opt(name).await.map_err(Error::api(doing()))?;
+    let ownership = live.as_ref().and_then(|live| check_owner(&live.metadata, desired, kind).ok());
+    if ownership == Some(Ownership::Orphaned) {
+        check_not_deleted(ctx, desired).await?;
+    }
     let left = match live {
-        Some(live) if owned(&live.metadata, uid) => {
+        Some(live) if ownership.is_some() => {
             let exactly = DeleteParams::default()
                 .preconditions(Preconditions { uid: live.uid(), resource_version: None });
             gone_is_fine(api.delete(name, &exactly).await).map_err(Error::api(doing()))?;
@@ -121,7 +127,7 @@ pub(super) async fn stateful_set(desk: &mut Desk<'_>, read: &Dereferenced, size:
     if set.is_some_and(|s| s.deleting) {
         return Ok(Put::Stands);
     }
-    let mut object = build::stateful_set(desired, size, set.and_then(|s| s.claim_size.as_deref()));
+    let mut object = build::stateful_set(desired, size, set.and_then(|s| s.claim_template.as_ref()));
     let (uid, key) = (&desired.name.uid, key(object.kind, &object.name));
     let hash = object.hash().to_owned();
     let unchanged = read.set_hash.as_deref() == Some(hash.as_str());
@@ -209,7 +215,7 @@ async fn create(ctx: &Context, desired: &Desired, object: &Object) -> Result<Opt
         Err(error) if code(&error) == Some(409) => {
             let doing = "looking for the StatefulSet";
             if let Some(live) = api.get_metadata_opt(&object.name).await.map_err(Error::api(doing))? {
-                check_owner(&live.metadata, &desired.name, object.kind)?;
+                check_owner(&live.metadata, desired, object.kind)?;
             }
             Err(Error::Moved { object: format!("StatefulSet {}", object.name) })
         }
@@ -280,15 +286,18 @@ fn created(meta: ObjectMeta) -> Option<Vec<ManagedFieldsEntry>> {
             && entry.operation.as_deref() == Some(operation)
             && entry.subresource.as_deref().unwrap_or_default().is_empty()
     };
-    let template = |entry: &ManagedFieldsEntry| {
-        entry.fields_v1.as_ref().is_some_and(|fields| fields.0["f:spec"]["f:template"].is_object())
-    };
     let mut fields = meta.managed_fields?;
     if fields.iter().any(|entry| own(entry, "Apply")) {
         return None;
     }
-    fields.iter_mut().find(|entry| own(entry, "Update") && template(entry))?.operation = Some("Apply".into());
+    fields.iter_mut().find(|entry| own(entry, "Update") && owns_template(entry))?.operation =
+        Some("Apply".into());
     Some(fields)
+}
+
+/// Whether a field manager has set fields of a pod template.
+pub(super) fn owns_template(entry: &ManagedFieldsEntry) -> bool {
+    entry.fields_v1.as_ref().is_some_and(|fields| fields.0["f:spec"]["f:template"].is_object())
 }
 
 /// Writes only the size.
@@ -332,7 +341,7 @@ async fn dry_run(api: &Api<StatefulSet>, object: &Object) -> Result<(), Error> {
 }
 
 /// An untyped API for a kind, because the applied objects are raw JSON.
-fn api(ctx: &Context, desired: &Desired, kind: Kind) -> Api<DynamicObject> {
+pub(super) fn api(ctx: &Context, desired: &Desired, kind: Kind) -> Api<DynamicObject> {
     let (group, version, name, plural) = match kind {
         Kind::Service => ("", "v1", "Service", "services"),
         Kind::ConfigMap => ("", "v1", "ConfigMap", "configmaps"),

@@ -8,14 +8,16 @@ use kube::api::Patch;
 use kube::{Api, ResourceExt};
 use serde_json::json;
 
-use crate::dereference::owned;
+use crate::context::Context;
 use crate::error::{Error, gone_is_fine};
 use crate::names::ANNOTATION_COUNTED;
 use crate::observed::Observed;
+use crate::ownership::owned;
 use crate::plan::RoleLabel;
+use crate::validate::Desired;
 
 use super::Desk;
-use super::steps::merging;
+use super::steps::{label_pod, merging};
 
 /// Key of the annotation in the operator's memory.
 const KEY: &str = "Counted";
@@ -27,15 +29,33 @@ pub(super) async fn recount(
     observed: &Observed,
     written: &[RoleLabel],
 ) -> Result<(), Error> {
-    let (ctx, name) = (desk.ctx, &desk.desired.name);
     let counted = observed.pods.iter().filter(|(ordinal, pod)| {
         written.iter().find(|label| label.ordinal == **ordinal).map_or(pod.counted, |label| label.counted)
     });
-    let pods = counted.map(|(ordinal, _)| name.pod(*ordinal)).collect::<Vec<_>>().join(",");
-    if observed.budget.is_none()
-        || ctx.applied_within(&name.uid, KEY, &pods, i64::MAX)
-        || planted!(BudgetNotRecounted)
-    {
+    match observed.budget {
+        Some(_) => annotate(desk, counted.map(|(ordinal, _)| *ordinal).collect()).await,
+        None => Ok(()),
+    }
+}
+
+/// Takes the pods whose `labels` are not `counted` out of the budget; `labels` has every pod that it counts now. This can
+/// only forbid evictions of the others, so it needs no fresh reads. The next reconcile reports a rejection.
+pub(crate) async fn uncount(ctx: &Context, desired: &Desired, labels: &[RoleLabel]) -> Result<(), Error> {
+    let mut desk = Desk { ctx, desired, refusals: &mut Vec::new() };
+    let (counted, lost): (Vec<_>, Vec<_>) = labels.iter().partition(|label| label.counted);
+    for label in lost {
+        match label_pod(ctx, desired, label).await {
+            Err(error) if error.refusal().is_some() => return Ok(()),
+            result => result?,
+        }
+    }
+    annotate(&mut desk, counted.into_iter().map(|label| label.ordinal).collect()).await
+}
+
+async fn annotate(desk: &mut Desk<'_>, counted: Vec<u32>) -> Result<(), Error> {
+    let (ctx, name) = (desk.ctx, &desk.desired.name);
+    let pods = counted.into_iter().map(|ordinal| name.pod(ordinal)).collect::<Vec<_>>().join(",");
+    if ctx.applied_within(&name.uid, KEY, &pods, i64::MAX) || planted!(BudgetNotRecounted) {
         return Ok(());
     }
     let work = async {

@@ -102,7 +102,8 @@ async fn tighten(
     let observed = &hand.read.observed;
     let mut written = Vec::new();
     // All at once: a webhook that hangs takes seconds for each refusal, and the first would be forgotten before the last.
-    for (label, result) in labels.iter().zip(join_all(labels.iter().map(|label| hand.label(label))).await) {
+    let results = join_all(labels.iter().map(|label| label_pod(hand.ctx, hand.desired, label))).await;
+    for (label, result) in labels.iter().zip(results) {
         let (key, uid) = Write::Label(label.ordinal).key(observed);
         if desk.attempt(&key, uid, ready(result)).await? {
             written.push(label.clone());
@@ -148,16 +149,6 @@ impl Hand<'_> {
         };
         let failed = |source| Error::Member { pod: self.desired.name.pod(ordinal), source };
         answer.map(drop).map_err(failed)
-    }
-
-    async fn label(&self, label: &RoleLabel) -> Result<(), Error> {
-        let pod = self.desired.name.pod(label.ordinal);
-        let counted = (label.role == "voter" && !label.counted).then_some("false");
-        let labels = json!({ LABEL_ROLE: label.role, LABEL_COUNTED: counted });
-        let patch = json!({ "metadata": { "uid": label.uid, "labels": labels } });
-        let patched = self.pods().patch(&pod, &merging(), &Patch::Merge(&patch)).await;
-        gone_is_fine(patched).map_err(Error::api(format!("labelling pod {pod}")))?;
-        Ok(())
     }
 
     async fn mark(&self, mark: &ClaimMark) -> Result<(), Error> {
@@ -237,6 +228,17 @@ impl Hand<'_> {
             Err(source) => Err(Error::Api { doing: format!("evicting pod {pod}"), source }),
         }
     }
+}
+
+pub(super) async fn label_pod(ctx: &Context, desired: &Desired, label: &RoleLabel) -> Result<(), Error> {
+    let pod = desired.name.pod(label.ordinal);
+    let counted = (label.role == "voter" && !label.counted).then_some("false");
+    let labels = json!({ LABEL_ROLE: label.role, LABEL_COUNTED: counted });
+    let patch = json!({ "metadata": { "uid": label.uid, "labels": labels } });
+    let pods: Api<Pod> = Api::namespaced(ctx.client.clone(), &desired.name.namespace);
+    let patched = pods.patch(&pod, &merging(), &Patch::Merge(&patch)).await;
+    gone_is_fine(patched).map_err(Error::api(format!("labelling pod {pod}")))?;
+    Ok(())
 }
 
 pub(super) fn merging() -> PatchParams {

@@ -4,6 +4,7 @@
 //! template keeps fields that this operator's types do not know. Each struct of the spec is destructured
 //! without `..`, so that a new field cannot be forgotten here.
 
+mod metadata;
 mod pod;
 mod services;
 mod workload;
@@ -15,9 +16,10 @@ use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
 use synod_types::Hex;
 
-use crate::names::{ANNOTATION_APPLIED, ANNOTATION_NAMESPACE, ClusterName, LABEL_CLUSTER, MANAGED_BY};
+use crate::names::{ANNOTATION_APPLIED, ClusterName, LABEL_CLUSTER, LABEL_MANAGED_BY, MANAGED_BY};
 use crate::validate::Desired;
 
+pub(crate) use metadata::{claim_template_metadata, metadata, metadata_patch, pvc_patch};
 pub use workload::{disruption_budget, stateful_set};
 
 /// Kinds of objects that the operator creates.
@@ -78,6 +80,16 @@ pub fn surroundings(desired: &Desired, size: u32) -> Vec<Object> {
     objects
 }
 
+/// Kinds and names of all objects that [`surroundings`] can return.
+pub(crate) fn surrounding_names(name: &ClusterName) -> [(Kind, String); 4] {
+    [
+        (Kind::ConfigMap, name.config_map()),
+        (Kind::Service, name.peer_service()),
+        (Kind::Service, name.client_service()),
+        (Kind::NetworkPolicy, name.name.clone()),
+    ]
+}
+
 /// Kinds and names of objects that this spec does not ask for, but an earlier one may have created.
 pub fn unwanted(desired: &Desired) -> Vec<(Kind, String)> {
     let mut gone = Vec::new();
@@ -94,17 +106,6 @@ pub fn unwanted(desired: &Desired) -> Vec<(Kind, String)> {
 /// certificates issued in advance. docs: operator-rules.md, "TLS": a pair exists before its pod.
 pub fn prepared_ordinals(desired: &Desired, size: u32) -> u32 {
     desired.replicas.max(desired.max_voters).max(size.saturating_add(1)).min(crate::names::MAX_MEMBERS)
-}
-
-/// Metadata of every object of a cluster.
-pub(crate) fn metadata(name: &ClusterName, object: &str, component: &str) -> Value {
-    json!({
-        "name": object,
-        "namespace": name.namespace,
-        "labels": labels(name, component),
-        "annotations": { ANNOTATION_NAMESPACE: name.namespace },
-        "ownerReferences": [owner(name)],
-    })
 }
 
 /// The owner reference, which lets Kubernetes delete an object with its PaxosCluster.
@@ -125,7 +126,7 @@ pub(crate) fn labels(name: &ClusterName, component: &str) -> Map<String, Value> 
     labels.insert("app.kubernetes.io/name".into(), "synod".into());
     labels.insert("app.kubernetes.io/instance".into(), name.name.clone().into());
     labels.insert("app.kubernetes.io/component".into(), component.into());
-    labels.insert("app.kubernetes.io/managed-by".into(), MANAGED_BY.into());
+    labels.insert(LABEL_MANAGED_BY.into(), MANAGED_BY.into());
     labels
 }
 

@@ -4,13 +4,14 @@
 //! containers can keep the voter from starting. If the template has no containers, the sidecar is the only
 //! ordinary one. docs: operator-rules.md, "Pod".
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value, json};
 
 use crate::crd::{PodSecurity, PodTemplate, Resources, Socket, Tls, TlsMode, Tracing};
 use crate::names::{
-    ANNOTATION_NAMESPACE, CLAIM, CONTAINER, LABEL_CLUSTER, LABEL_ZONE, PORT_ADMIN, PORT_HEALTH, PORT_PEER,
+    ANNOTATION_NAMESPACE, CLAIM, CONFIG_VOLUME, CONTAINER, LABEL_CLUSTER, LABEL_ZONE, PORT_ADMIN,
+    PORT_HEALTH, PORT_PEER,
 };
 use crate::validate::Desired;
 
@@ -18,7 +19,6 @@ use super::{labels, selector};
 
 const SOCKET_VOLUME: &str = "synod-socket";
 const TLS_VOLUME: &str = "synod-tls";
-const CONFIG_VOLUME: &str = "synod-config";
 const SOCKET_DIR: &str = "/run/synod";
 const SOCKET_PATH: &str = "/run/synod/synod.sock";
 /// The same, in the form of a target that most gRPC libraries expect.
@@ -44,10 +44,13 @@ pub(super) fn template(desired: &Desired, parts: &Parts<'_>) -> Value {
     let user = parts.template.cloned().unwrap_or_default();
     let mut metadata = object(user.get("metadata"));
     let mut merged = labels(&desired.name, "member");
+    merged.extend(strings(&desired.metadata.labels));
     merged.extend(object(metadata.get("labels")));
     merged.insert(LABEL_CLUSTER.into(), desired.name.name.clone().into());
     metadata.insert("labels".into(), merged.into());
-    let mut annotations = movable(object(metadata.get("annotations")));
+    let mut annotations = strings(&desired.metadata.annotations);
+    annotations.extend(object(metadata.get("annotations")));
+    let mut annotations = movable(annotations);
     annotations.insert(ANNOTATION_NAMESPACE.into(), desired.name.namespace.clone().into());
     metadata.insert("annotations".into(), annotations.into());
 
@@ -298,6 +301,10 @@ fn arguments(desired: &Desired, tls: &Tls) -> Vec<String> {
 
 fn object(value: Option<&Value>) -> Map<String, Value> {
     value.and_then(Value::as_object).cloned().unwrap_or_default()
+}
+
+fn strings(entries: &BTreeMap<String, String>) -> Map<String, Value> {
+    entries.iter().map(|(key, value)| (key.clone(), value.clone().into())).collect()
 }
 
 fn array(value: Option<&Value>) -> Vec<Value> {

@@ -16,7 +16,7 @@ pub(super) fn config_map(desired: &Desired, size: u32) -> Object {
     let value = json!({
         "apiVersion": "v1",
         "kind": "ConfigMap",
-        "metadata": metadata(&desired.name, &name, "config"),
+        "metadata": metadata(desired, &name, "config"),
         "data": { "peers": hosts.collect::<String>() },
     });
     Object::seal(Kind::ConfigMap, name, value)
@@ -29,7 +29,7 @@ pub(super) fn peer_service(desired: &Desired) -> Object {
     let value = json!({
         "apiVersion": "v1",
         "kind": "Service",
-        "metadata": metadata(&desired.name, &name, "peers"),
+        "metadata": metadata(desired, &name, "peers"),
         "spec": {
             "clusterIP": "None",
             "publishNotReadyAddresses": true,
@@ -62,7 +62,7 @@ pub(super) fn client_service(desired: &Desired) -> Option<Object> {
     let value = json!({
         "apiVersion": "v1",
         "kind": "Service",
-        "metadata": metadata(&desired.name, &name, "service"),
+        "metadata": metadata(desired, &name, "service"),
         "spec": { "selector": selector(&desired.name), "ports": ports },
     });
     Some(Object::seal(Kind::Service, name, value))
@@ -98,7 +98,7 @@ pub(super) fn network_policy(desired: &Desired) -> Option<Object> {
     let mut value = json!({
         "apiVersion": "networking.k8s.io/v1",
         "kind": "NetworkPolicy",
-        "metadata": metadata(&desired.name, &name, "network"),
+        "metadata": metadata(desired, &name, "network"),
         "spec": {
             "podSelector": { "matchLabels": selector(&desired.name) },
             "policyTypes": ["Ingress"],

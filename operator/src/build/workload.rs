@@ -6,15 +6,15 @@ use crate::crd::{
     AutoGrow, Disruption, Election, PaxosClusterSpec, Reads, ReplaceLost, Retention, Storage, WhenDeleted,
     WhenScaled,
 };
-use crate::names::{ANNOTATION_SIZE, CLAIM, LABEL_COUNTED, LABEL_ROLE};
+use crate::names::{ANNOTATION_SIZE, ANNOTATION_TLS_ID, LABEL_COUNTED, LABEL_ROLE};
+use crate::observed::ClaimTemplate;
 use crate::validate::Desired;
 
-use super::{Kind, Object, metadata, pod, selector};
+use super::{Kind, Object, claim_template_metadata, metadata, pod, selector};
 
-/// The StatefulSet at the size that the plan chose. `claim_size` is the size in the claim
-/// template of an existing set: the template never changes, and claims are patched one by one
-/// (docs: operator-rules.md, rule 11).
-pub fn stateful_set(desired: &Desired, size: u32, claim_size: Option<&str>) -> Object {
+/// The StatefulSet at the size that the plan chose. `existing` is the claim template of an existing set: it is immutable,
+/// so PVCs are patched one by one (docs: operator-rules.md, rule 11).
+pub fn stateful_set(desired: &Desired, size: u32, existing: Option<&ClaimTemplate>) -> Object {
     // Every field is named, so that a new one must be used here or in the pod, or be
     // listed as used elsewhere.
     let PaxosClusterSpec {
@@ -24,6 +24,7 @@ pub fn stateful_set(desired: &Desired, size: u32, claim_size: Option<&str>) -> O
         image: _,
         storage,
         template,
+        common_metadata: _, // validated into `desired.metadata`
         socket,
         election: Election { heartbeat: _, timeout: _ }, // goes into the genesis
         reads: Reads { leases: _, max_clock_drift: _ },  // goes through the log
@@ -51,7 +52,7 @@ pub fn stateful_set(desired: &Desired, size: u32, claim_size: Option<&str>) -> O
     let value = json!({
         "apiVersion": "apps/v1",
         "kind": "StatefulSet",
-        "metadata": metadata(&desired.name, &name, "members"),
+        "metadata": metadata(desired, &name, "members"),
         "spec": {
             "replicas": size,
             "serviceName": desired.name.peer_service(),
@@ -61,30 +62,33 @@ pub fn stateful_set(desired: &Desired, size: u32, claim_size: Option<&str>) -> O
             "persistentVolumeClaimRetentionPolicy": { "whenDeleted": "Retain", "whenScaled": "Retain" },
             "selector": { "matchLabels": selector(&desired.name) },
             "template": pod::template(desired, &parts),
-            "volumeClaimTemplates": [claim_template(storage, claim_size)],
+            "volumeClaimTemplates": [claim_template(desired, storage, existing)],
         },
     });
     let mut value = value;
     value["metadata"]["annotations"][ANNOTATION_SIZE] = Value::String(size.to_string());
+    value["metadata"]["annotations"][ANNOTATION_TLS_ID] = desired.name.tls_id.clone().into();
     Object::seal(Kind::StatefulSet, name, value)
 }
 
-fn claim_template(storage: &Storage, claim_size: Option<&str>) -> Value {
-    let Storage { size, storage_class_name, when_scaled, when_deleted, replace_lost, auto_grow } = storage;
+fn claim_template(desired: &Desired, storage: &Storage, existing: Option<&ClaimTemplate>) -> Value {
+    let Storage { size, storage_class_name, metadata: _, when_scaled, when_deleted, replace_lost, auto_grow } =
+        storage;
     // The plan applies these to each claim; the set itself always keeps every claim.
     let _: (&WhenScaled, &WhenDeleted, &ReplaceLost) = (when_scaled, when_deleted, replace_lost);
     let _: &Option<AutoGrow> = auto_grow;
     let mut spec = json!({
         "accessModes": ["ReadWriteOnce"],
-        "resources": { "requests": { "storage": claim_size.unwrap_or(size) } },
+        "resources": { "requests": { "storage": existing.map_or(size, |template| &template.size) } },
     });
-    if let Some(class) = storage_class_name {
+    // An adopted set may have another class than the spec.
+    if let Some(class) = existing.map_or(storage_class_name, |template| &template.storage_class) {
         spec["storageClassName"] = Value::String(class.clone());
     }
     json!({
         "apiVersion": "v1",
         "kind": "PersistentVolumeClaim",
-        "metadata": { "name": CLAIM },
+        "metadata": existing.map_or_else(|| claim_template_metadata(desired), |template| template.metadata.clone()),
         "spec": spec,
     })
 }
@@ -100,7 +104,7 @@ pub fn disruption_budget(desired: &Desired, min_available: u32) -> Object {
     let value = json!({
         "apiVersion": "policy/v1",
         "kind": "PodDisruptionBudget",
-        "metadata": metadata(&desired.name, &name, "budget"),
+        "metadata": metadata(desired, &name, "budget"),
         "spec": {
             "minAvailable": min_available,
             "selector": { "matchLabels": labels, "matchExpressions": [heard] },

@@ -10,6 +10,7 @@
 // The schema derive copies each type into a scope of its own, where `pub` reaches nobody.
 #![allow(unreachable_pub)]
 
+mod metadata;
 mod raw;
 mod recovery;
 mod sidecar;
@@ -22,6 +23,7 @@ use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+pub use metadata::CustomMetadata;
 pub use raw::{PodTemplate, RawObject, Resources};
 pub use recovery::{
     ClusterRef, PaxosRecovery, PaxosRecoverySpec, PaxosRecoveryStatus, Phase, RecoveryReport, SurvivorStatus,
@@ -29,8 +31,8 @@ pub use recovery::{
 pub use sidecar::{Scrub, Sidecar};
 pub use socket::{Socket, Tracing};
 pub use status::{
-    BootstrapMember, BootstrapStatus, Condition, ConditionType, FirstSettings, MemberRole, MemberStatus,
-    OperationStatus, OperationType, PaxosClusterStatus, Reason, RecoveryOrder,
+    BootstrapMember, BootstrapStatus, Condition, ConditionType, FirstSettings, LeftoverPvc, LeftoverReason,
+    MemberRole, MemberStatus, OperationStatus, OperationType, PaxosClusterStatus, Reason, RecoveryOrder,
 };
 pub use storage::{AutoGrow, ReplaceLost, ReplacePolicy, Storage, WhenDeleted, WhenScaled};
 
@@ -110,6 +112,11 @@ pub struct PaxosClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "raw::template_schema")]
     pub template: Option<PodTemplate>,
+
+    /// Labels and annotations for every object of the cluster, including its PVCs and pods. A change restarts the pods one
+    /// at a time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub common_metadata: Option<CustomMetadata>,
 
     /// The socket in the application's containers.
     #[serde(default)]
@@ -193,6 +200,7 @@ impl Default for PaxosClusterSpec {
             image: None,
             storage: Storage::default(),
             template: None,
+            common_metadata: None,
             socket: Socket::default(),
             election: Election::default(),
             reads: Reads::default(),

@@ -55,6 +55,10 @@ pub struct PaxosClusterStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub members: Vec<MemberStatus>,
 
+    /// PVCs with this cluster's names that no member uses. They may contain a copy of the log.
+    #[serde(default, rename = "leftoverPVCs", skip_serializing_if = "Vec::is_empty")]
+    pub leftover_pvcs: Vec<LeftoverPvc>,
+
     /// Number of members that vote.
     #[serde(default)]
     pub voters: i32,
@@ -87,6 +91,26 @@ pub struct PaxosClusterStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "conditions_schema")]
     pub conditions: Vec<Condition>,
+}
+
+/// A PVC that no member uses.
+#[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LeftoverPvc {
+    /// Its name.
+    pub name: String,
+    /// Why it still exists.
+    pub reason: LeftoverReason,
+}
+
+/// Why a PVC without a member still exists.
+#[derive(JsonSchema, Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LeftoverReason {
+    /// Its member was removed, and `whenScaled: Retain` or a recovery keeps it.
+    Retained,
+    /// No member has reported from it, so the operator does not know its content and does not delete it.
+    Unidentified,
+    /// `whenScaled` applies to it once its pod is gone and no member needs it.
+    Pending,
 }
 
 /// An approved recovery.
@@ -350,6 +374,12 @@ pub enum Reason {
     CrashLooping,
     /// A pod finds no node.
     Unschedulable,
+    /// A pod's node is not ready, or no longer exists.
+    NodeNotReady,
+    /// A volume of a pod cannot be attached or mounted.
+    MountFailed,
+    /// A pod is not restarted, because no node would accept it afterwards.
+    RestartBlocked,
     /// No progress within `progressDeadlineSeconds`.
     ProgressDeadlineExceeded,
     /// A quorum answers and a leader is known.
@@ -376,6 +406,8 @@ pub enum Reason {
     VotersShareNode,
     /// One or two voters: drains are blocked by the budget.
     DrainsBlocked,
+    /// One or two voters, although the spec requests more.
+    VotersMissing,
     /// A member's disk shows less than its peers remember.
     MemberFenced,
     /// A voter does not answer.

@@ -4,7 +4,7 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::stored;
+use super::{CustomMetadata, stored};
 
 /// Storage of the members: one volume claim for each pod.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -33,6 +33,10 @@ pub struct Storage {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(min = 1, max = 253))]
     pub storage_class_name: Option<String>,
+
+    /// Labels and annotations for the PVCs only. They override `commonMetadata`, and a change needs no restart.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub metadata: Option<CustomMetadata>,
 
     /// Lets the volumes grow by themselves before they are full. The storage class must allow volumes to grow.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -65,6 +69,7 @@ impl Default for Storage {
         Storage {
             size: default_size(),
             storage_class_name: None,
+            metadata: None,
             auto_grow: None,
             when_scaled: WhenScaled::default(),
             when_deleted: WhenDeleted::default(),

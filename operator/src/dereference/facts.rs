@@ -7,10 +7,10 @@ use k8s_openapi::api::core::v1::{ContainerStatus, PersistentVolumeClaim, Pod};
 
 use crate::names::{
     ANNOTATION_CLUSTER, ANNOTATION_GENERATION, ANNOTATION_MEMBER, ANNOTATION_SIZE, ANNOTATION_TEMPLATE,
-    ANNOTATION_TURN, ANNOTATION_VOLUME, CONTAINER, ClusterName, LABEL_COUNTED, LABEL_RETIRED, LABEL_ROLE,
-    LABEL_ZONE,
+    ANNOTATION_TURN, ANNOTATION_VOLUME, CONTAINER, ClusterName, LABEL_CLUSTER, LABEL_COUNTED, LABEL_RETIRED,
+    LABEL_ROLE, LABEL_ZONE,
 };
-use crate::observed::{ClaimFacts, PodFacts, SetFacts, Trouble, TroubleKind};
+use crate::observed::{ClaimFacts, ClaimTemplate, PodFacts, SetFacts, Trouble, TroubleKind};
 use crate::validate::parse_quantity;
 
 /// The facts that the plan needs about a StatefulSet.
@@ -18,11 +18,6 @@ pub(super) fn set(set: &StatefulSet) -> SetFacts {
     let spec = set.spec.as_ref();
     let status = set.status.as_ref();
     let claims = spec.and_then(|s| s.volume_claim_templates.as_ref());
-    let requests = claims
-        .and_then(|c| c.first())
-        .and_then(|c| c.spec.as_ref())
-        .and_then(|s| s.resources.as_ref())
-        .and_then(|r| r.requests.as_ref());
     let applied_size = set.metadata.annotations.as_ref().and_then(|a| a.get(ANNOTATION_SIZE));
     let annotation = |key: &str| set.metadata.annotations.as_ref().and_then(|a| a.get(key));
     let made_from = annotation(ANNOTATION_GENERATION);
@@ -42,8 +37,17 @@ pub(super) fn set(set: &StatefulSet) -> SetFacts {
             let strategy = s.update_strategy.as_ref();
             s.ordinals.is_some() || strategy.is_some_and(|strategy| strategy.rolling_update.is_some())
         }),
-        claim_size: requests.and_then(|r| r.get("storage")).map(|q| q.0.clone()),
+        claim_template: claims.and_then(|c| c.first()).and_then(claim_template),
     }
+}
+
+fn claim_template(template: &PersistentVolumeClaim) -> Option<ClaimTemplate> {
+    let spec = template.spec.as_ref()?;
+    Some(ClaimTemplate {
+        size: spec.resources.as_ref()?.requests.as_ref()?.get("storage")?.0.clone(),
+        storage_class: spec.storage_class_name.clone(),
+        metadata: serde_json::to_value(&template.metadata).ok()?,
+    })
 }
 
 /// The facts that the plan needs about the pods, by ordinal. Pods with our label but another
@@ -85,6 +89,10 @@ fn pod(pod: &Pod) -> PodFacts {
         serving: !node_is_silent && own.is_some_and(|container| container.ready),
         idle: own.is_some_and(|container| container.started == Some(true) && !container.ready),
         trouble: trouble(pod),
+        warning: None,
+        node_is_silent: node_is_silent && pod.spec.as_ref().is_none_or(|s| s.readiness_gates.is_none()),
+        tolerations: pod.spec.as_ref().and_then(|s| s.tolerations.clone()).unwrap_or_default(),
+        obstacle: None,
     }
 }
 
@@ -191,7 +199,7 @@ fn claim(name: &ClusterName, claim: &PersistentVolumeClaim) -> ClaimFacts {
         cluster: mark(ANNOTATION_CLUSTER).and_then(|c| c.parse().ok()),
         has_old_marks: of.is_none() && volume.is_some(),
         requested: requests.and_then(|r| r.get("storage")).and_then(|q| parse_quantity(&q.0)).unwrap_or(0),
-        owned: super::owned(meta, &name.uid),
+        owned: crate::ownership::owned(meta, &name.uid),
         inherited: meta
             .owner_references
             .iter()
@@ -199,6 +207,8 @@ fn claim(name: &ClusterName, claim: &PersistentVolumeClaim) -> ClaimFacts {
             .any(|o| o.kind == "PaxosCluster" && o.name == name.name && o.uid != name.uid),
         volume,
         stranded: false,
+        unlabelled: meta.labels.as_ref().and_then(|l| l.get(LABEL_CLUSTER)) != Some(&name.name),
+        metadata_patch: None,
     }
 }
 
@@ -209,7 +219,7 @@ mod tests {
     use serde_json::json;
 
     fn name() -> ClusterName {
-        ClusterName { namespace: "ns".into(), name: "demo".into(), uid: "u".into(), domain: "d".into() }
+        ClusterName::new("ns", "demo", "u", "d")
     }
 
     #[test]

@@ -3,31 +3,31 @@
 mod facts;
 mod members;
 mod nodes;
+mod objects;
+mod placement;
 mod secrets;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use k8s_openapi::api::apps::v1::StatefulSet;
-use k8s_openapi::api::core::v1::{ConfigMap, Event, Node, PersistentVolume, PersistentVolumeClaim, Pod};
-use k8s_openapi::api::policy::v1::PodDisruptionBudget;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use k8s_openapi::api::core::v1::{ConfigMap, Event, Node, PersistentVolume};
+use k8s_openapi::jiff::Timestamp;
 use kube::api::ListParams;
 use kube::{Api, ResourceExt};
 
 use members::{Answers, ask};
+pub use objects::{Raw, read};
 pub(crate) use secrets::{Stored, authority, offset, secret, text};
 
 use crate::context::{Context, status_of};
 use crate::crd::PaxosCluster;
-use crate::error::{Error, check_origin, code};
+use crate::error::code;
 use crate::members::{Credentials, Target};
 use crate::names::{
-    ANNOTATION_APPLIED, ANNOTATION_REPLACE, ANNOTATION_ROTATE, ANNOTATION_TRANSFER, ClusterName, FINALIZER,
-    LABEL_COUNTED, MemberId,
+    ANNOTATION_REPLACE, ANNOTATION_ROTATE, ANNOTATION_TRANSFER, ClusterName, FINALIZER, MemberId,
 };
 use crate::observed::{ClaimFacts, NodeFacts, Observed, PodFacts, SetFacts, TroubleKind, Trust, Write};
+use crate::ownership::is_orphan;
 use crate::status::Refusal;
 use crate::tls::Pair;
 use crate::validate::Desired;
@@ -76,101 +76,37 @@ impl Way {
     }
 }
 
-/// What the API server returned for one cluster. While the cluster is stable it is reused until a watch
-/// reports a change: docs: decisions/0038.
-#[derive(Clone)]
-pub struct Raw {
-    set: Option<SetFacts>,
-    /// Whether there is a StatefulSet of that name that this PaxosCluster does not own.
-    is_foreign: bool,
-    set_hash: Option<String>,
-    pods: BTreeMap<u32, PodFacts>,
-    claims: BTreeMap<u32, ClaimFacts>,
-    budget: Option<i32>,
-    access: Access,
-    refusals: Vec<Refusal>,
-}
-
-/// Reads the cluster's objects.
-///
-/// # Errors
-/// If the API server does not answer, or [`Error::RestoredCopy`].
-pub async fn read(ctx: &Context, desired: &Desired) -> Result<Raw, Error> {
-    let name = &desired.name;
-    let (client, ns) = (ctx.client.clone(), name.namespace.as_str());
-    let sets: Api<StatefulSet> = Api::namespaced(client.clone(), ns);
-    let pods: Api<Pod> = Api::namespaced(client.clone(), ns);
-    let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), ns);
-    let budgets: Api<PodDisruptionBudget> = Api::namespaced(client, ns);
-    let selected = ListParams::default().labels(&name.selector());
-    let (set, pods, claims, budget, access) = tokio::join!(
-        sets.get_opt(&name.name),
-        pods.list(&selected),
-        claims.list(&selected),
-        budgets.get_opt(&name.name),
-        secrets::access(ctx, desired),
-    );
-    let set = set.map_err(Error::api("reading the StatefulSet"))?;
-    let pods = pods.map_err(Error::api("listing the pods"))?.items;
-    let claims = claims.map_err(Error::api("listing the volume claims"))?.items;
-    let budget = budget.map_err(Error::api("reading the disruption budget"))?;
-    let members = pods.iter().filter(|pod| name.ordinal_of_pod(&pod.name_any()).is_some());
-    set.iter()
-        .map(|set| &set.metadata)
-        .chain(members.map(|pod| &pod.metadata))
-        .try_for_each(|meta| check_origin(meta, name))?;
-    let mut refusals = Vec::new();
-    let access = access.or_else(|error| match error.refusal() {
-        _ if matches!(error, Error::RestoredCopy { .. }) => Err(error),
-        Some(refusal) => {
-            refusals.push(refusal);
-            Ok(Access::NotYet)
-        }
-        None => Err(error),
-    })?;
-    // Keep only what is used: the objects of many stable clusters would fill the operator's memory.
-    Ok(Raw {
-        set: set.as_ref().filter(|s| owned(&s.metadata, &name.uid)).map(facts::set),
-        is_foreign: set.as_ref().is_some_and(|s| !owned(&s.metadata, &name.uid)),
-        set_hash: set.as_ref().and_then(|s| s.annotations().get(ANNOTATION_APPLIED)).cloned(),
-        pods: facts::pods(name, &pods),
-        claims: facts::claims(name, &claims),
-        budget: budget.filter(|b| owned(&b.metadata, &name.uid)).and_then(min_available),
-        access,
-        refusals,
-    })
-}
-
 /// Combines the reads with the members' reports. A member that does not answer is an
 /// observation, not an error.
 pub async fn dereference(ctx: &Context, cluster: &PaxosCluster, desired: &Desired, raw: Raw) -> Dereferenced {
     let name = &desired.name;
-    let Raw { set, is_foreign, set_hash, mut pods, mut claims, budget, access, mut refusals } = raw;
+    let Raw {
+        set,
+        is_foreign,
+        set_hash,
+        mut pods,
+        mut claims,
+        budget,
+        budget_outdated,
+        access,
+        mut refusals,
+        inherited: _,
+    } = raw;
     let now = ctx.now();
-    let Answers { reports, mut silent, without_space } = ask(ctx, desired, &pods, &access).await;
-    let short = set.as_ref().filter(|s| usize::try_from(s.replicas).unwrap_or(0) > pods.len());
-    let failed_creates = match short {
-        Some(set) => events(ctx, &name.namespace, &set.uid, Some("FailedCreate")).await,
-        None => Vec::new(),
-    };
-    for (ordinal, why) in &mut silent {
-        let Some(pod) = pods.get(ordinal).filter(|p| p.node.is_some() && p.trouble.is_none()) else {
-            continue;
-        };
-        if pod.ip.is_none()
-            && let Some(told) = events(ctx, &name.namespace, &pod.uid, None).await.into_iter().next()
-        {
-            *why = told;
-        }
-    }
+    let Answers { reports, silent, without_space } = ask(ctx, desired, &pods, &access).await;
+    let failed_creates = failed_creates(ctx, name, set.as_ref(), pods.len()).await;
+    add_warnings(ctx, name, &mut pods).await;
     add_words_of_claim(ctx, name, &mut pods, &claims).await;
     let silent_somewhere = (0..set.as_ref().map_or(0, |s| s.replicas)).any(|o| !reports.contains_key(&o));
     // A member is about to be given up, and its node may have returned since the nodes were listed.
     let lost = status_of(cluster).members.iter().any(|m| m.lost_since.is_some());
-    let nodes = if silent_somewhere { nodes(ctx, &pods, lost).await } else { None };
+    let needs_nodes = silent_somewhere || pods.values().any(|pod| pod.node_is_silent);
+    let nodes = if needs_nodes { list_nodes(ctx, &pods, lost).await } else { None };
     if let Some(nodes) = &nodes {
         for (_, claim) in claims.iter_mut().filter(|(ordinal, _)| !reports.contains_key(ordinal)) {
-            claim.stranded = stranded(ctx, claim.volume.as_deref(), nodes).await;
+            // A volume that cannot be read is not considered stranded.
+            let volume = read_volume(ctx, claim.volume.as_deref()).await;
+            claim.stranded = volume.is_some_and(|volume| nodes::stranded(&volume, nodes));
         }
     }
     let annotation = |key: &str| cluster.annotations().get(key);
@@ -193,6 +129,7 @@ pub async fn dereference(ctx: &Context, cluster: &PaxosCluster, desired: &Desire
         silent,
         without_space,
         budget,
+        budget_outdated,
         budget_refused: ctx.refused_lately(&name.uid, &crate::apply::budget_key(desired)),
         refused: BTreeMap::new(),
         waits_turn: ctx.waits_turn(&name.uid),
@@ -202,11 +139,36 @@ pub async fn dereference(ctx: &Context, cluster: &PaxosCluster, desired: &Desire
         failed_creates,
         nodes: nodes.map(|n| (*n).clone()),
     };
+    placement::add_obstacles(ctx, desired, &mut observed).await;
     for (write, refusal) in refused_writes(ctx, name, &observed) {
         observed.refused.insert(write, refusal.message.clone());
         refusals.push(refusal);
     }
     Dereferenced { observed, set_hash, access, refusals }
+}
+
+/// Why the StatefulSet controller cannot create a missing pod, newest first.
+async fn failed_creates(
+    ctx: &Context,
+    name: &ClusterName,
+    set: Option<&SetFacts>,
+    pods: usize,
+) -> Vec<String> {
+    let short = set.filter(|set| usize::try_from(set.replicas).unwrap_or(0) > pods);
+    // A failure from before all pods existed says nothing about the one that is missing now.
+    let since = ctx.last_complete(&name.uid, short.is_none());
+    match short {
+        Some(set) => events(ctx, &name.namespace, &set.uid, Some("FailedCreate"), since).await,
+        None => Vec::new(),
+    }
+}
+
+/// Sets [`PodFacts::warning`]: the kubelet reports mounts and sandboxes only in Events.
+async fn add_warnings(ctx: &Context, name: &ClusterName, pods: &mut BTreeMap<u32, PodFacts>) {
+    for pod in pods.values_mut().filter(|p| p.node.is_some() && p.ip.is_none() && p.trouble.is_none()) {
+        let warnings = events(ctx, &name.namespace, &pod.uid, None, None).await;
+        pod.warning = warnings.into_iter().find(|warning| !warning.starts_with("FailedScheduling"));
+    }
 }
 
 /// The recent refusals of writes to the objects that exist now.
@@ -237,31 +199,19 @@ async fn is_orphaning(
         return false;
     }
     let maps: Api<ConfigMap> = Api::namespaced(ctx.client.clone(), &name.namespace);
-    match maps.get_metadata_opt(&name.config_map()).await {
-        Ok(map) => map.is_some_and(|map| !owned(&map.metadata, &name.uid)),
-        Err(_) => true,
+    // Without the set and its pods, it is unknown which name the ConfigMap has.
+    for map in [name.config_map(), name.legacy().config_map()] {
+        match maps.get_metadata_opt(&map).await {
+            Ok(map) if map.as_ref().is_none_or(|map| !is_orphan(&map.metadata, name)) => {}
+            _ => return true,
+        }
     }
-}
-
-/// Whether an object belongs to this cluster.
-pub(crate) fn owned(meta: &ObjectMeta, uid: &str) -> bool {
-    meta.owner_references.iter().flatten().any(|o| o.uid == uid)
+    false
 }
 
 /// The members in a list of ids with commas; anything else in it is ignored.
 fn listed(ids: &str) -> BTreeSet<MemberId> {
     ids.split(',').filter_map(|id| id.trim().parse().ok()).collect()
-}
-
-/// The minimum of available pods in a budget; `None` for a budget that still selects by
-/// an older operator's label.
-fn min_available(budget: PodDisruptionBudget) -> Option<i32> {
-    let spec = budget.spec?;
-    let exceptions = spec.selector.and_then(|s| s.match_expressions).unwrap_or_default();
-    match spec.min_available {
-        Some(IntOrString::Int(n)) if exceptions.iter().any(|e| e.key == LABEL_COUNTED) => Some(n),
-        _ => None,
-    }
 }
 
 /// How to reach the member in a pod, with the credentials that correspond to `trust` or with the only ones;
@@ -285,10 +235,16 @@ pub fn target(
     Some(Target { pod: name.pod(ordinal), ip: pod.ip.clone()?, host: name.dialled(ordinal), credentials })
 }
 
-/// The warnings about an object, newest first. Quota and admission are reported only on the
+/// The warnings about an object, newest first and none from before `since`. Quota and admission are reported only on the
 /// StatefulSet, mounts and sandboxes only on the pod. Best effort: without the right to read Events,
 /// the status contains less detail.
-async fn events(ctx: &Context, namespace: &str, uid: &str, reason: Option<&str>) -> Vec<String> {
+async fn events(
+    ctx: &Context,
+    namespace: &str,
+    uid: &str,
+    reason: Option<&str>,
+    since: Option<Timestamp>,
+) -> Vec<String> {
     let events: Api<Event> = Api::namespaced(ctx.client.clone(), namespace);
     let mut selector = format!("involvedObject.uid={uid},type=Warning");
     if let Some(reason) = reason {
@@ -297,10 +253,10 @@ async fn events(ctx: &Context, namespace: &str, uid: &str, reason: Option<&str>)
     let Ok(list) = events.list(&ListParams::default().fields(&selector).limit(EVENTS)).await else {
         return Vec::new();
     };
-    let now = ctx.now();
+    let oldest = (ctx.now().as_second() - EVENT_SECONDS).max(since.map_or(0, Timestamp::as_second));
     let told = |e: Event| {
         // What was a problem then is none now: controllers repeat the others.
-        if e.last_timestamp.as_ref().is_some_and(|at| now.duration_since(at.0).as_secs() > EVENT_SECONDS) {
+        if e.last_timestamp.as_ref().is_some_and(|at| at.0.as_second() < oldest) {
             return None;
         }
         let message = e.message?;
@@ -326,28 +282,22 @@ async fn add_words_of_claim(
     if trouble.kind == TroubleKind::Unschedulable
         && trouble.message.contains("PersistentVolumeClaim")
         && let Some(claim) = claims.get(&ordinal)
-        && let Some(told) = events(ctx, &name.namespace, &claim.uid, None).await.into_iter().next()
+        && let Some(told) = events(ctx, &name.namespace, &claim.uid, None, None).await.into_iter().next()
     {
         trouble.message = format!("{}; {}: {told}", trouble.message, name.claim(ordinal));
     }
 }
 
-/// Whether a volume is bound to a node that does not exist. A volume that cannot be read
-/// is not considered stranded.
-async fn stranded(ctx: &Context, volume: Option<&str>, there: &BTreeMap<String, NodeFacts>) -> bool {
-    let Some(volume) = volume else { return false };
-    let volumes: Api<PersistentVolume> = Api::all(ctx.client.clone());
-    match volumes.get_opt(volume).await {
-        Ok(Some(volume)) => nodes::stranded(&volume, there),
-        Ok(None) | Err(_) => false,
-    }
+/// A PersistentVolume; `None` if it cannot be read.
+async fn read_volume(ctx: &Context, name: Option<&str>) -> Option<PersistentVolume> {
+    Api::all(ctx.client.clone()).get_opt(name?).await.ok()?
 }
 
 /// The nodes, read once for all clusters that need them within a few seconds; `None` if the operator may not
 /// read them, in which case a person has to declare a node lost. If a pod's node is missing from the list,
 /// the node may be newer than the list, so it counts as gone only if it does not exist now either. While a
 /// member is `lost`, the nodes are always read again. docs: operator-rules.md, "Rights".
-async fn nodes(
+async fn list_nodes(
     ctx: &Context,
     pods: &BTreeMap<u32, PodFacts>,
     lost: bool,

@@ -6,22 +6,70 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::{Node, NodeSelectorRequirement, NodeSelectorTerm, PersistentVolume};
+use k8s_openapi::api::core::v1::{
+    Node, NodeSelectorRequirement, NodeSelectorTerm, PersistentVolume, Taint, Toleration,
+};
 
-use crate::observed::NodeFacts;
+use crate::observed::{NodeFacts, Obstacle, ObstacleKind};
 
 /// The taint with which a person declares a node to be shut down for good.
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
+/// The taint of a cordoned node.
+const CORDON: &str = "node.kubernetes.io/unschedulable";
+
 /// The facts that the plan needs about the nodes, by name.
 pub(super) fn facts(nodes: &[Node]) -> BTreeMap<String, NodeFacts> {
-    let fact = |node: &Node| {
-        let name = node.metadata.name.clone()?;
-        let taints = node.spec.as_ref().and_then(|s| s.taints.as_deref()).unwrap_or_default();
-        let out_of_service = taints.iter().any(|t| t.key == OUT_OF_SERVICE);
-        Some((name, NodeFacts { labels: node.metadata.labels.clone().unwrap_or_default(), out_of_service }))
+    nodes.iter().filter_map(|node| Some((node.metadata.name.clone()?, node_facts(node)))).collect()
+}
+
+/// The same for one node.
+pub(super) fn node_facts(node: &Node) -> NodeFacts {
+    let spec = node.spec.clone().unwrap_or_default();
+    let mut taints = spec.taints.unwrap_or_default();
+    let out_of_service = taints.iter().any(|t| t.key == OUT_OF_SERVICE);
+    // The taint follows a cordon with a delay, so the field decides.
+    taints.retain(|taint| taint.effect != "PreferNoSchedule" && taint.key != CORDON);
+    if spec.unschedulable == Some(true) {
+        taints.insert(0, Taint { key: CORDON.into(), effect: "NoSchedule".into(), ..Taint::default() });
+    }
+    let mut conditions = node.status.iter().flat_map(|status| status.conditions.iter().flatten());
+    NodeFacts {
+        labels: node.metadata.labels.clone().unwrap_or_default(),
+        out_of_service,
+        not_ready: conditions.any(|c| c.type_ == "Ready" && c.status != "True"),
+        taints,
+    }
+}
+
+/// Why a node accepts no new pod with these tolerations; `None` if it does.
+pub(super) fn obstacle(name: &str, node: &NodeFacts, tolerations: &[Toleration]) -> Option<Obstacle> {
+    let taint = node.taints.iter().find(|taint| !tolerations.iter().any(|t| tolerates(t, taint)));
+    let kind = match taint {
+        _ if node.not_ready => ObstacleKind::NotReady,
+        Some(taint) if taint.key == CORDON => ObstacleKind::Cordoned,
+        Some(taint) => ObstacleKind::Tainted(taint.key.clone()),
+        None => return None,
     };
-    nodes.iter().filter_map(fact).collect()
+    Some(Obstacle { node: name.to_owned(), kind })
+}
+
+/// Source: the Kubernetes API, Toleration. An unknown operator counts as a match, so that it blocks no restart.
+fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
+    let matches =
+        |own: &Option<String>, other: &str| own.as_deref().is_none_or(|own| own.is_empty() || own == other);
+    let compares_values = matches!(toleration.operator.as_deref(), None | Some("" | "Equal"));
+    let is_equal =
+        toleration.value.as_deref().unwrap_or_default() == taint.value.as_deref().unwrap_or_default();
+    matches(&toleration.key, &taint.key)
+        && matches(&toleration.effect, &taint.effect)
+        && (is_equal || !compares_values)
+}
+
+/// Whether a node can use a volume.
+pub(super) fn can_use(volume: &PersistentVolume, name: &str, node: &NodeFacts) -> bool {
+    let required = volume.spec.as_ref().and_then(|s| s.node_affinity.as_ref()?.required.as_ref());
+    required.is_none_or(|required| required.node_selector_terms.iter().any(|term| fits(term, name, node)))
 }
 
 /// Whether a volume is bound to a node, and no such node exists. A volume that is bound to a zone, or to
@@ -32,7 +80,7 @@ pub(super) fn stranded(volume: &PersistentVolume, nodes: &BTreeMap<String, NodeF
     let terms = &required.node_selector_terms;
     !terms.is_empty()
         && terms.iter().all(names_a_node)
-        && !nodes.iter().any(|(name, node)| terms.iter().any(|term| fits(term, name, node)))
+        && !nodes.iter().any(|(name, node)| can_use(volume, name, node))
 }
 
 /// Whether only a single node can meet a term: by its host name, its name, or a driver's own key for it.
@@ -97,7 +145,7 @@ mod tests {
         let labels = |pairs: &[(&str, &str)]| {
             pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect::<BTreeMap<_, _>>()
         };
-        let fact = |pairs| NodeFacts { labels: labels(pairs), out_of_service: false };
+        let fact = |pairs| NodeFacts { labels: labels(pairs), ..NodeFacts::default() };
         nodes.iter().map(|(name, pairs)| ((*name).to_owned(), fact(pairs))).collect()
     }
 
@@ -158,6 +206,30 @@ mod tests {
         };
         assert!(!stranded(&by_field("n"), &there));
         assert!(stranded(&by_field("m"), &there));
+    }
+
+    #[test]
+    fn cordons_and_untolerated_taints_are_obstacles() {
+        let taint = |effect: &str| json!({ "taints": [{ "key": "gpu", "value": "a", "effect": effect }] });
+        let (cordoned, tainted) =
+            (json!({ "unschedulable": true }), Some(ObstacleKind::Tainted("gpu".into())));
+        for (spec, tolerations, expected) in [
+            (json!({}), json!([]), None),
+            (cordoned.clone(), json!([]), Some(ObstacleKind::Cordoned)),
+            (cordoned, json!([{ "operator": "Exists" }]), None),
+            (taint("PreferNoSchedule"), json!([]), None),
+            (taint("NoSchedule"), json!([{ "key": "gpu", "value": "a" }]), None),
+            (taint("NoSchedule"), json!([{ "key": "gpu", "value": "b" }]), tainted.clone()),
+            (
+                taint("NoSchedule"),
+                json!([{ "key": "gpu", "operator": "Exists", "effect": "NoExecute" }]),
+                tainted,
+            ),
+        ] {
+            let node = node_facts(&serde_json::from_value(json!({ "spec": spec })).unwrap());
+            let list: Vec<Toleration> = serde_json::from_value(tolerations.clone()).unwrap();
+            assert_eq!(obstacle("n", &node, &list).map(|o| o.kind), expected, "{spec} {tolerations}");
+        }
     }
 
     #[test]

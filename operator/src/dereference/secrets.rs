@@ -8,29 +8,38 @@ use time::OffsetDateTime;
 use crate::build::Kind;
 use crate::context::Context;
 use crate::crd::TlsMode;
-use crate::error::{Error, check_owner};
+use crate::error::Error;
 use crate::observed::Trust;
-use crate::tls::{Authority, Pair, bundle, is_unfit};
+use crate::ownership::check_owner;
+use crate::tls::{Authority, Pair, bundle, is_unfit, tls_id};
 use crate::validate::Desired;
 
 use super::{Access, Way};
 
-/// The operator's credentials for the members of this cluster.
-pub(super) async fn access(ctx: &Context, desired: &Desired) -> Result<Access, Error> {
+/// The operator's credentials for the members of this cluster, and the id in its managed certificates, if there are any.
+pub(super) async fn access(ctx: &Context, desired: &Desired) -> Result<(Access, Option<String>), Error> {
     match desired.spec.tls.mode {
-        TlsMode::Disabled => Ok(Access::Plain),
-        TlsMode::Managed => managed(ctx, desired).await,
-        TlsMode::Provided => provided(ctx, desired).await,
+        TlsMode::Disabled => Ok((Access::Plain, None)),
+        TlsMode::Provided => Ok((provided(ctx, desired).await?, None)),
+        TlsMode::Managed => {
+            let stored = authority(ctx, desired).await?;
+            let pairs = secret(ctx, desired, &desired.name.tls_secret()).await?;
+            let trusted = pairs.map(|secret| text(&secret, "ca.crt")).unwrap_or_default();
+            let id = stored.as_ref().map(|stored| stored.authority.cluster().tls_id.clone());
+            Ok((managed(ctx, desired, stored, bundle(&trusted))?, id.or_else(|| tls_id(&trusted))))
+        }
     }
 }
 
 /// Credentials for the members of a cluster with managed TLS, newest first. While the authority changes, the
 /// credentials that a member accepts show how far it has followed. docs: operator-rules.md, "TLS".
-async fn managed(ctx: &Context, desired: &Desired) -> Result<Access, Error> {
+fn managed(
+    ctx: &Context,
+    desired: &Desired,
+    stored: Option<Stored>,
+    standing: Vec<String>,
+) -> Result<Access, Error> {
     let name = &desired.name;
-    let stored = authority(ctx, desired).await?;
-    let pairs = secret(ctx, desired, &name.tls_secret()).await?;
-    let standing = pairs.map(|s| bundle(&text(&s, "ca.crt"))).unwrap_or_default();
     let Some(stored) = stored else {
         let pair = ctx.last_pair(&name.uid);
         return Ok(match (pair, standing.is_empty()) {
@@ -87,7 +96,7 @@ pub(crate) async fn secret(ctx: &Context, desired: &Desired, name: &str) -> Resu
     let secrets: Api<Secret> = Api::namespaced(ctx.client.clone(), &desired.name.namespace);
     let secret = secrets.get_opt(name).await.map_err(Error::api(format!("reading the Secret {name}")))?;
     if let Some(secret) = &secret {
-        check_owner(&secret.metadata, &desired.name, Kind::Secret)?;
+        check_owner(&secret.metadata, desired, Kind::Secret)?;
     }
     Ok(secret)
 }

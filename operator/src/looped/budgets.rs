@@ -1,8 +1,10 @@
 //! The disruption budget.
 
+use std::time::Duration;
+
 use serde_json::json;
 
-use super::cluster::{BUDGET, Cluster};
+use super::cluster::{BUDGET, Cluster, PODS};
 
 /// O12: someone else's budget with our name is reported if we need one, and causes no loop in either case.
 #[tokio::test]
@@ -50,4 +52,23 @@ async fn o9_the_budget_is_written_although_all_labels_are_right() {
     cluster.settle().await;
     let budget = cluster.with(|s| s.server.get(BUDGET).unwrap().clone());
     assert_eq!(budget["metadata"]["annotations"]["synod.dev/counted"], "demo-0,demo-1,demo-2");
+}
+
+/// Between two reconciles only the leader is polled, and a voter that it has lost leaves the budget at the next poll.
+#[tokio::test]
+async fn a_poll_of_the_leader_takes_a_lost_voter_out_of_the_budget() {
+    let cluster = Cluster::formed(json!({})).await;
+    cluster.watch();
+    cluster.look().await.unwrap();
+    let reads = cluster.with(|s| s.server.reads);
+    for _ in 0..25 {
+        cluster.with(|s| s.now += 1);
+        assert_eq!(cluster.look().await.unwrap(), Some(Duration::from_secs(1)));
+    }
+    assert_eq!(cluster.with(|s| (s.server.reads, s.server.writes.len())), (reads, 0));
+    cluster.with(|s| s.down.insert("demo-2".into()));
+    cluster.look().await.unwrap();
+    let writes = cluster.with(|s| s.server.writes.clone());
+    assert_eq!(writes[..2], [format!("PATCH {PODS}/demo-2"), format!("PATCH {BUDGET}")]);
+    assert_eq!(cluster.object(BUDGET)["metadata"]["annotations"]["synod.dev/counted"], "demo-0,demo-1");
 }

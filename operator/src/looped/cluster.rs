@@ -35,8 +35,10 @@ pub(crate) const CLUSTER: &str = "/apis/synod.dev/v1alpha1/namespaces/ns/paxoscl
 pub(crate) const SET: &str = "/apis/apps/v1/namespaces/ns/statefulsets/demo";
 pub(crate) const PODS: &str = "/api/v1/namespaces/ns/pods";
 pub(crate) const CLAIMS: &str = "/api/v1/namespaces/ns/persistentvolumeclaims";
-pub(crate) const PAIRS: &str = "/api/v1/namespaces/ns/secrets/demo-tls";
-pub(crate) const AUTHORITY: &str = "/api/v1/namespaces/ns/secrets/demo-ca";
+pub(crate) const PAIRS: &str = "/api/v1/namespaces/ns/secrets/demo-synod-tls";
+pub(crate) const AUTHORITY: &str = "/api/v1/namespaces/ns/secrets/demo-synod-ca";
+pub(crate) const CONFIG_MAP: &str = "/api/v1/namespaces/ns/configmaps/demo-synod-config";
+pub(crate) const PEERS: &str = "/api/v1/namespaces/ns/services/demo-peers";
 pub(crate) const BUDGET: &str = "/apis/policy/v1/namespaces/ns/poddisruptionbudgets/demo";
 
 /// A disk, identified by the UID of its claim.
@@ -251,6 +253,11 @@ impl Cluster {
             "no end: {:?}",
             self.with(|s| s.server.writes.iter().rev().take(30).cloned().collect::<Vec<_>>())
         );
+    }
+
+    /// The object at a path; null if there is none.
+    pub(crate) fn object(&self, path: &str) -> Value {
+        self.with(|s| s.server.get(path).cloned().unwrap_or_default())
     }
 
     /// The status, for the messages of failed tests.

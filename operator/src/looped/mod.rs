@@ -1,10 +1,15 @@
 //! Tests of the whole loop (reads, plan, writes, status) against a Kubernetes in memory: refusals by the API
 //! server, and other people's changes to our objects.
 
+mod adoption;
 mod api;
 mod budgets;
 mod cluster;
 mod contested;
+mod metadata;
+mod names;
+mod nodes;
+mod pvcs;
 mod races;
 mod recoveries;
 mod refusals;
@@ -79,7 +84,7 @@ async fn o1_the_spec_at_the_deletion_decides_about_the_claims() {
 /// its finalizer away by then. A deletion in the foreground takes the other objects with it.
 #[tokio::test]
 async fn o1_claims_stay_if_other_objects_outlive_the_cluster() {
-    let map = "/api/v1/namespaces/ns/configmaps/demo-config";
+    let map = "/api/v1/namespaces/ns/configmaps/demo-synod-config";
     for kept in [true, false] {
         let cluster = Cluster::formed(json!({ "storage": { "whenDeleted": "Delete" } })).await;
         cluster.with(|s| {
@@ -296,7 +301,7 @@ async fn a_cluster_that_is_not_found_is_looked_for_again() {
 async fn o15_a_deleted_object_is_back_at_once() {
     use k8s_openapi::api::core::v1::ConfigMap;
     use kube::runtime::watcher::Event;
-    let path = "/api/v1/namespaces/ns/configmaps/demo-config";
+    let path = "/api/v1/namespaces/ns/configmaps/demo-synod-config";
     let cluster = Cluster::formed(json!({})).await;
     let tell = || {
         let live = cluster.with(|s| s.server.get(path).cloned());
@@ -355,7 +360,8 @@ async fn o5_certificates_are_kept_while_paused() {
 /// are never acted on.
 #[tokio::test]
 async fn o16_a_cluster_at_rest_costs_no_request() {
-    let cluster = Cluster::formed(json!({})).await;
+    // `budgets` tests the same with a budget, for which the leader is polled.
+    let cluster = Cluster::formed(json!({ "disruption": { "budget": "None" } })).await;
     cluster.watch();
     cluster.look().await.unwrap();
     let reads = cluster.with(|s| s.server.reads);

@@ -22,10 +22,6 @@ async fn race(cluster: &Cluster, path: &'static str, write: impl FnOnce(&mut Ser
     panic!("the operator never wrote to {path}: {}", cluster.status());
 }
 
-fn object(cluster: &Cluster, path: &str) -> Value {
-    cluster.with(|s| s.server.get(path).unwrap().clone())
-}
-
 /// Another operator recorded a cluster id. Overwriting it would allow a second bootstrap.
 #[tokio::test]
 async fn a_newer_status_is_not_overwritten() {
@@ -33,7 +29,7 @@ async fn a_newer_status_is_not_overwritten() {
     let id = uuid::Uuid::from_u128(7).to_string();
     let newer = json!({ "status": { "clusterId": id } });
     race(&cluster, "/status", move |server| server.edit(CLUSTER, &newer)).await;
-    assert_eq!(object(&cluster, CLUSTER)["status"]["clusterId"], id);
+    assert_eq!(cluster.object(CLUSTER)["status"]["clusterId"], id);
 }
 
 /// The PVC has the same UID, but its disk belongs to a new member by now.
@@ -47,22 +43,23 @@ async fn a_pvc_that_changed_since_the_plan_is_not_deleted() {
         (pvc.clone(), json!({ "metadata": { "annotations": { ANNOTATION_MEMBER: member } } }));
     race(&cluster, "/data-demo-2", move |server| server.edit(&path, &patch)).await;
     assert!(cluster.with(|s| s.server.writes.contains(&format!("DELETE {pvc}"))));
-    assert_eq!(object(&cluster, &pvc)["metadata"]["deletionTimestamp"], Value::Null);
+    assert_eq!(cluster.object(&pvc)["metadata"]["deletionTimestamp"], Value::Null);
 }
 
 /// Another operator created the StatefulSet with more pods. Applying the planned size would remove members.
 #[tokio::test]
 async fn a_stateful_set_created_since_the_read_is_not_overwritten() {
-    let larger = object(&Cluster::formed(json!({ "replicas": 5 })).await, SET);
+    let larger = Cluster::formed(json!({ "replicas": 5 })).await.object(SET);
     let cluster = Cluster::new(json!({ "replicas": 3, "tls": { "mode": "Disabled" } }));
     race(&cluster, "/statefulsets", |server| server.make(SET, larger)).await;
-    assert_eq!(object(&cluster, SET)["spec"]["replicas"], 5);
+    assert_eq!(cluster.object(SET)["spec"]["replicas"], 5);
 }
 
 /// A new leader calls for a new status while the watch has not yet reported that a pod is unready.
 #[tokio::test]
 async fn status_is_not_written_from_cached_reads() {
-    let cluster = Cluster::formed(json!({})).await;
+    // With a budget, a poll of the leader would drop the cached reads first.
+    let cluster = Cluster::formed(json!({ "disruption": { "budget": "None" } })).await;
     cluster.watch();
     cluster.look().await.unwrap();
     let successor = cluster.voters()[1];
@@ -74,6 +71,6 @@ async fn status_is_not_written_from_cached_reads() {
     cluster.look().await.unwrap();
     assert_eq!(cluster.with(|s| s.server.writes.clone()), [""; 0]);
     cluster.look().await.unwrap();
-    assert_eq!(object(&cluster, CLUSTER)["status"]["leader"], "demo-1");
+    assert_eq!(cluster.object(CLUSTER)["status"]["leader"], "demo-1");
     assert_eq!(cluster.condition("Ready").0, "False");
 }

@@ -25,12 +25,17 @@ pub(super) fn patches(view: &View<'_>, only_ownership: bool) -> Vec<ClaimPatch> 
     let owned = goes && view.desired.spec.storage.when_deleted == WhenDeleted::Delete;
     let wanted = view.volume_bytes();
     let mut patches = Vec::new();
-    for (ordinal, claim) in view.observed.claims.iter().filter(|(_, c)| !c.deleting) {
+    for (ordinal, claim) in
+        view.observed.claims.iter().filter(|(o, c)| !c.deleting && view.is_own_claim(**o, c))
+    {
         let mut patch = |change| {
             patches.push(ClaimPatch { ordinal: *ordinal, uid: claim.uid.clone(), change });
         };
         if claim.owned != owned {
             patch(ClaimChange::Own(owned));
+        }
+        if let Some(metadata) = claim.metadata_patch.as_ref().filter(|_| !only_ownership) {
+            patch(ClaimChange::Metadata(metadata.clone()));
         }
         // A retired disk grows when it is used again.
         if claim.requested < wanted && claim.retired.is_none() && !only_ownership {
@@ -46,12 +51,23 @@ pub(super) fn patches(view: &View<'_>, only_ownership: bool) -> Vec<ClaimPatch> 
 }
 
 impl View<'_> {
+    /// Whether a PVC belongs to this cluster. An unlabelled one does once a pod uses it: until then it may be left from
+    /// another application of the same name.
+    pub(super) fn is_own_claim(&self, ordinal: u32, claim: &ClaimFacts) -> bool {
+        !claim.unlabelled
+            || claim.member.is_some()
+            || ordinal < self.size()
+            || self.observed.pods.contains_key(&ordinal)
+    }
+
     /// Bytes that each volume shall have: `storage.size`, or more if volumes grow by themselves. The claims
     /// show how far they have grown already, so that it need not be remembered.
     pub(crate) fn volume_bytes(&self) -> u64 {
         let size = self.desired.storage_bytes;
         let Some(rule) = self.desired.auto_grow else { return size };
-        let used = || self.observed.claims.iter().filter(|(_, c)| !c.deleting && c.retired.is_none());
+        let used = || {
+            self.observed.claims.iter().filter(|(_, c)| !c.deleting && c.retired.is_none() && !c.unlabelled)
+        };
         let grown = used().map(|(_, claim)| claim.requested).max().unwrap_or(0).min(rule.max);
         let now = size.max(grown);
         let is_full = used().any(|(ordinal, claim)| {

@@ -119,7 +119,9 @@ fn sought(view: &View<'_>) -> u32 {
 fn recreated_size(view: &View<'_>) -> u32 {
     let o = view.observed;
     let pods = o.pods.keys().map(|ordinal| ordinal + 1);
-    let claims = o.claims.iter().filter(|(_, c)| c.retired.is_none() && !c.deleting).map(|(o, _)| o + 1);
+    let claims =
+        o.claims.iter().filter(|(o, c)| c.retired.is_none() && !c.deleting && view.is_own_claim(**o, c));
+    let claims = claims.map(|(o, _)| o + 1);
     let listed = o.status.bootstrap.iter().flat_map(|b| &b.members);
     let listed = listed.filter_map(|m| view.desired.name.ordinal_of_pod(&m.pod)).map(|o| o + 1);
     // An unconfirmed list is binding; a confirmed one may name members that were removed long ago.
@@ -240,14 +242,14 @@ fn first_members(view: &View<'_>, n: u32) -> Result<Vec<(u32, MemberId)>, String
 /// Why the member of a pod does not answer, as a message.
 pub(super) fn absence(view: &View<'_>, ordinal: u32) -> String {
     let pod = view.desired.name.pod(ordinal);
-    match view.observed.pods.get(&ordinal) {
-        None => format!("{pod} does not exist yet"),
-        Some(p) if p.deleting => format!("{pod} is stopping"),
-        Some(p) => match (&p.trouble, view.observed.silent.get(&ordinal)) {
-            (Some(trouble), _) => format!("{pod}: {}", trouble.message),
-            (None, Some(why)) => format!("{pod}: {why}"),
-            (None, None) => format!("{pod} is starting"),
-        },
+    if let Some(cause) = view.cause(ordinal) {
+        return format!("{pod}: {cause}");
+    }
+    match (view.observed.pods.get(&ordinal), view.observed.silent.get(&ordinal)) {
+        (None, _) => format!("{pod} does not exist yet"),
+        (Some(p), _) if p.deleting => format!("{pod} is stopping"),
+        (Some(p), Some(why)) => format!("{pod}: {}", p.warning.as_ref().unwrap_or(why)),
+        (Some(_), None) => format!("{pod} is starting"),
     }
 }
 

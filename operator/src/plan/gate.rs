@@ -46,6 +46,8 @@ pub enum GateKind {
     RevisionUnknown,
     /// The API server refuses a write that the step needs.
     Refused,
+    /// No node would accept a pod after its restart.
+    RestartBlocked,
 }
 
 impl GateKind {
@@ -88,7 +90,7 @@ impl Gate {
     /// Whether the following classes may continue; `overdue` says whether the deadline has passed.
     pub(super) fn yields(&self, overdue: bool) -> bool {
         match self.kind {
-            GateKind::Refused => true,
+            GateKind::Refused | GateKind::RestartBlocked => true,
             GateKind::ChangePending | GateKind::Retiring | GateKind::ForeignDisks => false,
             _ => overdue,
         }

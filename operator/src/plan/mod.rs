@@ -12,6 +12,7 @@
 //!   6 delete outdated broken pods, and pods whose nodes are gone (repair)
 //!   7 no quorum: report and stop; a leader out of reach: have another one (lead)
 //!   4 let a change that was proposed come into force
+//!   - promote a learner while voters are missing     (replace)
 //!   8 replace what is lost, empty or fenced          (replace)
 //!   - hand leadership over when a person asks        (lead)
 //!   - change the log's settings                      (settings)
@@ -24,6 +25,7 @@
 //! reason why it waits. A class that has waited past its deadline gives way to the next ones (rule 12), and one
 //! whose step the API server refuses does so at once (refused).
 
+mod cause;
 mod claims;
 mod form;
 mod gate;
@@ -51,6 +53,7 @@ use crate::observed::Observed;
 use crate::settings::Settings;
 use crate::validate::Desired;
 
+pub(crate) use cause::Cause;
 pub use gate::{Gate, GateKind};
 pub(crate) use repair::cut_off;
 pub use view::View;
@@ -94,6 +97,8 @@ pub enum ClaimChange {
     Own(bool),
     /// The requested size, as a quantity.
     Resize(String),
+    /// Its labels and annotations, as a merge patch of the metadata.
+    Metadata(serde_json::Value),
 }
 
 /// The operation that a step belongs to, for the status and the Events.
@@ -396,7 +401,8 @@ fn decide(view: &View<'_>) -> Verdict {
     if let Some(gate) = view.change_pending() {
         return Verdict::Wait(gate, view.running_operation());
     }
-    let classes: [fn(&View<'_>) -> Verdict; 7] = [
+    let classes: [fn(&View<'_>) -> Verdict; 8] = [
+        replace::restore_voters,
         replace::under_way,
         replace::begin,
         lead::verdict,

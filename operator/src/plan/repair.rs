@@ -25,10 +25,11 @@ pub(super) fn verdict(view: &View<'_>) -> Verdict {
         let old = |since| view.observed.now.duration_since(since).as_secs() > STARTS;
         let idle = pod.node.is_some() && !pod.began && pod.created.is_some_and(old);
         let broken = pod.trouble.is_some() || idle || view.observed.without_space.contains(ordinal);
-        let stuck = broken && !part || view.observed.cut_off.contains(&pod.uid);
+        // A partition may heal by itself, which is better than a pod that cannot be scheduled again.
+        let is_cut_off = view.observed.cut_off.contains(&pod.uid) && pod.obstacle.is_none();
+        let stuck = broken && !part || is_cut_off;
         // A roll would do both, but it waits for this pod, and for a quorum.
-        let restart_helps = view.outdated(*ordinal) == Some(true) || view.waits_for_restart(*ordinal);
-        let due = stuck && !pod.deleting && restart_helps;
+        let due = stuck && !pod.deleting && view.needs_restart(*ordinal);
         let abandoned = abandoned(view, *ordinal, pod);
         if due || abandoned {
             let step = Step::DeletePod { ordinal: *ordinal, uid: pod.uid.clone(), force: abandoned };

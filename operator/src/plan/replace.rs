@@ -14,6 +14,36 @@ use super::{GateKind, Step, Verdict, View, grow, shrink};
 
 const KIND: OperationType = OperationType::Replace;
 
+/// Promotes any caught-up learner while the log has fewer voters than the spec requests. This comes before all other changes:
+/// the ordinal that lost its voter may take long to get a new disk.
+pub(super) fn restore_voters(view: &View<'_>) -> Verdict {
+    if has_all_voters(view) || planted!(SpareLearnerIgnored) {
+        return Verdict::Idle;
+    }
+    let mut promotions = spare_learners(view).map(|ordinal| view.unless_refused(grow::admit(view, ordinal)));
+    match promotions.find(|verdict| matches!(verdict, Verdict::Do(..))) {
+        // An operation in progress keeps its record, and so its deadline.
+        Some(Verdict::Do(step, own)) => Verdict::Do(step, view.running_operation().unwrap_or(own)),
+        _ => Verdict::Idle,
+    }
+}
+
+fn has_all_voters(view: &View<'_>) -> bool {
+    u32::try_from(view.voters().len()).is_ok_and(|voters| voters >= view.desired.voters())
+}
+
+/// The ordinals of the learners that could vote at once, and are not about to leave.
+fn spare_learners(view: &View<'_>) -> impl Iterator<Item = u32> {
+    (0..view.size().min(view.desired.replicas)).filter(|ordinal| {
+        view.observed.reports.get(ordinal).is_some_and(|report| {
+            let is_learner =
+                view.config.and_then(|config| config.get(report.member)).is_some_and(|m| !m.voter);
+            let leaves = view.observed.replace.contains(&report.member) || view.claim_goes(*ordinal);
+            is_learner && !leaves && view.serves(report.member)
+        })
+    })
+}
+
 /// Continues a replacement that has begun: at an ordinal that stays, cleans up after the removed member, then
 /// admits the new disk until it votes. No other member is removed before that.
 pub(super) fn under_way(view: &View<'_>) -> Verdict {
@@ -34,6 +64,8 @@ fn admit_new_disk(view: &View<'_>) -> Verdict {
                 Verdict::Wait(gate, operation) if finds_no_place(view, ordinal) => {
                     make_room(view).unwrap_or(Verdict::Wait(gate, operation))
                 }
+                // A learner has taken the vote, so the next lost member need not wait for this disk.
+                Verdict::Wait(..) if has_all_voters(view) && !lost(view).is_empty() => Verdict::Idle,
                 other => other,
             }
         }
@@ -180,7 +212,17 @@ fn cause(view: &View<'_>, member: MemberId, ordinal: u32) -> Option<Cause> {
         matches!(r.state, MemberState::Uninitialized | MemberState::Joining) || view.configured(r.member)
     };
     let emptied = !answers && report.is_some_and(other) && is_nowhere(view, member);
-    if fenced || emptied || stranded(view, member, ordinal) {
+    // The PVC is gone, and its successor may never get a volume. Removing a voter helps only if a learner takes its vote.
+    let has_no_volume = ordinal < view.size()
+        && o.claims.get(&ordinal).is_none_or(|c| c.volume.is_none() && c.member.is_none());
+    let is_replaceable = || {
+        let is_elsewhere = o.claims.keys().any(|other| view.may_be_at(member, *other));
+        view.voters().contains(&member)
+            && view.silent(member)
+            && !is_elsewhere
+            && spare_learners(view).next().is_some()
+    };
+    if fenced || emptied || stranded(view, member, ordinal) || (has_no_volume && is_replaceable()) {
         return Some(Cause::Gone);
     }
     if o.replace.contains(&member) && !planted!(DeclaredForgotten) {

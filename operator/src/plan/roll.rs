@@ -3,7 +3,7 @@
 
 use crate::crd::OperationType;
 use crate::names::MemberId;
-use crate::observed::{PodFacts, Write};
+use crate::observed::{Obstacle, PodFacts, Write};
 use crate::validate::Part;
 
 use super::form::absence;
@@ -52,6 +52,9 @@ pub(super) fn verdict(view: &View<'_>) -> Verdict {
             other => return other,
         }
     }
+    let (blocked, outdated): (Vec<_>, Vec<_>) = outdated
+        .into_iter()
+        .partition(|(_, pod)| pod.obstacle.is_some() && pod.node.is_some() && !planted!(CordonIgnored));
     // A template may be what keeps the operator from a voter that works, as the leader says. If it hangs instead, no other
     // pod may restart.
     let unheard = outdated.iter().find(|(ordinal, _)| works_unheard(view, *ordinal));
@@ -70,7 +73,25 @@ pub(super) fn verdict(view: &View<'_>) -> Verdict {
     let unready = || outdated.iter().rev().filter(|(_, p)| !p.ready && !planted!(UnreadyLast));
     let next = unready().find(follows).or(unready().next());
     let next = next.or(outdated.iter().rev().find(follows)).or(outdated.last());
-    next.map_or(Verdict::Idle, |(ordinal, pod)| restart(view, *ordinal, pod))
+    // For the same reason, ready pods wait for a skipped one that is not ready.
+    let next = next.filter(|(_, pod)| !pod.ready || blocked.iter().all(|(_, skipped)| skipped.ready));
+    match (next, blocked.iter().min_by_key(|(_, pod)| pod.ready)) {
+        (Some((ordinal, pod)), _) => restart(view, *ordinal, pod),
+        (None, Some((ordinal, PodFacts { obstacle: Some(obstacle), .. }))) => {
+            wait_for_node(view, *ordinal, obstacle)
+        }
+        (None, _) => Verdict::Idle,
+    }
+}
+
+/// Waits with a restart after which the pod could not be scheduled.
+fn wait_for_node(view: &View<'_>, ordinal: u32, obstacle: &Obstacle) -> Verdict {
+    let why = format!(
+        "{} would not come back from a restart: {obstacle}, and no other can use its volume; {}",
+        view.desired.name.pod(ordinal),
+        obstacle.advice()
+    );
+    Verdict::wait(GateKind::RestartBlocked, why, OperationType::Roll, ordinal)
 }
 
 /// Restarts a pod, after a leader has handed over, unless that would cost the quorum or the disk.

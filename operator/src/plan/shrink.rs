@@ -54,6 +54,8 @@ pub(super) fn remove(view: &View<'_>, member: MemberId, ordinal: u32, kind: Oper
     if config.get(member).is_some_and(|m| m.voter) && !view.quorum_without(member) {
         let hint = match config.voters().count() {
             3.. => "",
+            // More voters are requested already.
+            _ if view.desired.voters() >= 3 => "",
             _ if view.desired.max_voters < 3 => ": raise spec.maxVoters and spec.replicas",
             _ => ": raise spec.replicas",
         };

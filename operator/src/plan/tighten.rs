@@ -37,7 +37,20 @@ pub(super) fn budget(view: &View<'_>, leaving: Option<MemberId>, rolling: bool) 
     let quorum = if planted!(BudgetTooLow) { quorum.saturating_sub(1) } else { quorum };
     // Only a leader can say that a pod which was counted wrongly is back.
     let floor = view.observed.budget.filter(|_| view.leader.is_none()).and_then(|b| u32::try_from(b).ok());
+    let quorum = if is_locked(view) { quorum.max(voters.len()) } else { quorum };
     u32::try_from(quorum + miscounted(view, leaving)).ok().max(floor)
+}
+
+/// Whether the budget must cover every voter and allow no eviction, because no leader reports a healthy quorum. A partitioned
+/// leader takes all others for lost, and any voter may be the one with which a quorum returns. docs: decisions/0122.
+fn is_locked(view: &View<'_>) -> bool {
+    let is_formed = view.observed.status.bootstrap.as_ref().is_some_and(|bootstrap| bootstrap.done);
+    let voters = view.voters();
+    let healthy = voters.iter().filter(|member| view.serves(**member)).count();
+    is_formed
+        && view.hidden_leader.is_none()
+        && healthy < majority(voters.len())
+        && !planted!(BudgetOpenWithoutQuorum)
 }
 
 /// The number of pods that the budget counts only because their new labels are refused. It asks for one more for each.
@@ -58,15 +71,16 @@ pub(super) fn due(view: &View<'_>, leaving: Option<MemberId>, budget: Option<u32
     labels.retain(|label| !view.is_refused(Write::Label(label.ordinal)));
     marks.retain(|mark| !view.is_refused(Write::Claim(mark.ordinal)));
     let standing = view.observed.budget.and_then(|b| u32::try_from(b).ok());
-    let budget_due = view.observed.set.is_some() && standing != budget && !view.observed.budget_refused;
+    let differs = standing != budget || view.observed.budget_outdated;
+    let budget_due = view.observed.set.is_some() && differs && !view.observed.budget_refused;
     if labels.is_empty() && marks.is_empty() && !budget_due {
         return None;
     }
     Some(Step::Tighten { labels, marks, budget: budget_due })
 }
 
-/// Labels that differ. Roles stay as they are if no configuration is known, and what the budget counts stays
-/// as it is if there is no leader. Behind a leader that does not answer the operator, members that take part are counted:
+/// Labels that differ. Roles stay as they are if no configuration is known, and a locked budget
+/// counts every voter. Behind a leader that does not answer the operator, members that take part are counted:
 /// one too many forbids a drain, and one too few could cost the quorum.
 fn labels(view: &View<'_>, leaving: Option<MemberId>) -> Vec<RoleLabel> {
     let mut labels = Vec::new();
@@ -78,7 +92,7 @@ fn labels(view: &View<'_>, leaving: Option<MemberId>) -> Vec<RoleLabel> {
         };
         let mut members = view.members_at(*ordinal).into_iter();
         let heard = match view.leader {
-            _ if planted!(BudgetCountsAll) => true,
+            _ if planted!(BudgetCountsAll) || is_locked(view) => true,
             Some(_) => members.any(|m| view.serves(m)),
             None => pod.counted || (view.hidden_leader.is_some() && members.any(|m| view.live.contains(&m))),
         };

@@ -13,6 +13,7 @@ use crate::names::{ClusterId, MemberId};
 use crate::observed::{ClaimFacts, Config, MemberState, Observed, Peer, Removed, Report, Room};
 use crate::validate::Desired;
 
+use super::form::absence;
 use super::{Gate, GateKind, Operation, Step};
 
 /// The combined observations of one reconcile.
@@ -253,15 +254,22 @@ impl<'a> View<'a> {
         let needed = majority(voters.len());
         if voters.is_empty() {
             let why = "no member that knows the configuration answers; their disks hold the log";
-            return Some(Gate::new(GateKind::QuorumLost, why));
+            let cause = (0..self.size()).find(|ordinal| self.cause(*ordinal).is_some());
+            let detail = cause.map(|ordinal| format!(" ({})", absence(self, ordinal))).unwrap_or_default();
+            return Some(Gate::new(GateKind::QuorumLost, format!("{why}{detail}")));
+        }
+        let is_active = |r: &&Report| r.state == MemberState::Active && voters.contains(&r.member);
+        let active = self.observed.reports.values().filter(is_active).count();
+        if let Some((leader, _)) = self.leader.filter(|_| live < needed && active >= needed) {
+            let why = format!(
+                "a quorum answers, but {} leads and is not connected to it",
+                self.desired.name.pod(leader)
+            );
+            return Some(Gate::new(GateKind::NoLeader, why));
         }
         if live < needed {
-            let silent: Vec<String> = self
-                .observed
-                .silent
-                .iter()
-                .map(|(o, why)| format!("{}: {why}", self.desired.name.pod(*o)))
-                .collect();
+            let silent = (0..self.size()).filter(|ordinal| !self.observed.reports.contains_key(ordinal));
+            let silent: Vec<String> = silent.map(|ordinal| absence(self, ordinal)).collect();
             let detail = if silent.is_empty() { String::new() } else { format!(" ({})", silent.join("; ")) };
             return Some(Gate::new(
                 GateKind::QuorumLost,
@@ -386,6 +394,11 @@ impl<'a> View<'a> {
         self.observed.pods.get(&ordinal).map(|p| p.revision != set.update_revision)
     }
 
+    /// Whether a pod must restart, for a new revision or for its file system to grow.
+    pub(crate) fn needs_restart(&self, ordinal: u32) -> bool {
+        self.outdated(ordinal) == Some(true) || self.waits_for_restart(ordinal)
+    }
+
     /// Whether the step may cost a healthy voter. Removing a learner, or a voter that is down, does not.
     pub(super) fn may_lower_voters(&self, step: &Step) -> bool {
         match step {
@@ -432,8 +445,8 @@ fn followed(observed: &Observed, cluster: Option<ClusterId>, config: Option<&Con
         .reports
         .values()
         .filter(|r| r.cluster == cluster && r.state == MemberState::Active && voters.contains(&r.member));
-    // One that is cut off from the others may know the same ballot, and no leader.
-    let newest = following.clone().max_by_key(|r| (r.ballot, r.leader.is_some()))?;
+    // One that is cut off from the others knows no leader, whatever its ballot is.
+    let newest = following.clone().max_by_key(|r| (r.leader.is_some(), r.ballot))?;
     let leader = newest.leader.filter(|m| voters.contains(m) && !answers(observed, *m))?;
     let count = following.filter(|r| r.leader == Some(leader)).count() + 1;
     (count >= majority(voters.len())).then_some(leader)

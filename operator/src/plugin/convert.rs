@@ -5,6 +5,7 @@ use serde_json::{Map, Value, json};
 
 use super::{Format, Kubectl, PluginError};
 use crate::crd::PaxosCluster;
+use crate::names::{ClusterName, MAX_MEMBERS};
 use crate::validate::validate;
 
 #[derive(Debug, Args)]
@@ -34,8 +35,10 @@ impl Convert {
     pub(super) fn run(&self) -> Result<String, PluginError> {
         let name = self.name.trim_start_matches("deployment/").trim_start_matches("deploy/");
         let deployment = self.kubectl.json(&["get", "deployments.apps", name])?;
-        let (object, notes) = converted(&deployment, self.to.as_deref().unwrap_or(name), &self.size)
-            .map_err(PluginError::Refused)?;
+        let to = self.to.as_deref().unwrap_or(name);
+        let (object, notes) = converted(&deployment, to, &self.size).map_err(PluginError::Refused)?;
+        // On standard error, so that they are seen when the output goes to a file or to `kubectl apply`.
+        self.collisions(to).iter().for_each(|warning| eprintln!("warning: {warning}"));
         let text = || {
             let notes: String = notes.iter().map(|note| format!("# - {note}\n")).collect();
             // Maps with text keys, lists and scalars always have a YAML form.
@@ -44,6 +47,40 @@ impl Convert {
         };
         Ok(self.output.of(text, &object))
     }
+
+    /// A warning for each existing object whose name the operator needs.
+    fn collisions(&self, name: &str) -> Vec<String> {
+        let check = |(kind, names): (&str, Vec<String>)| {
+            let mut get = vec!["get", kind, "--ignore-not-found", "-o", "name"];
+            get.extend(names.iter().map(String::as_str));
+            match self.kubectl.run(&get) {
+                Ok(found) => found.lines().map(|object| collision(kind, object)).collect(),
+                Err(error) => {
+                    vec![format!("cannot check whether {kind} {} exists: {error}", names.join(" or "))]
+                }
+            }
+        };
+        reserved_names(name).into_iter().flat_map(check).collect()
+    }
+}
+
+/// The objects of a PaxosCluster without a Service and a NetworkPolicy, by kind.
+fn reserved_names(name: &str) -> [(&'static str, Vec<String>); 6] {
+    let names = ClusterName::new("", name, "", "");
+    [
+        ("statefulset", vec![name.to_owned()]),
+        ("poddisruptionbudget", vec![name.to_owned()]),
+        ("service", vec![names.peer_service()]),
+        ("configmap", vec![names.config_map()]),
+        ("secret", vec![names.tls_secret(), names.ca_secret()]),
+        ("pvc", (0..MAX_MEMBERS).map(|ordinal| names.claim(ordinal)).collect()),
+    ]
+}
+
+fn collision(kind: &str, object: &str) -> String {
+    let effect =
+        if kind == "pvc" { "a member would use it as its volume" } else { "the operator needs that name" };
+    format!("{object} exists, and {effect}: delete it, or choose another name with --to")
 }
 
 /// The PaxosCluster, and what a person should know about it.

@@ -20,6 +20,7 @@ use serde_json::{Value, json};
 use thiserror::Error;
 
 pub use kubectl::Kubectl;
+pub use why::explain_status;
 
 use crate::names::{CONTAINER, LABEL_CLUSTER};
 

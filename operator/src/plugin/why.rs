@@ -38,6 +38,11 @@ fn look(cluster: &Cluster) -> Result<Value, PluginError> {
     Ok(find(&object, &cluster.ask_all(&cluster.pods()?, "status")))
 }
 
+/// What `why` prints for a PaxosCluster at the time `now`, without the members' own answers.
+pub fn explain_status(object: &Value, now: Timestamp) -> String {
+    text(object["metadata"]["name"].as_str().unwrap_or_default(), &find(object, &[]), now)
+}
+
 /// All troubles of a cluster.
 fn find(object: &Value, answers: &[Answer]) -> Value {
     let status = &object["status"];
@@ -72,6 +77,7 @@ fn find(object: &Value, answers: &[Answer]) -> Value {
     json!({
         "ready": !show::is_unseen(object) && show::condition(status, "Ready").is_some_and(|c| c["status"] == "True"),
         "troubles": troubles, "operation": status["operation"], "members": members.collect::<Vec<_>>(),
+        "leftoverPVCs": status["leftoverPVCs"],
     })
 }
 
@@ -124,6 +130,14 @@ fn text(name: &str, found: &Value, now: Timestamp) -> String {
     }
     for member in members {
         text.push_str(&format!("{}: {}\n", word(&member["pod"]), word(&member["reason"])));
+    }
+    for pvc in list("leftoverPVCs") {
+        let name = word(&pvc["name"]);
+        let advice = match pvc["reason"].as_str() {
+            Some("Pending") => "storage.whenScaled applies once its pod is gone".to_owned(),
+            _ => format!("if its data is not needed, run `kubectl delete pvc {name}`"),
+        };
+        text.push_str(&format!("No member uses the PVC {name} ({}): {advice}\n", word(&pvc["reason"])));
     }
     text
 }

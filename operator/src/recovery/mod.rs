@@ -230,7 +230,8 @@ impl Place {
             Ok(desired) => desired,
             Err(invalid) => return Ok(Err(format!("PaxosCluster {name} is invalid: {invalid}"))),
         };
-        let raw = read(ctx, &desired).await?;
+        let raw = read(ctx, &desired, false).await?;
+        let desired = raw.resolve(desired);
         let read = dereference(ctx, &cluster, &desired, raw).await;
         Ok(Ok(Place { cluster, desired, read }))
     }

@@ -4,17 +4,17 @@
 mod disks;
 mod outage;
 mod unplanned;
-
-use std::collections::BTreeMap;
+mod voters;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 
 use crate::apply::Outcome;
+use crate::build;
 use crate::crd::{Condition, ConditionType, OperationType, PaxosClusterStatus, Reason, ReplacePolicy};
 use crate::names::MemberId;
-use crate::observed::{MemberState, TroubleKind};
-use crate::plan::{GateKind, Plan, Step, View, majority};
+use crate::observed::MemberState;
+use crate::plan::{Cause, GateKind, Plan, Step, View, majority};
 
 use super::{Refusal, whole_seconds};
 
@@ -130,6 +130,12 @@ fn condition(
 
 /// Why the cluster is not Ready; `None` if it is.
 fn unready(view: &View<'_>, plan: &Plan, outcome: &Outcome) -> Option<(Reason, String)> {
+    if *outcome == Outcome::Adopted {
+        return Some((
+            Reason::Adopted,
+            "objects without an owner were adopted; no pod restarts for it".to_owned(),
+        ));
+    }
     if let Some(gate) = &plan.gate {
         if let (GateKind::PodsStarting | GateKind::MembersNotReady, Some(told)) = (gate.kind, trouble(view)) {
             return Some(told);
@@ -144,6 +150,7 @@ fn unready(view: &View<'_>, plan: &Plan, outcome: &Outcome) -> Option<(Reason, S
             GateKind::NoLeader => Reason::NoLeader,
             GateKind::ForeignDisks => Reason::ForeignDisks,
             GateKind::InvalidSpec => Reason::InvalidSpec,
+            GateKind::RestartBlocked => Reason::RestartBlocked,
             _ => doing(plan),
         };
         return Some((reason, gate.message.clone()));
@@ -163,20 +170,20 @@ fn unready(view: &View<'_>, plan: &Plan, outcome: &Outcome) -> Option<(Reason, S
             "the StatefulSet was changed: its pods are looked at next".to_owned(),
         ));
     }
-    if let Some(small) = too_small(view) {
-        return Some((Reason::Resizing, small));
-    }
     let wanted = usize::try_from(view.desired.voters()).unwrap_or(usize::MAX);
     let voters = view.voters();
     let behind: Vec<String> = (0..view.desired.replicas)
         .filter(|ordinal| !view.is_ready(*ordinal))
-        .map(|ordinal| view.desired.name.pod(ordinal))
+        .map(|ordinal| view.unreadiness(ordinal))
         .collect();
     if let (false, Some(told)) = (behind.is_empty(), trouble(view)) {
         return Some(told);
     }
+    if let Some(small) = too_small(view) {
+        return Some((Reason::Resizing, small));
+    }
     if !behind.is_empty() && !planted!(ReadyBehind) {
-        return Some((Reason::MembersNotReady, format!("not ready: {}", behind.join(", "))));
+        return Some((Reason::MembersNotReady, format!("not ready: {}", behind.join("; "))));
     }
     if voters.len() != wanted {
         return Some((Reason::MembersNotReady, format!("{} of {wanted} members vote", voters.len())));
@@ -239,6 +246,14 @@ fn available(status: &PaxosClusterStatus, view: &View<'_>) -> Says {
     let voters = view.voters();
     let live = voters.intersection(&view.heard).count();
     if view.observed.status.cluster_id.is_none() {
+        let mut active = view.observed.reports.values().filter(|r| r.state == MemberState::Active);
+        if let Some(log) = active.find_map(|report| report.cluster) {
+            return says(
+                None,
+                Reason::Adopted,
+                format!("members of the log {log} run, and it is not adopted yet"),
+            );
+        }
         return says(false, Reason::NotBootstrapped, "the log has not been formed yet");
     }
     if view.desired.replicas == 0 && view.observed.pods.values().all(|pod| pod.deleting) {
@@ -295,6 +310,9 @@ fn stalled(view: &View<'_>, plan: &Plan, refused: Option<&Refusal>) -> Says {
     if let Some((reason, message)) = trouble(view) {
         return says(true, reason, message);
     }
+    if let Some(gate) = plan.gate.as_ref().filter(|g| g.kind == GateKind::RestartBlocked) {
+        return says(true, Reason::RestartBlocked, gate.message.clone());
+    }
     let what = plan.gate.as_ref().map_or("a step", |g| &g.message);
     let message = format!("no progress for {} s: {what}", view.desired.deadline_seconds);
     says(true, Reason::ProgressDeadlineExceeded, message)
@@ -304,31 +322,29 @@ fn stalled(view: &View<'_>, plan: &Plan, refused: Option<&Refusal>) -> Says {
 fn trouble(view: &View<'_>) -> Option<(Reason, String)> {
     let o = view.observed;
     if let Some(message) = o.failed_creates.first() {
-        return Some((Reason::FailedCreate, format!("a pod cannot be made: {message}")));
+        let advice = claim_template_advice(view, message).unwrap_or_default();
+        return Some((Reason::FailedCreate, format!("a pod cannot be made: {message}{advice}")));
     }
     if !o.without_space.is_empty()
         && let Some(full) = disks::full(view)
     {
         return Some(full);
     }
-    let (ordinal, trouble) =
-        o.pods.iter().filter(|(_, p)| !p.deleting).find_map(|(o, p)| Some((*o, p.trouble.as_ref()?)))?;
-    // A damaged disk is one of the few reasons why the sidecar fails repeatedly. O37.
-    let pod = view.desired.name.pod(ordinal);
-    let advice = match (trouble.kind, view.members_at(ordinal).first()) {
-        (TroubleKind::Crash, Some(_)) if trouble.message.starts_with("container synod ") => format!(
-            "; `kubectl logs {pod} -c synod --previous` says why; if its disk is damaged, have the member replaced: \
-             `kubectl synod replace {} {pod}`",
+    let (ordinal, cause) = o.pods.keys().find_map(|ordinal| Some((*ordinal, view.cause(*ordinal)?)))?;
+    Some((cause.reason, format!("{}: {cause}", view.desired.name.pod(ordinal))))
+}
+
+/// What to do if a PVC was rejected that lacked metadata from the spec: the claim template of a StatefulSet is immutable.
+fn claim_template_advice(view: &View<'_>, failure: &str) -> Option<String> {
+    let template = view.observed.set.as_ref()?.claim_template.as_ref()?;
+    let is_outdated = template.metadata != build::claim_template_metadata(view.desired);
+    (is_outdated && failure.contains("create Claim")).then(|| {
+        format!(
+            "; the StatefulSet creates PVCs with the metadata that the spec had earlier: run `kubectl delete statefulset {} \
+             --cascade=orphan`, and the operator recreates it while the pods keep running",
             view.desired.name.name
-        ),
-        _ => String::new(),
-    };
-    let reason = match trouble.kind {
-        TroubleKind::Image => Reason::ImagePullFailed,
-        TroubleKind::Crash | TroubleKind::Failed => Reason::CrashLooping,
-        TroubleKind::Unschedulable => Reason::Unschedulable,
-    };
-    Some((reason, format!("{}: {}{advice}", view.desired.name.pod(ordinal), trouble.message)))
+        )
+    })
 }
 
 /// Whether the log is formed and should have pods, and Ready or Available have been false for longer than the
@@ -384,24 +400,8 @@ fn degraded(view: &View<'_>) -> Says {
     if let Some((reason, message)) = disks::low(view) {
         return says(true, reason, message);
     }
-    let mut nodes: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for member in &voters {
-        let node =
-            view.homes.get(member).and_then(|ordinal| o.pods.get(ordinal)).and_then(|p| p.node.as_deref());
-        if let Some(node) = node {
-            nodes.entry(node).or_default().push(at(member));
-        }
-    }
-    if let Some((node, pods)) = nodes.iter().find(|(_, pods)| pods.len() > 1) {
-        let message = format!("voters share node {node}: {}; losing it takes them all", pods.join(", "));
-        return says(true, Reason::VotersShareNode, message);
-    }
-    if (1..=2).contains(&voters.len()) && view.desired.spec.disruption.budget == crate::crd::Budget::Quorum {
-        let message = format!(
-            "with {} voters drains are blocked; scale up, or set disruption.budget to None",
-            voters.len()
-        );
-        return says(true, Reason::DrainsBlocked, message);
+    if let Some(says) = voters::share_a_node(view).or_else(|| voters::block_drains(view)) {
+        return says;
     }
     if let Some(gate) = view.no_quorum().filter(|gate| gate.kind == GateKind::Unreachable) {
         return says(None, Reason::LeaderUnreachable, gate.message);
@@ -434,7 +434,10 @@ fn why_down(view: &View<'_>, member: MemberId) -> String {
                 "{pod} ({}; it is not replaced automatically: `kubectl synod replace {} {pod}`)",
                 report.reason, view.desired.name.name
             ),
-            _ => pod,
+            _ => match view.cause(*ordinal) {
+                Some(Cause { problem, .. }) => format!("{pod} ({problem})"),
+                None => pod,
+            },
         },
     }
 }

@@ -14,10 +14,11 @@ use k8s_openapi::jiff::Timestamp;
 
 use crate::apply::Outcome;
 use crate::crd::{
-    BootstrapMember, BootstrapStatus, MemberRole, MemberStatus, OperationStatus, PaxosClusterStatus, Reason,
+    BootstrapMember, BootstrapStatus, LeftoverPvc, LeftoverReason, MemberRole, MemberStatus, OperationStatus,
+    PaxosClusterStatus, Reason,
 };
 use crate::names::MemberId;
-use crate::observed::{MemberState, Observed};
+use crate::observed::{ClaimFacts, MemberState, Observed};
 use crate::plan::{Operation, Plan, Step, View};
 use crate::validate::{Desired, Part};
 
@@ -64,6 +65,7 @@ pub fn compose(
         status.last_index = i64::try_from(last).ok();
     }
     status.members = members(&view);
+    status.leftover_pvcs = leftover_pvcs(&view);
     let count = |n: usize| i32::try_from(n).unwrap_or(i32::MAX);
     status.replicas = count(observed.pods.len());
     status.ready_replicas = count(observed.pods.values().filter(|p| p.ready && !p.deleting).count());
@@ -144,6 +146,27 @@ fn operation(
 /// The API stores whole seconds; with fractions, the status would differ from what is read back.
 fn whole_seconds(at: Timestamp) -> Timestamp {
     Timestamp::from_second(at.as_second()).unwrap_or(at)
+}
+
+/// The PVCs beyond the last pod. Hibernation keeps the members' PVCs, which are not left over.
+fn leftover_pvcs(view: &View<'_>) -> Vec<LeftoverPvc> {
+    let beyond = view.observed.claims.range(view.size().max(view.desired.replicas)..);
+    let leftover = |(ordinal, claim): (&u32, &ClaimFacts)| {
+        let may_be_needed = view.config.is_none()
+            || !view.members_at(*ordinal).is_empty()
+            || view.may_hold(*ordinal).is_some();
+        let reason = match (&claim.retired, claim.member) {
+            (Some(_), _) => LeftoverReason::Retained,
+            _ if may_be_needed => return None,
+            (None, None) => LeftoverReason::Unidentified,
+            (None, Some(_)) => LeftoverReason::Pending,
+        };
+        Some(LeftoverPvc { name: view.desired.name.claim(*ordinal), reason })
+    };
+    beyond
+        .filter(|(_, claim)| !claim.deleting && !planted!(LeftoversUnreported))
+        .filter_map(leftover)
+        .collect()
 }
 
 /// The status of every pod, and of every configured member without one.

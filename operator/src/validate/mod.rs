@@ -3,6 +3,7 @@
 //! The API server has already checked the schema and its rules. This stage checks what CEL cannot see (raw
 //! parts of the template), and what an object may still contain that was stored before a rule existed.
 
+mod metadata;
 mod quantity;
 mod template;
 
@@ -13,7 +14,7 @@ use synod_types::settings::LONGEST_SPAN;
 use synod_types::{ElectionSettings, parse_span};
 use thiserror::Error;
 
-use crate::crd::{AutoGrow, PaxosCluster, PaxosClusterSpec, Scrub, Sidecar, TlsMode};
+use crate::crd::{AutoGrow, CustomMetadata, PaxosCluster, PaxosClusterSpec, Scrub, Sidecar, TlsMode};
 use crate::names::ClusterName;
 use crate::settings::{Retention, Settings};
 
@@ -48,6 +49,12 @@ pub struct Desired {
     /// How long the node of a bound volume must have been gone before its member is
     /// replaced, in milliseconds.
     pub replace_after_ms: u64,
+    /// The valid labels and annotations for every object.
+    pub metadata: CustomMetadata,
+    /// Those for the PVCs, including the common ones.
+    pub pvc_metadata: CustomMetadata,
+    /// Whether the StatefulSet is an orphan from this namespace. Then so are the other orphans that record no namespace.
+    pub has_orphaned_set: bool,
     /// Invalid parts of the spec. They are reported and keep their current state,
     /// while everything else continues.
     pub faults: Vec<Fault>,
@@ -93,6 +100,15 @@ impl Desired {
     /// Whether this part of the spec is invalid.
     pub fn is_at_fault(&self, part: Part) -> bool {
         self.faults.iter().any(|f| f.part == part)
+    }
+
+    /// Switches to the object names of earlier versions. The template must not use the Secrets under these names either.
+    pub(crate) fn use_legacy_names(&mut self) {
+        self.name = self.name.legacy();
+        if !self.is_at_fault(Part::Template) {
+            let error = check_template(&self.spec, &self.name).err();
+            self.faults.extend(error.map(|why| Fault { part: Part::Template, why }));
+        }
     }
 
     /// Whether the pods contain containers of the user's.
@@ -154,12 +170,12 @@ pub enum Invalid {
 pub fn validate(cluster: &PaxosCluster, image: &str, domain: &str) -> Result<Desired, Invalid> {
     let meta = &cluster.metadata;
     let spec = cluster.spec.clone();
-    let name = ClusterName {
-        namespace: meta.namespace.clone().ok_or(Invalid::NoMetadata("namespace"))?,
-        name: meta.name.clone().ok_or(Invalid::NoMetadata("name"))?,
-        uid: meta.uid.clone().ok_or(Invalid::NoMetadata("uid"))?,
-        domain: domain.to_owned(),
-    };
+    let name = ClusterName::new(
+        meta.namespace.as_deref().ok_or(Invalid::NoMetadata("namespace"))?,
+        meta.name.as_deref().ok_or(Invalid::NoMetadata("name"))?,
+        meta.uid.as_deref().ok_or(Invalid::NoMetadata("uid"))?,
+        domain,
+    );
     let replicas = bounded("replicas", spec.replicas.into(), 0, 15)?;
     let max_voters = bounded("maxVoters", spec.max_voters.into(), 1, 15)?;
     let mut faults = Vec::new();
@@ -193,13 +209,10 @@ pub fn validate(cluster: &PaxosCluster, image: &str, domain: &str) -> Result<Des
     if spec.tls.mode == TlsMode::Provided && spec.tls.secret_name.is_none() {
         fault(Part::Tls, Invalid::NoSecret);
     }
-    if let Some(template) = &spec.template {
-        let mut secrets = vec![name.tls_secret(), name.ca_secret()];
-        secrets.extend(spec.tls.secret_name.clone());
-        if let Err(why) = template::check(template, &name, &secrets) {
-            fault(Part::Template, Invalid::Template(why));
-        }
+    if let Err(why) = check_template(&spec, &name) {
+        fault(Part::Template, why);
     }
+    let (metadata, pvc_metadata) = metadata::resolve(&spec, fault);
     Ok(Desired {
         replicas,
         max_voters,
@@ -210,10 +223,20 @@ pub fn validate(cluster: &PaxosCluster, image: &str, domain: &str) -> Result<Des
         settings,
         deadline_seconds: spec.progress_deadline_seconds,
         replace_after_ms,
+        metadata,
+        pvc_metadata,
+        has_orphaned_set: false,
         faults,
         name,
         spec,
     })
+}
+
+fn check_template(spec: &PaxosClusterSpec, name: &ClusterName) -> Result<(), Invalid> {
+    let Some(template) = &spec.template else { return Ok(()) };
+    let mut secrets = vec![name.tls_secret(), name.ca_secret()];
+    secrets.extend(spec.tls.secret_name.clone());
+    template::check(template, name, &secrets).map_err(Invalid::Template)
 }
 
 fn storage_bytes(spec: &PaxosClusterSpec) -> Result<u64, Invalid> {

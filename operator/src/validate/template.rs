@@ -150,8 +150,7 @@ mod tests {
     use serde_json::json;
 
     fn refusal(template: &Value) -> Option<String> {
-        let name =
-            ClusterName { namespace: "ns".into(), name: "demo".into(), uid: "u".into(), domain: "d".into() };
+        let name = ClusterName::new("ns", "demo", "u", "d");
         let secrets = [name.tls_secret(), name.ca_secret(), "provided".into()];
         check(template.as_object().unwrap(), &name, &secrets).err()
     }
@@ -217,18 +216,18 @@ mod tests {
             (app(json!({ "volumeMounts": [{ "name": "synod-tls", "mountPath": "/k" }] })), "'synod-tls'"),
             (app(json!({ "volumeMounts": [{ "name": "data", "mountPath": "/d" }] })), "'data'"),
             (app(json!({ "volumeDevices": [{ "name": "data", "devicePath": "/d" }] })), "'data'"),
-            (volume(json!({ "secret": { "secretName": "demo-tls" } })), "demo-tls"),
-            (volume(json!({ "secret": { "secretName": "demo-ca" } })), "demo-ca"),
+            (volume(json!({ "secret": { "secretName": "demo-synod-tls" } })), "demo-synod-tls"),
+            (volume(json!({ "secret": { "secretName": "demo-synod-ca" } })), "demo-synod-ca"),
             (volume(json!({ "secret": { "secretName": "provided" } })), "provided"),
             (
-                volume(json!({ "projected": { "sources": [{ "secret": { "name": "demo-tls" } }] } })),
-                "demo-tls",
+                volume(json!({ "projected": { "sources": [{ "secret": { "name": "demo-synod-tls" } }] } })),
+                "demo-synod-tls",
             ),
             (volume(json!({ "persistentVolumeClaim": { "claimName": "data-demo-1" } })), "data-demo-1"),
-            (app(json!({ "envFrom": [{ "secretRef": { "name": "demo-ca" } }] })), "envFrom"),
+            (app(json!({ "envFrom": [{ "secretRef": { "name": "demo-synod-ca" } }] })), "envFrom"),
             (
                 app(
-                    json!({ "env": [{ "name": "K", "valueFrom": { "secretKeyRef": { "name": "demo-ca" } } }] }),
+                    json!({ "env": [{ "name": "K", "valueFrom": { "secretKeyRef": { "name": "demo-synod-ca" } } }] }),
                 ),
                 "'K'",
             ),

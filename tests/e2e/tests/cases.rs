@@ -317,8 +317,8 @@ fn o15_deleted_objects_come_back() {
     for (kind, name) in [
         ("service", "log-peers"),
         ("poddisruptionbudget", "log"),
-        ("configmap", "log-config"),
-        ("secret", "log-tls"),
+        ("configmap", "log-synod-config"),
+        ("secret", "log-synod-tls"),
     ] {
         test.delete_for_another(kind, name);
     }
@@ -348,21 +348,25 @@ fn o20_the_application_may_not_mount_what_is_the_members() {
         (
             "secret",
             "{name: own, mountPath: /own}",
-            "{name: own, secret: {secretName: secret-tls}}",
-            "secret-tls",
+            "{name: own, secret: {secretName: secret-synod-tls}}",
+            "secret-synod-tls",
         ),
         (
             "authority",
             "{name: own, mountPath: /own}",
-            "{name: own, secret: {secretName: authority-ca}}",
-            "authority-ca",
+            "{name: own, secret: {secretName: authority-synod-ca}}",
+            "authority-synod-ca",
         ),
     ] {
         test.refuses(name, &log(name, mounts, volumes), told);
     }
     // Nor can an edit of a log that runs.
-    test.apply(&log("log", "{name: own, mountPath: /own}", "{name: own, secret: {secretName: log-tls}}"));
-    test.wait_told("Stalled", "InvalidTemplate", "log-tls");
+    test.apply(&log(
+        "log",
+        "{name: own, mountPath: /own}",
+        "{name: own, secret: {secretName: log-synod-tls}}",
+    ));
+    test.wait_told("Stalled", "InvalidTemplate", "log-synod-tls");
     load.ends(&test, &PODS);
     assert_eq!(starts(&test, &PODS), before, "pods were restarted");
 }

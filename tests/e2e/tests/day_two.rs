@@ -165,7 +165,7 @@ fn f22_an_application_that_crashes_everywhere_leaves_the_log_alone() {
 /// Length of the authorities' bundle that a log's members trust, and its text. It is twice as long while
 /// there are two authorities.
 fn bundle(test: &Test) -> (usize, String) {
-    let get = ["get", "secret", "log-tls", "-o", r"jsonpath={.data.ca\.crt}"];
+    let get = ["get", "secret", "log-synod-tls", "-o", r"jsonpath={.data.ca\.crt}"];
     let text = test.try_kubectl(&get).unwrap_or_default();
     (text.len(), text)
 }
@@ -206,9 +206,9 @@ fn o5_deleted_secrets_are_issued_again() {
     let test = Test::new("secret");
     let load = Load::on_three(&test, "");
     let (length, before) = bundle(&test);
-    test.kubectl(&["delete", "secret", "log-tls"]);
+    test.kubectl(&["delete", "secret", "log-synod-tls"]);
     test.wait("the same bundle", 120, || (bundle(&test).1 == before).then_some(()));
-    test.kubectl(&["delete", "secret", "log-ca"]);
+    test.kubectl(&["delete", "secret", "log-synod-ca"]);
     // Both authorities for a while, then only the new one.
     test.wait("a bundle of the new authority alone", 300, || {
         let (now, text) = bundle(&test);

@@ -41,7 +41,7 @@ fn snapshot(test: &Test, pod: &str, to: &Path) {
 }
 
 /// The objects of one kind, without what a restore leaves out: uid, owners, status, and what binds them to a place.
-fn back_up(test: &Test, kind: &str) -> Vec<Value> {
+pub(crate) fn back_up(test: &Test, kind: &str) -> Vec<Value> {
     let selector = if kind == "paxos" { "" } else { "synod.dev/cluster=log" };
     let list: Value =
         serde_json::from_str(&test.kubectl(&["get", kind, "-l", selector, "-o", "json"])).unwrap();
@@ -62,7 +62,7 @@ fn back_up(test: &Test, kind: &str) -> Vec<Value> {
     objects
 }
 
-fn restore(test: &Test, objects: &[Value]) {
+pub(crate) fn restore(test: &Test, objects: &[Value]) {
     let list = json!({ "apiVersion": "v1", "kind": "List", "items": objects });
     test.try_kubectl_with(&["create", "-f", "-"], list.to_string().as_bytes()).unwrap();
 }
@@ -75,7 +75,7 @@ fn member_status(test: &Test, pod: &str) -> Value {
 }
 
 /// What a restore must leave as it is: the pods, and their members with their number of starts.
-fn identities(test: &Test) -> (Vec<String>, [Value; 3]) {
+pub(crate) fn identities(test: &Test) -> (Vec<String>, [Value; 3]) {
     let identity = |pod| {
         let status = member_status(test, pod);
         json!([status["cluster_id"], status["member"], status["incarnation"], status["state"]])
@@ -134,7 +134,7 @@ fn restore_into_another_namespace_leaves_production_alone() {
     assert!(done, "{text}");
     drill.wait_log("log", 3);
     let log_id = |test: &Test| test.get("paxos", "log")["status"]["clusterId"].clone();
-    let ca = |test: &Test| test.get("secret", "log-ca")["data"]["ca.crt"].clone();
+    let ca = |test: &Test| test.get("secret", "log-synod-ca")["data"]["ca.crt"].clone();
     assert!(log_id(&drill) != log_id(&production) && ca(&drill) != ca(&production));
     assert!(production.log("log-0").starts_with(&drill.log("log-0")), "the copy is a prefix of production");
     drill.append("log-1", &["in the copy"]);

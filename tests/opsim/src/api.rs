@@ -25,6 +25,10 @@ pub const BUDGET: &str = "/apis/policy/v1/namespaces/ns/poddisruptionbudgets/dem
 pub const PODS: &str = "/api/v1/namespaces/ns/pods";
 /// Volume claims.
 pub const CLAIMS: &str = "/api/v1/namespaces/ns/persistentvolumeclaims";
+/// Its ConfigMap.
+pub const CONFIG_MAP: &str = "/api/v1/namespaces/ns/configmaps/demo-synod-config";
+/// Events of controllers and kubelets.
+pub const EVENTS: &str = "/api/v1/namespaces/ns/events";
 /// Volumes.
 pub const VOLUMES: &str = "/api/v1/persistentvolumes";
 /// Nodes.
@@ -413,7 +417,11 @@ fn read(objects: &Objects, path: &str, query: &str) -> Answer<Vec<u8>> {
     let selector = selector.map(|s| s.replace("%2F", "/").replace("%3D", "="));
     let pair = selector.as_deref().and_then(|s| s.split_once('='));
     let fits = |object: &Object| pair.is_none_or(|(k, v)| object["metadata"]["labels"][k] == v);
-    let found = below(objects, path).filter(|(_, object)| fits(object));
+    // The only field selector that the operator uses is that for the Events of one object.
+    let involved =
+        query.split_once("involvedObject.uid%3D").and_then(|(_, rest)| rest.split(['%', '&']).next());
+    let is_about = |event: &Object| involved.is_none_or(|uid| event["involvedObject"]["uid"] == uid);
+    let found = below(objects, path).filter(|(_, object)| fits(object) && is_about(object));
     let items: Vec<&[u8]> = found.map(|(_, object)| object.text()).collect();
     let mut text = br#"{"kind":"List","apiVersion":"v1","metadata":{},"items":["#.to_vec();
     text.extend(items.join(&b','));

@@ -1,17 +1,19 @@
 //! Chooses faults and user actions by the seed, and ends all of them at the end of a run.
 
+mod advice;
 mod disks;
 mod profile;
 
 use serde_json::{Value, json};
-use synod_operator::names::{ANNOTATION_MEMBER, MemberId};
+use synod_operator::names::MemberId;
 use synod_operator::served::merge_patch;
 
-use crate::api::{CLUSTER, PODS, SET};
+use crate::api::{CLUSTER, CONFIG_MAP, PODS, SET};
 use crate::faults::Fault;
 use crate::rules::Rules;
-use crate::world::World;
+use crate::world::{World, uid};
 
+pub use advice::follow_advice;
 pub use disks::BY_HAND;
 use disks::{going, members_on};
 use profile::template;
@@ -44,6 +46,8 @@ pub struct Director {
     pub refusals: Vec<Refusal>,
     /// Nodes that will return, and when.
     back: Vec<(i64, String)>,
+    /// Nodes that will be uncordoned, and when.
+    cordons: Vec<(i64, String)>,
     ends: Vec<(i64, String)>,
     images: u64,
     lost_unformed: bool,
@@ -66,6 +70,7 @@ impl Director {
                 false => Vec::new(),
             },
             back: Vec::new(),
+            cordons: Vec::new(),
             ends: Vec::new(),
             images: 1,
             lost_unformed: false,
@@ -121,6 +126,10 @@ impl Director {
             }
             world.list_node(&name);
             said.push(format!("node {name} is back"));
+        }
+        for (_, name) in self.cordons.extract_if(.., |(at, _)| all || *at <= now) {
+            world.cordon(&name, false);
+            said.push(format!("node {name} is uncordoned"));
         }
         let over: Vec<String> =
             self.ends.iter().filter(|(at, _)| all || *at <= now).map(|(_, pod)| pod.clone()).collect();
@@ -287,17 +296,22 @@ impl Director {
             return None;
         }
         rules.deletes_cluster(world);
-        let spec = world.spec().clone();
-        world.inject(Fault::ClusterDeleted, |server| drop(server.delete(CLUSTER, &Value::Null)));
         rules.declared.clear();
         let span = i64::try_from(world.random.below(60_000)).unwrap_or(0);
+        if world.server.get(SET).is_some() && world.random.chance(400) {
+            orphan_objects(world, span);
+            return Some("the PaxosCluster is deleted, and its objects stay".into());
+        }
+        let spec = world.spec().clone();
+        world.inject(Fault::ClusterDeleted, |server| drop(server.delete(CLUSTER, &Value::Null)));
         world.reborn = Some((world.now + span, spec));
         Some("the PaxosCluster is deleted".into())
     }
 
     fn hand(&mut self, world: &mut World, _: &mut Rules) -> Option<String> {
         let api = "/api/v1/namespaces/ns";
-        Some(match world.random.below(7) {
+        Some(match world.random.below(10) {
+            7.. => return disks::create_unlabelled_pvc(world),
             0 => {
                 let n = world.random.below(7);
                 let patch = json!({ "spec": { "replicas": n } });
@@ -326,9 +340,7 @@ impl Director {
                 "a person deletes the budget".into()
             }
             5 => {
-                world.inject(Fault::ConfigMapDeleted, |server| {
-                    server.remove(&format!("{api}/configmaps/demo-config"))
-                });
+                world.inject(Fault::ConfigMapDeleted, |server| server.remove(CONFIG_MAP));
                 "a person deletes the ConfigMap".into()
             }
             _ => {
@@ -363,13 +375,22 @@ impl Director {
     }
 
     fn begin_drain(&mut self, world: &mut World, _: &mut Rules) -> Option<String> {
-        let open: Vec<String> =
-            world.nodes.iter().filter(|(_, n)| n.up && !n.cordoned).map(|(n, _)| n.clone()).collect();
+        let open: Vec<String> = world
+            .nodes
+            .iter()
+            .filter(|(_, n)| n.up && n.cordoned_since.is_none())
+            .map(|(n, _)| n.clone())
+            .collect();
         if open.len() < 3 || world.drains.len() > 1 {
             return None;
         }
         let name = world.random.pick(&open)?.clone();
-        world.nodes.get_mut(&name)?.cordoned = true;
+        world.cordon(&name, true);
+        if world.random.chance(400) {
+            self.cordons.push((Self::for_a_while(world, 200), name.clone()));
+            world.faults.count_if(world.runs_a_member(&name), Fault::NodeCordoned);
+            return Some(format!("node {name} is cordoned"));
+        }
         world.drains.insert(name.clone());
         Some(format!("node {name} is drained"))
     }
@@ -399,9 +420,7 @@ impl Director {
             }
             if world.random.chance(30) {
                 world.drains.remove(&node);
-                if let Some(node) = world.nodes.get_mut(&node) {
-                    node.cordoned = false;
-                }
+                world.cordon(&node, false);
             }
         }
         said
@@ -410,8 +429,9 @@ impl Director {
     /// Repairs everything that can be repaired, and changes the spec to one that is possible.
     pub fn make_peace(&mut self, world: &mut World) -> Vec<String> {
         let mut said = self.pending(world, true);
-        world.drains.clear();
-        world.nodes.values_mut().for_each(|n| n.cordoned = false);
+        for node in std::mem::take(&mut world.drains) {
+            world.cordon(&node, false);
+        }
         for faults in [&mut world.members.cut, &mut world.members.hung, &mut world.members.unheard] {
             faults.clear();
         }
@@ -439,40 +459,16 @@ impl Director {
         }
         said
     }
+}
 
-    /// Takes the actions of a person that the status asks for: declares members lost whose disks are gone, if
-    /// nobody else may do it.
-    pub fn help(&mut self, world: &mut World, rules: &mut Rules) -> Option<String> {
-        let Some(log) = world.log().and_then(|id| world.members.logs.get(&id)) else {
-            return give_up_unformed(world);
-        };
-        let manual = world.spec()["storage"]["replaceLost"]["policy"] == "Manual";
-        let lost = log.config().members.iter().map(|m| m.member).find(|m| !world.members.is_whole(*m));
-        if !manual {
-            return None;
-        }
-        // This includes disks that were lost before they belonged to a member; for a disk without a mark,
-        // only the claim can be deleted.
-        let Some(lost) = lost.or_else(|| marked_stuck(world)) else { return give_up_unformed(world) };
-        rules.declared.insert(lost);
-        disks::declare(world, lost);
-        Some(format!("a person declares {lost} lost"))
+/// Deletes the PaxosCluster as `kubectl delete --cascade=orphan` does, and creates it again after `span` milliseconds.
+pub fn orphan_objects(world: &mut World, span: i64) {
+    let (Some(cluster), spec) = (world.server.get(CLUSTER).map(uid), world.spec().clone()) else { return };
+    let owned =
+        world.server.all().filter(|(_, o)| o["metadata"]["ownerReferences"][0]["uid"] == cluster.as_str());
+    for path in owned.map(|(path, _)| path.clone()).collect::<Vec<_>>() {
+        world.server.edit(&path, &json!({ "metadata": { "ownerReferences": null } }));
     }
-}
-
-/// The member named by the claim of an unscheduled pod.
-fn marked_stuck(world: &World) -> Option<MemberId> {
-    let pods = world.server.under(PODS);
-    let (pod, _) = pods.iter().find(|(_, p)| p["status"]["conditions"][0]["reason"] == "Unschedulable")?;
-    let claim = world.server.get(&pod.replace("pods/", "persistentvolumeclaims/data-"))?;
-    claim["metadata"]["annotations"][ANNOTATION_MEMBER].as_str()?.parse().ok()
-}
-
-/// Before a log is formed, only a person may give up a volume: this deletes those of unscheduled pods.
-fn give_up_unformed(world: &mut World) -> Option<String> {
-    let pods = world.server.under(PODS);
-    let stuck = pods.into_iter().find(|(_, p)| p["status"]["conditions"][0]["reason"] == "Unschedulable");
-    let (pod, _) = stuck?;
-    let _ = world.server.delete(&pod.replace("pods/", "persistentvolumeclaims/data-"), &Value::Null);
-    Some(format!("a person gives up the volume of {pod}"))
+    world.inject(Fault::ObjectsOrphaned, |server| drop(server.delete(CLUSTER, &Value::Null)));
+    world.reborn = Some((world.now + span, spec));
 }

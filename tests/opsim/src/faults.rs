@@ -101,6 +101,22 @@ pub enum Fault {
     ServiceChanged,
     /// A user deleted the PaxosCluster.
     ClusterDeleted,
+    /// A user deleted the PaxosCluster and left its objects without an owner.
+    ObjectsOrphaned,
+    /// A pod got a PVC that a user had created without labels.
+    UnlabelledPvcUsed,
+    /// A node that ran a member was cordoned without a drain.
+    NodeCordoned,
+    /// A roll met a pod whose volume is on a cordoned node.
+    RollOnCordonedNode,
+    /// A pod was deleted whose volume is on a cordoned node.
+    PodDeletedOnCordonedNode,
+    /// A node that ran a member was lost, and its Node object stayed.
+    NodeNotReady,
+    /// The volume of a member could not be mounted.
+    VolumeUnmountable,
+    /// A quota denied the PVC for a lost voter's successor, beside a learner.
+    QuotaExceeded,
     /// A user scaled the StatefulSet.
     StatefulSetScaled,
     /// A user edited the template of the StatefulSet.

@@ -2,6 +2,7 @@
 //! state and against what the operator can have known: changes less than [`LAG`] before its reads do
 //! not count against it.
 
+mod causes;
 mod deletion;
 mod drains;
 mod truth;
@@ -12,11 +13,13 @@ use serde_json::Value;
 use synod_operator::members::Ask;
 use synod_operator::names::{ClusterId, MemberId};
 
-use crate::api::{CLAIMS, CLUSTER, Objects, PODS, Request, SET, VOLUMES};
+use crate::api::{CLAIMS, CLUSTER, Objects, PODS, Request, SET};
 use crate::members::majority;
 use crate::operator::Seen;
-use crate::world::{Node, World, ordinal};
+use crate::world::{Node, World, has_crashing_application, ordinal};
 
+pub use causes::why;
+pub use drains::RECOUNTED;
 pub use truth::{is_available, is_ready};
 
 use deletion::is_former;
@@ -41,8 +44,8 @@ pub struct Rules {
     /// The first broken rule.
     pub broken: Option<Violation>,
     unhealthy: BTreeMap<MemberId, i64>,
-    /// The last two times at which too few voters took part for a quorum. The second may be now.
-    without_quorum: [i64; 2],
+    /// The last time at which each cause that `why` may name was true.
+    causes: BTreeMap<String, i64>,
     true_at: BTreeMap<&'static str, i64>,
     /// Time since which no operator was obstructed.
     free_since: i64,
@@ -104,10 +107,6 @@ impl Rules {
             } else {
                 self.unhealthy.entry(member).or_insert(world.now);
             }
-        }
-        let few = self.voters.len() - self.unhealthy.len() < majority(self.voters.len());
-        if few && self.without_quorum[1] != world.now {
-            self.without_quorum = [self.without_quorum[1], world.now];
         }
         let now = world.now;
         let spec = world.spec();
@@ -355,6 +354,9 @@ impl Rules {
             self.fail("no pod goes that would take needed data along", path.to_owned());
         }
         let Some(member) = member.filter(|m| before.healthy.contains(m)) else { return };
+        if configured && !force && (evicts || has_crashing_application(pod)) {
+            self.check_return(world, seen, path, volume);
+        }
         let ready = crate::api::is_ready(pod) && since(pod) < seen.since - LAG;
         // Kubernetes itself deletes the pods of a node whose object is gone.
         if !evicts && ready && configured && (there || !force) {
@@ -427,9 +429,7 @@ impl Rules {
         let leaves = home >= least || name >= least;
         let whole = members.is_whole(member);
         let going = claim.is_some_and(|(_, going)| going);
-        let node = volume.as_ref().and_then(|v| world.server.get(&format!("{VOLUMES}/{v}")));
-        let node =
-            node.and_then(|v| v["metadata"]["annotations"]["node"].as_str()).and_then(|n| world.nodes.get(n));
+        let node = volume.as_ref().and_then(|volume| world.node_of_volume(volume));
         let after = replace_after(world.spec());
         // It can have come back after the operator's reads.
         let away = |n: &Node| !n.listed || n.listed_since > seen.since - LAG;
@@ -452,6 +452,10 @@ impl Rules {
         if forming && status["conditions"].as_array().into_iter().flatten().any(lost) {
             self.fail("a log that is formed has lost nothing", "QuorumLost is told".to_owned());
         }
+        let is_reported_ready = status["conditions"][0]["status"] == "True";
+        self.check_why(world, seen, is_reported_ready);
+        // This status may be the one that lists the leftover PVCs.
+        self.note(world);
         for kind in ["Ready", "Available"] {
             let conditions = status["conditions"].as_array().into_iter().flatten();
             let told = conditions.filter(|c| c["type"] == kind && c["status"] == "True").count() > 0;

@@ -1,6 +1,7 @@
 //! Runs one seed: several minutes of faults, then a quiet period in which the world must reach the
 //! state in the spec.
 
+mod incidents;
 mod peace;
 mod policies;
 
@@ -108,6 +109,9 @@ async fn live(seed: u64, keep: bool) -> Outcome {
     if run.rules.broken.is_none() && !destroyed {
         run.under_a_policy().await;
     }
+    if run.rules.broken.is_none() && !destroyed {
+        run.after_an_incident().await;
+    }
     if run.rules.broken.is_some() {
         run.tell_members();
     }
@@ -162,8 +166,12 @@ impl Run {
             self.next_tick += 1_000;
             self.world.tick();
             self.rules.note(&self.world);
+            self.rules.note_causes(&self.world);
             if self.chaos {
                 let said = self.director.tick(&mut self.world, &mut self.rules);
+                if !said.is_empty() {
+                    self.rules.note_causes(&self.world);
+                }
                 self.say(said);
                 self.rules.note(&self.world);
                 self.hurt_watches();

@@ -1,6 +1,7 @@
 //! Kubernetes without the API server: nodes, volumes, and the actions of controllers, kubelets and the
 //! scheduler in each second.
 
+mod nodes;
 mod workload;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,10 +18,6 @@ use crate::rules::LAG;
 
 /// Time that a pod needs to stop, in milliseconds.
 const GRACE: i64 = 2_000;
-/// Time after which the pods of a silent node no longer count as ready, in milliseconds.
-const NODE_GRACE: i64 = 40_000;
-/// Time after which the pods of a silent node are evicted, in milliseconds.
-const NODE_EVICTS: i64 = 120_000;
 
 /// A machine.
 #[derive(Clone, Debug)]
@@ -31,8 +28,8 @@ pub struct Node {
     pub up: bool,
     /// Whether its Node object exists.
     pub listed: bool,
-    /// Whether it takes no new pods.
-    pub cordoned: bool,
+    /// Time since which it takes no new pods.
+    pub cordoned_since: Option<i64>,
     /// Time since which it is down, or its object is gone.
     pub since: i64,
     /// Time at which its object was last made.
@@ -73,6 +70,10 @@ pub struct World {
     pub random: Random,
     /// Nodes that are being drained.
     pub drains: BTreeSet<String>,
+    /// Volumes that cannot be mounted.
+    pub unmountable: BTreeSet<String>,
+    /// Whether a quota forbids new PVCs.
+    pub quota_exceeded: bool,
     /// How often each kind of fault took effect.
     pub faults: FaultCounts,
     /// Pods whose processes were killed and start again in the next second.
@@ -97,6 +98,8 @@ impl World {
             manners,
             random,
             drains: BTreeSet::new(),
+            unmountable: BTreeSet::new(),
+            quota_exceeded: false,
             faults: FaultCounts::default(),
             started: BTreeMap::new(),
             ended: BTreeMap::new(),
@@ -146,7 +149,7 @@ impl World {
             host,
             up: true,
             listed: true,
-            cordoned: false,
+            cordoned_since: None,
             since: now,
             listed_since: now,
             absent_since: now,
@@ -205,7 +208,8 @@ impl World {
         self.pods_on(name).iter().any(|(uid, _)| self.members.processes.contains_key(uid))
     }
 
-    fn pods_on(&self, name: &str) -> Vec<(String, Arc<str>)> {
+    /// The UIDs and paths of the pods on a machine.
+    pub fn pods_on(&self, name: &str) -> Vec<(String, Arc<str>)> {
         let pods = self.server.under(PODS);
         let on = pods.iter().filter(|(_, p)| p["spec"]["nodeName"] == name);
         on.map(|(path, p)| (uid(p), Arc::clone(path))).collect()
@@ -229,24 +233,6 @@ impl World {
         self.members.tick(self.now, coin);
         self.statuses();
         self.budget_controller();
-    }
-
-    fn node_controller(&mut self) {
-        for (path, pod) in self.server.under(PODS) {
-            let Some(node) = pod["spec"]["nodeName"].as_str().and_then(|n| self.nodes.get(n)) else {
-                continue;
-            };
-            let silent = self.now - node.since;
-            if !node.listed && silent >= NODE_GRACE {
-                self.server.remove(&path);
-            } else if !node.up && node.listed && silent >= NODE_EVICTS {
-                let _ = self.server.delete(&path, &Value::Null);
-            } else if !node.up && silent >= NODE_GRACE && is_ready(&pod) {
-                // The other condition stays as the kubelet last wrote it.
-                let condition = condition("Ready", false, self.now);
-                self.server.update(&path, |p| p["status"]["conditions"][0] = condition);
-            }
-        }
     }
 
     /// Deletes objects whose owners are gone.
@@ -297,7 +283,10 @@ impl World {
             let claim = path.replace("pods/", "persistentvolumeclaims/data-");
             let volume =
                 self.server.get(&claim).and_then(|c| c["spec"]["volumeName"].as_str()).map(str::to_owned);
-            if let Some(volume) = volume {
+            if let Some(volume) = volume.as_ref().filter(|volume| self.unmountable.contains(*volume)) {
+                let message = format!("MountVolume.NewMounter initialization failed for volume \"{volume}\"");
+                self.warn(&uid, "FailedMount", &message);
+            } else if let Some(volume) = volume {
                 let ip = match pod["status"]["podIP"].as_str() {
                     Some(ip) => ip.to_owned(),
                     None => format!("10.0.{}.{}", self.next() / 250, self.count % 250),
@@ -457,6 +446,13 @@ impl World {
             })
     }
 
+    /// The machine to which a volume is bound.
+    pub fn node_of_volume(&self, volume: &str) -> Option<&Node> {
+        self.nodes.get(
+            self.server.get(&format!("{VOLUMES}/{volume}"))?["metadata"]["annotations"]["node"].as_str()?,
+        )
+    }
+
     /// The volume of a claim.
     pub fn volume_of(&self, claim: &str) -> Option<String> {
         self.server.get(claim)?["spec"]["volumeName"].as_str().map(str::to_owned)
@@ -491,10 +487,12 @@ pub fn sidecar_image(pod: &Value) -> String {
     sidecar.and_then(|c| c["image"].as_str()).unwrap_or_default().to_owned()
 }
 
-fn is_bad(image: &str) -> bool {
+/// Whether an image cannot be pulled.
+pub fn is_bad(image: &str) -> bool {
     image.ends_with(":bad")
 }
 
-fn has_crashing_application(pod: &Value) -> bool {
+/// Whether a pod's application crashes.
+pub fn has_crashing_application(pod: &Value) -> bool {
     containers(pod).any(|c| c["image"] == "app:crash")
 }

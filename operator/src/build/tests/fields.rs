@@ -7,8 +7,8 @@ use serde_json::{Value, json};
 
 use super::super::{stateful_set, surroundings};
 use crate::crd::{
-    AppNetworkPolicy, Budget, ClientService, PaxosCluster, PaxosClusterSpec, PodSecurity, Retention, Sidecar,
-    TlsMode, Tracing, WhenDeleted,
+    AppNetworkPolicy, Budget, ClientService, CustomMetadata, PaxosCluster, PaxosClusterSpec, PodSecurity,
+    Retention, Sidecar, TlsMode, Tracing, WhenDeleted,
 };
 use crate::plan::tests::world::{World, desired};
 
@@ -31,6 +31,10 @@ fn sidecar(value: Value) -> Option<Sidecar> {
     serde_json::from_value(value).expect("the fields of spec.sidecar")
 }
 
+fn metadata(field: &str) -> Option<CustomMetadata> {
+    serde_json::from_value(json!({ field: { "team": "a" } })).expect("labels or annotations")
+}
+
 fn fields() -> Vec<(&'static str, Change)> {
     vec![
         ("replicas", |s| s.replicas = 5),
@@ -42,6 +46,10 @@ fn fields() -> Vec<(&'static str, Change)> {
         ("template", |s| {
             s.template = json!({ "spec": { "nodeSelector": { "a": "b" } } }).as_object().cloned()
         }),
+        ("commonMetadata.labels", |s| s.common_metadata = metadata("labels")),
+        ("commonMetadata.annotations", |s| s.common_metadata = metadata("annotations")),
+        ("storage.metadata.labels", |s| s.storage.metadata = metadata("labels")),
+        ("storage.metadata.annotations", |s| s.storage.metadata = metadata("annotations")),
         ("socket.mode", |s| s.socket.mode = "0666".into()),
         ("socket.allowedUids", |s| s.socket.allowed_uids = vec![1000]),
         ("election.heartbeat", |s| s.election.heartbeat = "50ms".into()),

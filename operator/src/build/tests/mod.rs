@@ -190,12 +190,14 @@ fn without_tls_no_secret_is_mounted() {
 #[test]
 fn the_authoritys_key_is_mounted_nowhere() {
     let pod = pod(template(application())).to_string();
-    assert!(pod.contains("demo-tls") && !pod.contains("demo-ca"));
+    assert!(pod.contains("demo-synod-tls") && !pod.contains("demo-synod-ca"));
 }
 
 #[test]
 fn the_set_keeps_its_claims_and_restarts_nobody_by_itself() {
-    let set = stateful_set(&desired(3, |_| {}), 2, Some("5Gi")).value;
+    let metadata = json!({ "name": "data" });
+    let existing = crate::observed::ClaimTemplate { size: "5Gi".into(), storage_class: None, metadata };
+    let set = stateful_set(&desired(3, |_| {}), 2, Some(&existing)).value;
     let spec = &set["spec"];
     assert_eq!(
         (spec["replicas"].as_i64(), spec["podManagementPolicy"].as_str()),

@@ -7,7 +7,7 @@ use crate::plan::{ClaimChange, Plan, Step};
 fn owning(plan: &Plan) -> Vec<(u32, bool)> {
     let owned = plan.claims.iter().map(|c| match &c.change {
         ClaimChange::Own(owned) => (c.ordinal, *owned),
-        ClaimChange::Resize(_) => panic!("{plan:?}"),
+        ClaimChange::Resize(_) | ClaimChange::Metadata(_) => panic!("{plan:?}"),
     });
     owned.collect()
 }

@@ -249,7 +249,7 @@ fn a_member_that_waits_for_a_quorum_is_not_restarted() {
     let pod = world.o.pods.get_mut(&0).unwrap();
     (pod.ready, pod.idle) = (false, true);
     assert_eq!(repair::cut_off(&View::new(&world.desired, &world.o)), BTreeSet::new());
-    let plan = world.plan();
+    let plan = world.next();
     assert_eq!((plan.step, plan.gate.map(|g| g.kind)), (None, Some(GateKind::QuorumLost)));
 }
 

@@ -55,6 +55,7 @@ pub(crate) fn nothing() -> Observed {
         silent: Default::default(),
         without_space: BTreeSet::new(),
         budget: None,
+        budget_outdated: false,
         budget_refused: false,
         refused: BTreeMap::new(),
         waits_turn: false,
@@ -148,6 +149,7 @@ impl World {
                     claim.owned = *owned;
                     self.taken.push(format!("own {} {owned}", patch.ordinal));
                 }
+                ClaimChange::Metadata(_) => (claim.unlabelled, claim.metadata_patch) = (false, None),
                 ClaimChange::Resize(size) => {
                     claim.requested = parse_quantity(size).unwrap();
                     self.taken.push(format!("resize {}", patch.ordinal));

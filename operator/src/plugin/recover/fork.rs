@@ -7,7 +7,7 @@ use serde_json::Value;
 use synod_types::MemberState;
 
 use super::{Recover, WATCHED, progress, refused};
-use crate::names::{ANNOTATION_NAMESPACE, LABEL_CLUSTER, MANAGED_BY};
+use crate::names::{ANNOTATION_NAMESPACE, LABEL_CLUSTER, LABEL_MANAGED_BY, MANAGED_BY};
 use crate::plugin::{Asked, Cluster, Format, PluginError, awaited_for, show};
 
 /// The kinds that the operator builds, in the order of deletion. Pods come last: the operator waits while one is left.
@@ -56,7 +56,7 @@ fn restored(list: &Value) -> Vec<String> {
     }
     let is_unrecorded = |meta: &Value| {
         meta["annotations"][ANNOTATION_NAMESPACE].is_null()
-            && meta["labels"]["app.kubernetes.io/managed-by"] == MANAGED_BY
+            && meta["labels"][LABEL_MANAGED_BY] == MANAGED_BY
             && meta["ownerReferences"].as_array().is_none_or(Vec::is_empty)
     };
     let found =

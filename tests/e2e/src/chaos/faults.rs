@@ -287,8 +287,8 @@ impl Fault {
                 self.by_a_person(test, dice, &mut wanted.replicas)?
             }
             Fault::CertificatesDeleted => {
-                test.try_kubectl(&["delete", "secret", "log-tls"])?;
-                Ongoing::done("log-tls")
+                test.try_kubectl(&["delete", "secret", "log-synod-tls"])?;
+                Ongoing::done("log-synod-tls")
             }
             Fault::Upgraded => Ongoing::seen_by(wanted.upgrade(test)?, Reaction::Sidecars),
         })

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
-use synod_operator::names::{ANNOTATION_MEMBER, ANNOTATION_REPLACE, LABEL_RETIRED, MemberId};
+use synod_operator::names::{ANNOTATION_MEMBER, ANNOTATION_REPLACE, MemberId};
 
 use super::Director;
 use crate::api::{CLAIMS, CLUSTER, PODS};
@@ -96,7 +96,7 @@ fn swap_volumes(world: &mut World, first: &str, second: &str) -> Option<()> {
         if let (Some(fields), false) = (metadata.as_object_mut(), copies) {
             fields.remove("annotations");
             fields.remove("ownerReferences");
-            fields["labels"].as_object_mut()?.remove(LABEL_RETIRED);
+            fields.remove("labels");
         }
         // The marks were not copied, or the operator had not written any yet (seed 3370).
         if metadata["annotations"][ANNOTATION_MEMBER].is_null() {
@@ -106,6 +106,19 @@ fn swap_volumes(world: &mut World, first: &str, second: &str) -> Option<()> {
         world.server.make(&path(pod), claim);
     }
     Some(())
+}
+
+/// A user creates the PVC of an ordinal in advance, without labels.
+pub(super) fn create_unlabelled_pvc(world: &mut World) -> Option<String> {
+    let name = format!("data-demo-{}", world.random.below(7));
+    let (path, size) = (format!("{CLAIMS}/{name}"), world.spec()["storage"]["size"].clone());
+    if world.server.get(&path).is_some() || size.is_null() {
+        return None;
+    }
+    let metadata = json!({ "name": name, "namespace": "ns", "annotations": { BY_HAND: "yes" } });
+    let spec = json!({ "resources": { "requests": { "storage": size } } });
+    world.server.make(&path, json!({ "metadata": metadata, "spec": spec }));
+    Some(format!("a person creates {name} without labels"))
 }
 
 /// The members on these volumes.

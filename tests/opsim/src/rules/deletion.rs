@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{PATIENCE, Rules};
-use crate::api::{CLAIMS, CLUSTER};
+use crate::api::{CLAIMS, CLUSTER, CONFIG_MAP, SET};
 use crate::world::World;
 
 impl Rules {
@@ -16,11 +16,14 @@ impl Rules {
 
     /// Checks when the PaxosCluster goes that its claims stay, or go with it, as its spec says at this moment.
     pub fn released(&mut self, world: &World, cluster: &Value) {
-        let goes = cluster["spec"]["storage"]["whenDeleted"] == "Delete";
-        let wrong = world.server.under(CLAIMS).into_iter().find(|(_, c)| {
+        let goes = cluster["spec"]["storage"]["whenDeleted"] == "Delete" && !has_orphans(world);
+        let wrong = world.server.under(CLAIMS).into_iter().find(|(path, c)| {
             let owners = c["metadata"]["ownerReferences"].as_array();
             let is_owned = owners.into_iter().flatten().any(|o| o["uid"] == cluster["metadata"]["uid"]);
-            is_owned != goes && c["metadata"]["deletionTimestamp"].is_null()
+            // An unlabelled PVC that no pod uses may be someone else's.
+            let is_foreign = c["metadata"]["labels"].is_null()
+                && world.server.get(&path.replace("persistentvolumeclaims/data-", "pods/")).is_none();
+            is_owned != goes && c["metadata"]["deletionTimestamp"].is_null() && (is_owned || !is_foreign)
         });
         if let Some((path, _)) = wrong {
             let rule = if goes {
@@ -31,6 +34,12 @@ impl Rules {
             self.fail(rule, &*path);
         }
     }
+}
+
+/// Whether objects will outlive the PaxosCluster, which keeps the claims whatever the spec says.
+fn has_orphans(world: &World) -> bool {
+    let object = world.server.get(SET).or(world.server.get(CONFIG_MAP));
+    object.is_some_and(|object| object["metadata"]["ownerReferences"].is_null())
 }
 
 /// Whether a claim goes with an earlier PaxosCluster of the same name.

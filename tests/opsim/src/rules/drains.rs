@@ -1,16 +1,15 @@
-//! What a drain may take.
+//! What a drain or a restart may take.
 
 use synod_operator::names::MemberId;
 
-use super::{Before, PATIENCE, Rules};
+use super::{Before, LAG, PATIENCE, Rules};
 use crate::api::{PODS, is_ready};
 use crate::members::majority;
+use crate::operator::Seen;
 use crate::world::World;
 
 /// Time that an unobstructed operator may need to take a voter that is cut off out of the budget, in milliseconds.
-const RECOUNTED: i64 = 25_000;
-/// The same for voters that come back after a lost quorum, for which it looks more often.
-const RETURNED: i64 = 12_000;
+pub const RECOUNTED: i64 = 4_000;
 
 impl Rules {
     /// Checks an eviction that was allowed: the budget must have kept a quorum of active members.
@@ -19,9 +18,7 @@ impl Rules {
         let voters = before.voters.len();
         let exempt = spec["disruption"]["budget"] == "None" || spec["paused"] == true || voters < 3;
         let left = before.voters.iter().filter(|m| world.is_healthy(**m)).count();
-        let back = |at: &i64| *at != world.now && *at >= world.now - RETURNED;
-        // Without a quorum the budget stays as it is, and members that return need a moment for it.
-        let had = before.healthy.len() >= majority(voters) && !self.without_quorum.iter().any(back);
+        let had = before.healthy.len() >= majority(voters);
         let since = world.now - PATIENCE;
         // The budget counts a pod that is not Ready as down at once. Of others, only the operator can tell it.
         let counts = |m: &MemberId| {
@@ -40,6 +37,17 @@ impl Rules {
         if !exempt && had && left < majority(voters) && long && free && wants {
             let evidence = format!("{path} was drained, {left} of {voters} voters are left");
             self.fail("a drain leaves a quorum", evidence);
+        }
+    }
+
+    /// Checks that a pod that the operator has restarted voluntarily can be scheduled again.
+    pub(super) fn check_return(&mut self, world: &World, seen: &Seen, path: &str, volume: Option<&str>) {
+        let cordoned_since = volume.and_then(|volume| world.node_of_volume(volume)?.cordoned_since);
+        // While reading nodes is forbidden, the operator cannot know of a cordon.
+        if cordoned_since.is_some_and(|since| since < seen.since - 1_000)
+            && self.free_since < seen.since - LAG
+        {
+            self.fail("a restarted pod can come back", format!("{path} has its volume on a cordoned node"));
         }
     }
 }

@@ -4,9 +4,12 @@ use serde_json::Value;
 use synod_operator::names::{ANNOTATION_MEMBER, ANNOTATION_VOLUME, LABEL_RETIRED};
 use synod_operator::observed::MemberState;
 
-use crate::api::{CLAIMS, PODS, SET};
+use crate::api::{CLAIMS, CLUSTER, PODS, SET, stamp};
 use crate::director::BY_HAND;
 use crate::world::{World, ordinal, uid};
+
+/// Seconds within which the operator finds an unlabelled PVC that no pod uses: its search interval, and a status update.
+const SEARCH_SECONDS: i64 = 660;
 
 /// Whether appends are acknowledged.
 pub fn is_available(world: &World) -> bool {
@@ -86,26 +89,34 @@ pub fn is_ready(world: &World) -> Result<(), String> {
             return Err(format!("the claim of demo-{ordinal} goes"));
         }
     }
-    for (path, claim) in world.server.under(CLAIMS).into_iter().filter(|(p, _)| ordinal(p) >= wanted) {
-        let disk = claim["spec"]["volumeName"].as_str().and_then(|v| world.members.disks.get(v));
-        let goes = !claim["metadata"]["deletionTimestamp"].is_null();
-        // The operator keeps a claim that a person made, without marks or with those of another volume, and whose pod
-        // never answered: it cannot know whose disk that is.
-        let marks = &claim["metadata"]["annotations"];
-        let unmarked = !marks[BY_HAND].is_null() && marks[ANNOTATION_MEMBER].is_null();
-        let of = &marks[ANNOTATION_VOLUME];
-        if unmarked || (of.is_string() && *of != claim["spec"]["volumeName"]) {
-            continue;
-        }
-        // A silent node keeps the pod, and that keeps the claim.
-        let pod = world.server.get(&format!("{PODS}/demo-{}", ordinal(&path)));
-        if pod.is_some_and(|pod| is_held_by_silent_node(world, pod)) {
-            continue;
-        }
-        if !goes && disk.is_some_and(|d| d.confirmed) && claim["metadata"]["labels"][LABEL_RETIRED].is_null()
-        {
-            return Err(format!("{path} was left behind"));
-        }
+    let beyond = world.server.under(CLAIMS).into_iter().filter(|(path, _)| ordinal(path) >= wanted);
+    for (path, claim) in beyond.filter(|(_, claim)| claim["metadata"]["deletionTimestamp"].is_null()) {
+        check_leftover(world, &path, &claim)?;
     }
     Ok(())
+}
+
+/// Checks that the status lists a PVC without a member, and that there is a reason why it still exists.
+fn check_leftover(world: &World, path: &str, claim: &Value) -> Result<(), String> {
+    let (meta, volume) = (&claim["metadata"], &claim["spec"]["volumeName"]);
+    let listed = world.server.get(CLUSTER).and_then(|cluster| cluster["status"]["leftoverPVCs"].as_array());
+    let is_listed = listed.into_iter().flatten().any(|pvc| pvc["name"] == meta["name"]);
+    // No watch reports a new PVC without labels. It is empty, and the next search by name finds it.
+    let is_new = meta["creationTimestamp"].as_str() > Some(&stamp(world.now / 1000 - SEARCH_SECONDS));
+    let is_undiscovered = is_new && volume.is_null() && meta["labels"].is_null();
+    if !is_listed && !is_undiscovered {
+        return Err(format!("{path} is left over, and the status does not list it"));
+    }
+    // The operator cannot know whose disk it is if a person made the claim and its pod never answered.
+    let (marks, marked_volume) = (&meta["annotations"], &meta["annotations"][ANNOTATION_VOLUME]);
+    let is_unidentified = (!marks[BY_HAND].is_null() && marks[ANNOTATION_MEMBER].is_null())
+        || (marked_volume.is_string() && marked_volume != volume);
+    // A silent node keeps the pod, and that keeps the claim.
+    let pod = world.server.get(&format!("{PODS}/demo-{}", ordinal(path)));
+    let is_held = pod.is_some_and(|pod| is_held_by_silent_node(world, pod));
+    let has_log = volume.as_str().and_then(|v| world.members.disks.get(v)).is_some_and(|disk| disk.confirmed);
+    match has_log && !is_unidentified && !is_held && meta["labels"][LABEL_RETIRED].is_null() {
+        true => Err(format!("{path} was left behind")),
+        false => Ok(()),
+    }
 }

@@ -4,6 +4,7 @@ use serde_json::Value;
 
 use super::Run;
 use crate::api::CLUSTER;
+use crate::director::follow_advice;
 use crate::members::majority;
 use crate::rules::{Violation, is_available, is_ready};
 
@@ -117,10 +118,10 @@ impl Run {
         false
     }
 
-    /// Has a person do what only a person may do, if there is such a thing.
+    /// Has a person follow the advice of `kubectl synod why`. Nobody helps the operator in any other way.
     pub(super) fn help(&mut self) {
-        let help = self.director.help(&mut self.world, &mut self.rules);
-        self.say(help.into_iter().collect());
+        let done = follow_advice(&mut self.world, &mut self.rules);
+        self.say(done);
     }
 
     /// Fails the run unless everything matches the spec.

@@ -15,25 +15,35 @@ const POLICIES: [(&str, &str, Fault); 5] = [
     ("PATCH", "/pods/demo-2", Fault::LabelDenied),
     ("PATCH", "/pods/demo-3", Fault::LabelDenied),
     ("POST", "/eviction", Fault::EvictionDenied),
-    ("DELETE", "/persistentvolumeclaims/", Fault::PvcDeletionDenied),
+    PVC_DELETION,
 ];
 /// The policy that refuses all labels.
 const LABELS: (&str, &str, Fault) = ("PATCH", "/pods/", Fault::LabelDenied);
+/// The policy that denies the deletion of PVCs.
+const PVC_DELETION: (&str, &str, Fault) = ("DELETE", "/persistentvolumeclaims/", Fault::PvcDeletionDenied);
 /// Permille of the runs that end with a policy.
 const ODDS: u64 = 150;
+/// The same for [`PVC_DELETION`], where it has an effect.
+const PVC_ODDS: u64 = 300;
 
 impl Run {
     /// Scales and rolls a log that is as its spec says under a policy, and then lifts the policy.
     pub(super) async fn under_a_policy(&mut self) {
         let replicas = self.world.spec()["replicas"].as_u64().unwrap_or(0);
-        if replicas < 3 || !self.world.random.chance(ODDS) {
+        // Few runs end with a log whose scale-down deletes a PVC, so those meet that policy more often.
+        let deletes_pvcs = replicas >= 5 && self.world.spec()["storage"]["whenScaled"] == "Delete";
+        let random = &mut self.world.random;
+        let (method, path, fault) = if deletes_pvcs && random.chance(PVC_ODDS) {
+            PVC_DELETION
+        } else if replicas >= 3 && random.chance(ODDS) {
+            random.pick(&POLICIES).copied().unwrap_or(LABELS)
+        } else {
             return;
-        }
-        let Some((method, path, fault)) = self.world.random.pick(&POLICIES).copied() else { return };
+        };
         self.say(vec![format!("a policy refuses {method} {path}")]);
         self.director.refusals.push(Refusal { method, path, code: 422, until: i64::MAX, fault });
         if (method, path, fault) == LABELS {
-            self.drain_beside_a_cut_voter().await;
+            self.drain_beside_a_cut_voter(100_000).await;
         }
         let wanted = if replicas < 5 { 5 } else { 3 };
         let patch = json!({ "spec": { "replicas": wanted, "image": "sidecar:policy" } });
@@ -65,15 +75,15 @@ impl Run {
         log.map_or(0, |log| log.config().members.len() as u64)
     }
 
-    /// Cuts a follower off whose pod stays Ready, and evicts as many other pods as the budget allows.
-    async fn drain_beside_a_cut_voter(&mut self) {
-        let follower = self.world.members.processes.iter().find(|(_, process)| process.leads.is_none());
-        let Some((uid, cut)) = follower.map(|(uid, process)| (uid.clone(), process.pod.clone())) else {
+    /// Cuts a follower off whose pod stays Ready, and `after` milliseconds evicts as many other pods as the budget allows.
+    pub(super) async fn drain_beside_a_cut_voter(&mut self, after: i64) {
+        let follower = self.following_voter();
+        let Some((uid, cut)) = follower.map(|(uid, process)| (uid, process.pod)) else {
             return;
         };
         self.say(vec![format!("{cut} is cut off from its peers")]);
         self.world.members.cut.insert(uid);
-        self.live_until(self.world.now + 100_000, false).await;
+        self.live_until(self.world.now + after, false).await;
         for (path, _) in self.world.server.under(PODS).into_iter().filter(|(path, _)| !path.ends_with(&cut)) {
             let before = self.rules.before(&self.world);
             if self.world.server.evict(&path, &Value::Null).is_ok() {

@@ -2,8 +2,9 @@
 
 use serde_json::{Value, json};
 
-use super::{World, ordinal};
-use crate::api::{CLAIMS, PODS, SET, VOLUMES, stamp};
+use super::{World, ordinal, uid};
+use crate::api::{CLAIMS, EVENTS, PODS, SET, VOLUMES, stamp};
+use crate::faults::Fault;
 
 impl World {
     pub(super) fn set_controller(&mut self) {
@@ -50,7 +51,15 @@ impl World {
         match self.server.get(&claim) {
             // Wait for a claim that is being deleted, as the controller does.
             Some(live) if !live["metadata"]["deletionTimestamp"].is_null() => return,
-            Some(_) => {}
+            Some(live) => {
+                let is_unlabelled = pending.is_none() && live["metadata"]["labels"].is_null();
+                self.faults.count_if(is_unlabelled, Fault::UnlabelledPvcUsed);
+            }
+            None if self.quota_exceeded => {
+                let message =
+                    format!("create Claim data-demo-{ordinal} for Pod demo-{ordinal} failed: exceeded quota");
+                return self.warn(&uid(set), "FailedCreate", &message);
+            }
             None => {
                 let requests = &set["spec"]["volumeClaimTemplates"][0]["spec"]["resources"];
                 let object = json!({
@@ -144,7 +153,7 @@ impl World {
             let mut fit: Vec<(usize, String)> = self
                 .nodes
                 .iter()
-                .filter(|(_, n)| n.up && n.listed && !n.cordoned)
+                .filter(|(_, n)| n.up && n.listed && n.cordoned_since.is_none())
                 .filter(|(_, n)| host.as_ref().is_none_or(|h| *h == n.host))
                 .map(|(name, _)| (self.pods_on(name).len(), name.clone()))
                 .collect();
@@ -163,6 +172,15 @@ impl World {
                 p["status"] = json!({ "phase": "Pending" });
             });
         }
+    }
+
+    /// Records a warning Event about an object, or that it has occurred again.
+    pub(super) fn warn(&mut self, uid: &str, reason: &str, message: &str) {
+        let event = json!({
+            "metadata": {}, "involvedObject": { "uid": uid }, "reason": reason, "message": message,
+            "lastTimestamp": stamp(self.now / 1000),
+        });
+        self.server.store(&format!("{EVENTS}/{uid}"), event);
     }
 
     fn provision(&mut self, claim: &str, node: &str) {

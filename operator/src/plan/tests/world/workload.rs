@@ -20,7 +20,7 @@ impl World {
             update_revision: "r1".into(),
             deleting: false,
             contradicts: false,
-            claim_size: Some("10Gi".into()),
+            claim_template: None,
         });
         set.replicas = to;
         self.o.pods.retain(|o, _| *o < to);

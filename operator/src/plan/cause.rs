@@ -1,0 +1,191 @@
+//! Why a pod does not run, as far as Kubernetes reports it, and what helps. Gates and conditions both use these messages.
+
+use std::fmt;
+
+use super::View;
+use super::form::absence;
+use crate::crd::{Reason, ReplacePolicy};
+use crate::observed::{Obstacle, ObstacleKind, PodFacts, Trouble, TroubleKind};
+
+/// What keeps a pod from running.
+pub(crate) struct Cause {
+    /// The reason for a condition.
+    pub(crate) reason: Reason,
+    /// What is wrong, without the pod's name.
+    pub(crate) problem: String,
+    /// What to do, if the problem does not say it.
+    advice: Option<String>,
+}
+
+impl fmt::Display for Cause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.problem)?;
+        self.advice.as_ref().map_or(Ok(()), |advice| write!(f, "; {advice}"))
+    }
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let node = &self.node;
+        match &self.kind {
+            ObstacleKind::NotReady => write!(f, "node {node} is not ready"),
+            ObstacleKind::Cordoned => write!(f, "node {node} is cordoned"),
+            ObstacleKind::Tainted(key) => write!(f, "node {node} has the taint {key}"),
+            ObstacleKind::Unreadable => write!(f, "node {node} cannot be read"),
+        }
+    }
+}
+
+impl Obstacle {
+    /// How to remove it.
+    pub(super) fn advice(&self) -> String {
+        let node = &self.node;
+        match &self.kind {
+            ObstacleKind::NotReady => format!(
+                "see `kubectl describe node {node}`; if the node is permanently lost, run `kubectl delete node {node}`"
+            ),
+            ObstacleKind::Cordoned => format!("run `kubectl uncordon {node}`"),
+            ObstacleKind::Tainted(key) => {
+                format!("tolerate it in spec.template, or run `kubectl taint node {node} {key}-`")
+            }
+            ObstacleKind::Unreadable => "the operator retries".to_owned(),
+        }
+    }
+}
+
+impl View<'_> {
+    /// The known cause that keeps the pod at an ordinal from running, or from being ready.
+    pub(crate) fn cause(&self, ordinal: u32) -> Option<Cause> {
+        let pod = self.observed.pods.get(&ordinal)?;
+        // The node comes first: while it is down, the pod's status is out of date, and a deletion does not finish.
+        let on_node = self.node_cause(pod).filter(|_| ordinal < self.size() && !planted!(NodeCauseHidden));
+        if on_node.is_some() || pod.deleting {
+            return on_node;
+        }
+        match &pod.trouble {
+            Some(trouble) => Some(self.trouble_cause(ordinal, pod, trouble)),
+            None => self.mount_cause(ordinal, pod),
+        }
+    }
+
+    /// Why the member at an ordinal is not ready, with its pod's name.
+    pub(crate) fn unreadiness(&self, ordinal: u32) -> String {
+        let report = self.observed.reports.get(&ordinal);
+        let pod = self.observed.pods.get(&ordinal).filter(|pod| !pod.deleting);
+        let (Some(report), Some(_)) = (report, pod) else { return absence(self, ordinal) };
+        let name = self.desired.name.pod(ordinal);
+        if report.disk_hangs {
+            format!("{name}: its disk completes no writes")
+        } else if !report.ready {
+            format!("{name}: {}", report.reason)
+        } else if !self.heard.contains(&report.member) {
+            format!(
+                "{name}: it is not connected to the leader; check the network between the pods on port 7400"
+            )
+        } else if !self.caught_up(report.member) {
+            format!("{name}: it is catching up")
+        } else {
+            format!(
+                "{name}: its member works, but a container is not ready; see `kubectl describe pod {name}`"
+            )
+        }
+    }
+
+    /// The command that gives a pod a new, empty volume; `None` if the log has no quorum that could refill it.
+    pub(crate) fn replace_command(&self, ordinal: u32) -> Option<String> {
+        let name = &self.desired.name;
+        let bootstrap = self.observed.status.bootstrap.as_ref();
+        let is_forming = self.cluster.is_none() || bootstrap.is_some_and(|bootstrap| !bootstrap.done);
+        let is_known = !self.members_at(ordinal).is_empty()
+            || self.observed.claims.get(&ordinal).is_some_and(|claim| claim.member.is_some());
+        match self.leader {
+            Some(_) if is_known => {
+                Some(format!("`kubectl synod replace {} {}`", name.name, name.pod(ordinal)))
+            }
+            None if !is_forming => None,
+            _ => Some(format!("`kubectl delete pvc {}`", name.claim(ordinal))),
+        }
+    }
+
+    fn node_cause(&self, pod: &PodFacts) -> Option<Cause> {
+        let node = pod.node.as_ref().filter(|_| !pod.ready)?;
+        let obstacle = Obstacle { node: node.clone(), kind: ObstacleKind::NotReady };
+        let (problem, advice) = match self.observed.nodes.as_ref().map(|nodes| nodes.get(node)) {
+            Some(None) => (format!("node {node} no longer exists"), None),
+            Some(Some(facts)) if facts.not_ready => (obstacle.to_string(), Some(obstacle.advice())),
+            None if pod.node_is_silent => (obstacle.to_string(), Some(obstacle.advice())),
+            _ => return None,
+        };
+        Some(Cause { reason: Reason::NodeNotReady, problem, advice })
+    }
+
+    fn mount_cause(&self, ordinal: u32, pod: &PodFacts) -> Option<Cause> {
+        let is_about_volumes = |warning: &&String| {
+            warning.starts_with("FailedMount") || warning.starts_with("FailedAttachVolume")
+        };
+        let warning =
+            pod.warning.as_ref().filter(is_about_volumes).filter(|_| !planted!(MountCauseHidden))?;
+        // A new member does not help against a missing Secret of the application.
+        let volume = self.observed.claims.get(&ordinal).and_then(|claim| claim.volume.as_ref());
+        let replace = volume
+            .filter(|v| warning.contains(&format!("\"{v}\"")))
+            .and_then(|_| self.replace_command(ordinal));
+        let advice = replace.map(|command| format!("if the volume cannot be repaired, run {command}"));
+        Some(Cause { reason: Reason::MountFailed, problem: warning.clone(), advice })
+    }
+
+    fn trouble_cause(&self, ordinal: u32, pod: &PodFacts, trouble: &Trouble) -> Cause {
+        let problem = trouble.message.clone();
+        let (reason, advice) = match trouble.kind {
+            TroubleKind::Unschedulable => return self.scheduling_cause(ordinal, pod, problem),
+            TroubleKind::Image => (Reason::ImagePullFailed, None),
+            // A damaged disk is one of the few reasons why the sidecar fails repeatedly.
+            TroubleKind::Crash
+                if problem.starts_with("container synod ") && !self.members_at(ordinal).is_empty() =>
+            {
+                let logs =
+                    format!("`kubectl logs {} -c synod --previous` says why", self.desired.name.pod(ordinal));
+                let replace = self.replace_command(ordinal);
+                let replace = replace
+                    .map(|command| format!("; if its disk is damaged, have the member replaced: {command}"));
+                (Reason::CrashLooping, Some(logs + &replace.unwrap_or_default()))
+            }
+            TroubleKind::Crash | TroubleKind::Failed => (Reason::CrashLooping, None),
+        };
+        Cause { reason, problem, advice }
+    }
+
+    /// Explains the scheduler's `message`, which counts nodes and names none.
+    fn scheduling_cause(&self, ordinal: u32, pod: &PodFacts, message: String) -> Cause {
+        let claim = self.observed.claims.get(&ordinal);
+        let if_lost = || {
+            self.replace_command(ordinal)
+                .map(|command| format!("if that node is permanently lost, run {command}"))
+        };
+        let (problem, advice) = if let Some(obstacle) = &pod.obstacle {
+            (
+                format!("no node takes the pod: {obstacle}, and no other can use its volume"),
+                Some(obstacle.advice()),
+            )
+        } else if claim.is_some_and(|claim| claim.stranded) {
+            let lost = &self.desired.spec.storage.replace_lost;
+            let advice = match lost.policy {
+                ReplacePolicy::NodeGone if self.leader.is_some() => {
+                    Some(format!("the operator replaces the volume after {}", lost.after))
+                }
+                _ => if_lost(),
+            };
+            ("no node takes the pod: the node of its volume is gone".to_owned(), advice)
+        } else if self.observed.nodes.is_none() && is_volume_conflict(&message) {
+            (format!("{message} The operator cannot read nodes, so check the node of its volume"), if_lost())
+        } else {
+            (message, None)
+        };
+        Cause { reason: Reason::Unschedulable, problem, advice }
+    }
+}
+
+/// Whether the scheduler's message blames the node affinity of a volume. Its wording differs between versions.
+fn is_volume_conflict(message: &str) -> bool {
+    message.contains("volume node affinity") || message.contains("PersistentVolume's node affinity")
+}

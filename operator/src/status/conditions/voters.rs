@@ -1,0 +1,38 @@
+//! What `Degraded` says about the number and the placement of the voters.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Says, says};
+use crate::crd::{Budget, Reason};
+use crate::plan::View;
+
+/// Several voters run on one node.
+pub(super) fn share_a_node(view: &View<'_>) -> Option<Says> {
+    // A set, because a lost voter may still be listed at the pod of another one.
+    let ordinals: BTreeSet<&u32> = view.voters().iter().filter_map(|member| view.homes.get(member)).collect();
+    let mut nodes: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for ordinal in ordinals {
+        if let Some(node) = view.observed.pods.get(ordinal).and_then(|pod| pod.node.as_deref()) {
+            nodes.entry(node).or_default().push(view.desired.name.pod(*ordinal));
+        }
+    }
+    let (node, pods) = nodes.iter().find(|(_, pods)| pods.len() > 1)?;
+    let message = format!("voters share node {node}: {}; losing it takes them all", pods.join(", "));
+    Some(says(true, Reason::VotersShareNode, message))
+}
+
+/// With one or two voters the disruption budget allows no eviction.
+pub(super) fn block_drains(view: &View<'_>) -> Option<Says> {
+    let (voters, wanted) = (view.voters().len(), view.desired.voters());
+    if !(1..=2).contains(&voters) || view.desired.spec.disruption.budget != Budget::Quorum {
+        return None;
+    }
+    Some(if wanted >= 3 {
+        let message = format!("{voters} of {wanted} members vote: drains are blocked until three do");
+        says(true, Reason::VotersMissing, message)
+    } else {
+        let message =
+            format!("with {voters} voters drains are blocked; scale up, or set disruption.budget to None");
+        says(true, Reason::DrainsBlocked, message)
+    })
+}

@@ -1,0 +1,157 @@
+//! Whether the causes that `kubectl synod why` names are true.
+
+use k8s_openapi::jiff::Timestamp;
+use synod_operator::plugin::explain_status;
+
+use super::{LAG, Rules, is_available, is_ready};
+use crate::api::{CLAIMS, CLUSTER, PODS};
+use crate::members::majority;
+use crate::operator::Seen;
+use crate::world::{World, has_crashing_application, is_bad, sidecar_image};
+
+/// Time for which the operator reuses its list of nodes, in milliseconds.
+const NODES_CACHED: i64 = 10_000;
+
+/// What `kubectl synod why` prints now.
+pub fn why(world: &World) -> String {
+    let now = Timestamp::from_millisecond(world.now).unwrap_or_default();
+    world.server.get(CLUSTER).map(|cluster| explain_status(cluster, now)).unwrap_or_default()
+}
+
+/// The reasons and messages in the output of `why`.
+fn troubles(text: &str) -> impl Iterator<Item = (&str, &str)> {
+    let lines = text.lines().zip(text.lines().skip(1));
+    lines.filter_map(|(head, message)| Some((head.strip_suffix("):")?.rsplit_once('(')?.1, message.trim())))
+}
+
+impl Rules {
+    /// Records the causes that hold now.
+    pub fn note_causes(&mut self, world: &World) {
+        for cause in log_causes(world).map(str::to_owned).chain(pod_causes(world)) {
+            self.causes.insert(cause, world.now);
+        }
+    }
+
+    /// Checks after a write of the status that `why` names a cause unless the log is Ready, and only causes that held
+    /// around the operator's reads. An obstructed operator may take a lost response for a lost member.
+    pub(super) fn check_why(&mut self, world: &World, seen: &Seen, is_ready: bool) {
+        if self.free_since >= seen.since - LAG {
+            return;
+        }
+        self.note_causes(world);
+        let text = why(world);
+        if !is_ready && troubles(&text).all(|(_, message)| message.is_empty()) {
+            self.fail("why names a true cause", format!("none is named: {text}"));
+        }
+        for (reason, message) in troubles(&text) {
+            for claim in claims(reason, message) {
+                let cached =
+                    if claim.contains("ip-") || claim.starts_with("stranded") { NODES_CACHED } else { 0 };
+                if self.causes.get(&claim).is_none_or(|at| *at < seen.since - LAG - cached) {
+                    self.fail("why names a true cause", format!("`{claim}` is false: {reason}: {message}"));
+                }
+            }
+        }
+    }
+}
+
+/// What a reason and its message claim about the world, in the words of [`log_causes`] and [`pod_causes`].
+fn claims(reason: &str, message: &str) -> Vec<String> {
+    let pod = message.split([':', ' ']).next().unwrap_or_default();
+    let mut claims = match reason {
+        "ImagePullFailed" | "CrashLooping" | "MountFailed" | "Unschedulable" => {
+            vec![format!("{reason} {pod}")]
+        }
+        "NodeNotReady" | "RestartBlocked" => Vec::new(),
+        // These describe the operator's own work or a rejected write, not the world.
+        "Bootstrapping"
+        | "Adopted"
+        | "Waking"
+        | "Hibernating"
+        | "Growing"
+        | "Shrinking"
+        | "Rolling"
+        | "Replacing"
+        | "Repairing"
+        | "Resizing"
+        | "Configuring"
+        | "ProgressDeadlineExceeded"
+        | "Refused"
+        | "Unseen" => Vec::new(),
+        "MembersNotReady" if !message.starts_with("not ready: ") => Vec::new(),
+        _ => vec![reason.to_owned()],
+    };
+    if reason == "Unschedulable" && message.contains("the node of its volume is gone") {
+        claims.push(format!("stranded {pod}"));
+    }
+    for (node, rest) in message.split("node ip-").skip(1).filter_map(|part| part.split_once(' ')) {
+        let states = ["is not ready", "is cordoned", "no longer exists"];
+        claims.extend(
+            states.iter().filter(|state| rest.starts_with(**state)).map(|state| format!("ip-{node} {state}")),
+        );
+    }
+    claims
+}
+
+/// The reasons about the whole log that are true.
+fn log_causes(world: &World) -> impl Iterator<Item = &'static str> {
+    let (members, spec) = (&world.members, world.spec());
+    let cluster = world.server.get(CLUSTER);
+    let voters = world.log().and_then(|id| members.logs.get(&id)).map(|log| log.voters()).unwrap_or_default();
+    let is_reachable =
+        |member| members.process_of(member).is_some_and(|(uid, _)| !members.unheard.contains(uid));
+    let healthy = voters.iter().filter(|member| world.is_healthy(**member) && is_reachable(**member)).count();
+    let wanted = spec["replicas"].as_u64().min(spec["maxVoters"].as_u64()).unwrap_or(0);
+    let is_deleting = |object: &serde_json::Value| !object["metadata"]["deletionTimestamp"].is_null();
+    let causes = [
+        ("QuorumLost", healthy < majority(voters.len())),
+        ("NoLeader", !is_available(world) || !members.unheard.is_empty()),
+        ("ElectionStuck", !is_available(world)),
+        ("LeaderUnreachable", healthy < voters.len()),
+        ("VoterDown", healthy < voters.len() || healthy == 0),
+        ("MembersNotReady", is_ready(world).is_err() || !members.unheard.is_empty()),
+        (
+            "NotBootstrapped",
+            healthy == 0 || cluster.is_some_and(|c| c["status"]["bootstrap"]["done"] == false),
+        ),
+        ("VotersMissing", (voters.len() as u64) < wanted),
+        ("DrainsBlocked", wanted < 3),
+        ("VotersShareNode", world.nodes.keys().any(|node| world.pods_on(node).len() > 1)),
+        ("MemberFenced", members.disks.values().any(|disk| disk.fenced)),
+        ("DiskFull", members.disks.values().any(|disk| disk.full)),
+        ("DiskHangs", !members.hung.is_empty()),
+        ("ClaimTerminating", world.server.under(CLAIMS).iter().any(|(_, claim)| is_deleting(claim))),
+        ("FailedCreate", world.quota_exceeded),
+        ("Paused", spec["paused"] == true),
+        ("Hibernated", wanted == 0),
+        ("Deleting", cluster.is_some_and(is_deleting)),
+        ("InvalidTemplate", spec["template"]["spec"]["hostNetwork"] == true),
+    ];
+    causes.into_iter().filter(|(_, holds)| *holds).map(|(reason, _)| reason)
+}
+
+/// What is true of single pods and nodes.
+fn pod_causes(world: &World) -> Vec<String> {
+    let mut causes = Vec::new();
+    for (path, pod) in world.server.under(PODS) {
+        let name = path.rsplit('/').next().unwrap_or_default();
+        let volume = world.volume_of(&format!("{CLAIMS}/data-{name}")).unwrap_or_default();
+        let all = [
+            ("ImagePullFailed", is_bad(&sidecar_image(&pod))),
+            ("CrashLooping", has_crashing_application(&pod)),
+            ("MountFailed", world.unmountable.contains(&volume)),
+            ("Unschedulable", pod["spec"]["nodeName"].is_null()),
+            ("stranded", world.node_of_volume(&volume).is_some_and(|node| !node.listed)),
+        ];
+        causes.extend(all.iter().filter(|(_, holds)| *holds).map(|(cause, _)| format!("{cause} {name}")));
+    }
+    for (name, node) in &world.nodes {
+        let all = [
+            ("is not ready", !node.up),
+            ("is cordoned", node.cordoned_since.is_some()),
+            ("no longer exists", !node.listed),
+        ];
+        causes.extend(all.iter().filter(|(_, holds)| *holds).map(|(state, _)| format!("{name} {state}")));
+    }
+    causes
+}
