@@ -180,6 +180,25 @@ impl Test {
         }
     }
 
+    /// Prints the conditions of the log `log` and the output of `kubectl synod why`, and returns that output.
+    pub fn why(&self) -> String {
+        let conditions = r#"jsonpath={range .status.conditions[*]}{.type}={.status}/{.reason} {end}"#;
+        let why = self.plugin(&["why", "log"]);
+        println!("{}\n{why}", self.kubectl(&["get", "paxos", "log", "-o", conditions]));
+        why
+    }
+
+    /// Runs the command in the output of `why` that starts with `start`, as a user who copies it.
+    ///
+    /// # Panics
+    /// If there is no such command, or it fails.
+    pub fn follow_advice(&self, start: &str) {
+        let why = self.why();
+        let command = why.split('`').find(|part| part.starts_with(start)).expect("why advises the command");
+        let (succeeded, output) = self.typed(&format!("{command} -n {}", self.namespace));
+        assert!(succeeded, "{command}: {output}");
+    }
+
     /// Runs a line in a shell, as a person types it, with `kubectl synod` and the tests' cluster. Returns whether it
     /// succeeded, and everything that the person sees.
     ///

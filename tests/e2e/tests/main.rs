@@ -1,8 +1,10 @@
 //! End-to-end tests on a real Kubernetes. The crate's documentation says how to start it.
 #![allow(clippy::unwrap_used)]
 
+mod adoption;
 mod another;
 mod cases;
+mod causes;
 mod certificates;
 mod chart;
 mod day_two;
@@ -14,6 +16,7 @@ mod install;
 mod kubernetes;
 mod logs;
 mod losses;
+mod objects;
 mod placement;
 mod plugin;
 mod quorum;

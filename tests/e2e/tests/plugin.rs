@@ -109,6 +109,19 @@ fn a_deployment_becomes_a_log_with_the_same_pods() {
          {{matchLabels: {{app: web}}}}, template: {{metadata: {{labels: {{app: web}}}}, spec: {{containers: [{{\
          name: web, image: \"{image}\", imagePullPolicy: IfNotPresent, args: [run], securityContext: {security}}}]}}}}}}}}"
     ));
+    // The application's own objects, under names that the operator does not need.
+    test.kubectl(&["create", "configmap", "log-config"]);
+    for secret in ["log-tls", "log-ca"] {
+        test.kubectl(&["create", "secret", "generic", secret]);
+    }
+    test.kubectl(&["create", "pdb", "web", "--selector=app=other", "--min-available=1"]);
+    let warnings = |to: &str| {
+        test.typed(&format!("kubectl synod convert web --to {to} -n {} >/dev/null", test.namespace)).1
+    };
+    assert_eq!(warnings("log"), "");
+    let collision = warnings("web");
+    println!("{collision}");
+    assert!(collision.starts_with("warning: poddisruptionbudget.policy/web exists"), "{collision}");
     let converted = test.plugin(&["convert", "web", "--to", "log", "--size", "64Mi"]);
     test.apply(&converted);
     test.wait_log("log", 1);

@@ -59,6 +59,11 @@ fn alone_a_release_goes_up_and_back_down_under_load() {
 
     test.apply_journal("log", 5, "", "");
     test.wait_log("log", 5);
+    let objects = test.kubectl(&["get", "configmaps,secrets", "-l", "synod.dev/cluster=log", "-o", "name"]);
+    assert_eq!(
+        objects.lines().collect::<Vec<_>>(),
+        ["configmap/log-config", "secret/log-ca", "secret/log-tls"]
+    );
     let operator = format!("{}/synod-operator", test.namespace);
     assert_eq!(test.get("paxos", "log")["status"]["operator"], operator.as_str());
     load.ends(&test, &["log-0", "log-1", "log-2", "log-3", "log-4"]);
