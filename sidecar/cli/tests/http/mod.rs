@@ -160,7 +160,7 @@ async fn headers_go_in_and_come_out() {
     assert_eq!(curl(socket, "/v1/entries", &keyed("synod-header-n: 2")).await.reason(), (409, "KEY_REUSED"));
 }
 
-/// docs: socket.md, "Which log": every answer names it, also a refusal, and a call that demands
+/// docs: socket.md, "Log id": every answer names it, also a refusal, and a call that demands
 /// another log is refused.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
