@@ -163,3 +163,23 @@ async fn a_subscription_beyond_the_tail_waits_across_a_crash() {
     }
     assert_eq!(future.await.unwrap().unwrap(), ["4", "5"]);
 }
+
+/// A start by time must not be resolved again after a reconnect: by then, entries after it may have been trimmed.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn a_subscription_from_a_time_does_not_skip_trimmed_entries() {
+    let mut cluster = Cluster::of(1).await;
+    let client = cluster.members[0].client();
+    let mut subscription = client.subscribe(Start::Time(std::time::SystemTime::now())).await.unwrap();
+    cluster.members[0].kill();
+    cluster.members[0].start();
+    cluster.members[0].ready().await;
+    assert!(cluster.members[0].admin(&["settings", "--retain-entries", "1"]).status.success());
+    until("the log is trimmed", || async {
+        client.append("entry").await.unwrap();
+        let bounds = client.bounds(Consistency::Linearizable).await.unwrap();
+        if bounds.first_index > 1 { Ok(()) } else { Err(bounds) }
+    })
+    .await;
+    assert_eq!(subscription.recv().await.unwrap_err().reason, Reason::Compacted);
+}

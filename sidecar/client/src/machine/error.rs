@@ -54,7 +54,7 @@ pub enum ProposeError {
         /// The machine's explanation.
         message: String,
     },
-    /// The command is in the log, but this replica has no result of it: it had not applied it at the timeout, it restored a
+    /// The command is in the log, but this replica has no result of it: it had not applied it at the timeout or when it was closed, it restored a
     /// later checkpoint, or the command repeats one that was applied long ago. Do not propose it again.
     #[error("the command is in the log at {index}, but its result is not known here")]
     ResultUnknown {

@@ -7,9 +7,9 @@ mod tasks;
 
 pub use error::{ApplyError, ProposeError, ReplicaError};
 
-use crate::error::RequestError;
+use crate::error::{AppendError, RequestError};
 use crate::retry::within;
-use crate::{AppendOptions, Client, Consistency, Entry, Reason};
+use crate::{AppendOptions, Client, Consistency, Entry, Outcome, Reason};
 use bytes::Bytes;
 use proposals::Proposals;
 use std::fmt;
@@ -31,7 +31,8 @@ pub trait Machine: Send + Sync + 'static {
     /// [`ApplyError::InvalidEntry`] skips the entry. [`ApplyError::Fatal`] and a panic stop the replica.
     fn apply(&mut self, entry: &Entry) -> Result<Self::Output, ApplyError>;
 
-    /// Returns the state as bytes. Queries go on meanwhile; no entry is applied.
+    /// Returns the state as bytes. It runs under the replica's lock: proposals and queries may block their threads until it
+    /// returns, also beyond their timeouts.
     fn snapshot(&self) -> Vec<u8>;
 
     /// Replaces the state by one that [`Machine::snapshot`] returned, perhaps on another replica.
@@ -59,7 +60,7 @@ impl Default for ReplicaOptions {
 /// A [`Machine`] that follows the log. Cheap to clone; it ends when the last clone is dropped.
 ///
 /// It starts from the newest checkpoint and applies every entry after it. The replica beside the leader saves
-/// checkpoints, so that the log can be trimmed. In a log without one, it first saves an empty checkpoint at index 0, so that
+/// checkpoints, so that the log can be trimmed. In a log without one, it first saves its initial state at index 0, so that
 /// retention trims nothing before there is a real one.
 ///
 /// ```no_run
@@ -232,7 +233,8 @@ impl<M: Machine> Replica<M> {
         Replica { log: self.log.clone().timeout(timeout), ..self }
     }
 
-    /// Stops this replica and its clones: every further use fails with `Reason::Closed`. The client stays open.
+    /// Stops this replica and its clones: every further use fails with `Reason::Closed`, and pending proposals are cancelled.
+    /// The client stays open.
     pub fn close(&self) {
         self.shared
             .stop(RequestError::local(Reason::Closed, "the replica is closed: start a new one").into());
@@ -258,13 +260,29 @@ impl<M: Machine> Replica<M> {
         let deadline = within(options.timeout.unwrap_or(self.log.timeout));
         let _proposal =
             Proposal::begin(&self.shared).map_err(|error| ProposeError::Stopped { index: None, error })?;
-        let index = self.log.append_with(vec![command.into()], options).await?.first_index;
+        let append = self.log.append_with(vec![command.into()], options);
+        let index = tokio::select! {
+            biased;
+            appended = append => appended?.first_index,
+            error = self.closed() => return Err(AppendError::OutcomeUnknown(error.of_append(Outcome::Unknown)).into()),
+        };
         // The result shows whether the entry was applied in time.
         drop(timeout_at(deadline, self.shared.reach(index)).await);
         match self.shared.read(|state| state.proposals.result(index)) {
             Ok(Some(result)) => result.map_err(|message| ProposeError::InvalidEntry { index, message }),
             Ok(None) => Err(ProposeError::ResultUnknown { index }),
+            Err(ReplicaError::Request(error)) if error.reason == Reason::Closed => {
+                Err(ProposeError::ResultUnknown { index })
+            }
             Err(error) => Err(ProposeError::Stopped { index: Some(index), error }),
+        }
+    }
+
+    /// Resolves when the replica is closed, and never if it fails: then an append that it has submitted still completes.
+    async fn closed(&self) -> RequestError {
+        match self.stopped().await {
+            ReplicaError::Request(error) if error.reason == Reason::Closed => error,
+            _ => std::future::pending().await,
         }
     }
 

@@ -44,21 +44,25 @@ fn request_error(error: CheckpointError) -> RequestError {
     }
 }
 
-/// Returns the index and state of the newest checkpoint. If there is none, saves an empty one at index 0: the log is not
+/// Returns the index and state of the newest checkpoint. If there is none, saves the machine's state at index 0: the log is not
 /// trimmed past its newest checkpoint, but without any, retention alone decides.
-async fn newest_checkpoint(log: &Client) -> Result<(u64, Vec<u8>), RequestError> {
+async fn newest_checkpoint<M: Machine>(
+    log: &Client,
+    shared: &Shared<M>,
+) -> Result<(u64, Vec<u8>), ReplicaError> {
     let checkpoints = log.checkpoints();
     // Unlike a transfer, this ends at the client's timeout.
     if checkpoints.list().await?.is_empty() {
-        match checkpoints.save(0, Cursor::new([])).await.map_err(request_error) {
+        let (_, initial) = snapshot(shared)?;
+        match checkpoints.save(0, Cursor::new(initial)).await.map_err(request_error) {
             // Another replica may have saved a real one meanwhile.
             Err(error) if error.reason == Reason::Compacted && checkpoints.list().await?.is_empty() => {
                 let message = "the log was trimmed without a checkpoint, so the state cannot be rebuilt: restore a backup, or \
                                save a checkpoint";
-                return Err(RequestError { message: message.to_owned(), ..error });
+                return Err(RequestError { message: message.to_owned(), ..error }.into());
             }
             Err(error) if !matches!(error.reason, Reason::Compacted | Reason::Superseded) => {
-                return Err(error);
+                return Err(error.into());
             }
             _ => {}
         }
@@ -74,14 +78,12 @@ pub(super) async fn resume<M: Machine>(
     shared: &Shared<M>,
 ) -> Result<(u64, Subscription), ReplicaError> {
     loop {
-        let (index, bytes) = newest_checkpoint(log).await?;
-        if index > 0 || !bytes.is_empty() {
-            shared.write(|state| {
-                state.applied = index;
-                guarded("restore", index, || state.machine.restore(&bytes))
-            })?;
-            shared.applied.send_replace(index);
-        }
+        let (index, bytes) = newest_checkpoint(log, shared).await?;
+        shared.write(|state| {
+            state.applied = index;
+            guarded("restore", index, || state.machine.restore(&bytes))
+        })?;
+        shared.applied.send_replace(index);
         match log.subscribe(index + 1).await {
             Err(error) if has_newer_checkpoint(&error, index) => {}
             entries => return Ok((index, entries?)),
@@ -200,11 +202,15 @@ pub(super) async fn save<M: Machine>(
     }
 }
 
+/// Returns the last applied index, and the state as bytes.
+fn snapshot<M: Machine>(shared: &Shared<M>) -> Result<(u64, Vec<u8>), ReplicaError> {
+    shared
+        .read(|state| guarded("snapshot", state.applied, || Ok((state.applied, state.machine.snapshot()))))?
+}
+
 /// Saves the present state. Returns the index of the log's newest checkpoint.
 async fn save_now<M: Machine>(log: &Client, shared: &Shared<M>) -> Result<u64, ReplicaError> {
-    let (index, state) = shared.read(|state| {
-        guarded("snapshot", state.applied, || Ok((state.applied, state.machine.snapshot())))
-    })??;
+    let (index, state) = snapshot(shared)?;
     match log.checkpoints().save(index, Cursor::new(state)).await.map_err(request_error) {
         Ok(saved) => Ok(saved.index),
         Err(error) if error.reason == Reason::Superseded => Ok(error.checkpoint.unwrap_or(index)),

@@ -187,7 +187,7 @@ impl Page {
         if let Some(last) = entries.last() {
             seen.fetch_max(last.index, Ordering::Relaxed);
         }
-        self.entries = entries.into_iter().map(Entry::from).collect();
+        self.entries.extend(entries.into_iter().map(Entry::from));
     }
 }
 

@@ -92,8 +92,7 @@ impl Subscription {
         }
     }
 
-    /// Returns whether the member has reported that every entry that it had at the start was delivered. The report arrives
-    /// while waiting for the entry after them.
+    /// Returns whether every entry that the member had at the start has been returned.
     pub fn caught_up(&self) -> bool {
         self.caught_up.load(Ordering::Relaxed)
     }
@@ -123,11 +122,18 @@ struct Subscriber {
     seen: Arc<AtomicU64>,
     /// The first request. Once the next index is known, it replaces the start.
     request: SubscribeRequest,
+    ends_at_tail: bool,
     give_up_after: Option<Duration>,
     /// While disconnected, when the subscription gives up.
     give_up_at: Option<Instant>,
     page: Page,
     stream: Option<Streaming<SubscribeResponse>>,
+    /// The result of a read ahead that brought no message.
+    ending: Option<Result<Option<SubscribeResponse>, RequestError>>,
+    /// For a start by time: earlier entries are skipped.
+    not_before: Option<SystemTime>,
+    /// Whether the member has reported the end of the backlog, which may still be in `page`.
+    has_backlog_ended: bool,
     caught_up: Arc<AtomicBool>,
     pause: Duration,
 }
@@ -168,14 +174,30 @@ impl Subscriber {
 
     fn accept(&mut self, SubscribeResponse { entries, event }: SubscribeResponse) {
         (self.pause, self.give_up_at) = (FIRST_PAUSE, None);
-        if let Some(Event::CaughtUp(caught_up)) = event {
-            self.caught_up.store(true, Ordering::Relaxed);
-            // No entry has arrived yet, so the start is the end of the log; but a start by time may be further ahead.
-            if !matches!(self.request.start, Some(subscribe_request::Start::Time(_))) {
-                self.page.next.get_or_insert(caught_up.last_index + 1);
-            }
-        }
         self.page.fill(entries, &self.seen);
+        let Some(Event::CaughtUp(caught_up)) = event else { return };
+        self.has_backlog_ended = true;
+        if !self.page.entries.is_empty() {
+            return;
+        }
+        self.caught_up.store(true, Ordering::Relaxed);
+        if self.page.next.is_none() {
+            self.page.next = Some(caught_up.last_index + 1);
+            // Only from an index does the member report trimmed entries; from a time it would skip them.
+            self.stream.take_if(|_| self.not_before.is_some());
+        }
+    }
+
+    /// Takes the next received entry that is not before the start.
+    fn pop(&mut self) -> Result<Option<Entry>, RequestError> {
+        let mut entry = self.page.pop()?;
+        while entry.as_ref().is_some_and(|entry| entry.time < self.not_before) {
+            entry = self.page.pop()?;
+        }
+        if self.has_backlog_ended && self.page.entries.is_empty() {
+            self.caught_up.store(true, Ordering::Relaxed);
+        }
+        Ok(entry)
     }
 }
 
@@ -185,10 +207,24 @@ impl Source for Subscriber {
             if self.channel.binding.closed.is_cancelled() {
                 return Err(RequestError::closed());
             }
-            if let Some(entry) = self.page.pop()? {
+            // The last entry of a page of the backlog waits for the next message, which comes at once and says whether more follow.
+            if self.page.entries.len() == 1 && !self.has_backlog_ended && self.ending.is_none() {
+                match self.message().await {
+                    Ok(Some(message)) => self.accept(message),
+                    ending => {
+                        self.has_backlog_ended = matches!(ending, Ok(None)) && self.ends_at_tail;
+                        self.ending = Some(ending);
+                    }
+                }
+            }
+            if let Some(entry) = self.pop()? {
                 return Ok(Some(entry));
             }
-            match self.message().await {
+            let message = match self.ending.take() {
+                Some(ending) => ending,
+                None => self.message().await,
+            };
+            match message {
                 Ok(Some(message)) => self.accept(message),
                 Ok(None) if self.request.end.is_some() => return Ok(None),
                 Ok(None) => {
@@ -215,6 +251,7 @@ pub(crate) async fn subscribe(
 ) -> Result<Subscription, RequestError> {
     use subscribe_request::Start as Wire;
     let deadline = within(timeout);
+    let not_before = if let Start::Time(time) = start { Some(time) } else { None };
     let (start, next) = match start {
         Start::Index(0) => return Err(RequestError::invalid_argument("start is 0, but indexes begin at 1")),
         Start::Index(index) => (Wire::From(index), Some(index)),
@@ -240,15 +277,19 @@ pub(crate) async fn subscribe(
     };
     let left = deadline.saturating_duration_since(Instant::now());
     let (stream, first) = with_retries(left, request.clone(), open).await?;
-    let caught_up = Arc::new(AtomicBool::new(false));
+    let caught_up = Arc::new(AtomicBool::new(first.is_none() && options.until == Until::Tail));
     let mut subscriber = Subscriber {
         channel,
         seen,
         request,
+        ends_at_tail: options.until == Until::Tail,
         give_up_after: options.give_up_after,
         give_up_at: None,
         page: Page { next, ..Page::default() },
         stream: Some(stream),
+        ending: None,
+        not_before,
+        has_backlog_ended: false,
         caught_up: caught_up.clone(),
         pause: FIRST_PAUSE,
     };
