@@ -15,6 +15,7 @@ use std::time::Duration;
 use synod_client::{Checkpoints, Progress};
 use synod_member::views::hex;
 use tokio::fs::File;
+use tokio::io::{AsyncBufReadExt, BufReader};
 
 /// How long a member may take until it takes part in its cluster.
 const ATTENDS: Duration = Duration::from_secs(10);
@@ -54,7 +55,7 @@ pub(super) struct Save {
     /// Every entry up to this one is in the state.
     #[arg(value_name = "INDEX")]
     index: u64,
-    /// The file that holds the state; `-`: standard input.
+    /// The file that holds the state; `-`: standard input, whose end counts as complete even if its writer failed.
     #[arg(value_name = "FILE")]
     file: PathBuf,
 }
@@ -164,7 +165,14 @@ async fn save(Save { at, index, file }: Save) -> anyhow::Result<()> {
         let spinner = ProgressBar::new_spinner();
         waiting(&spinner, "sending standard input");
         let checkpoints = at.checkpoints().await?;
-        let saved = checkpoints.save_stream(index, tokio::io::stdin()).await;
+        let mut state = BufReader::new(tokio::io::stdin());
+        // A checkpoint releases the log for trimming, and cannot be deleted.
+        if index > 0 && state.fill_buf().await?.is_empty() {
+            bail!(
+                "standard input is empty: did the program that writes it fail? To save an empty state, name /dev/null"
+            );
+        }
+        let saved = checkpoints.save_stream(index, state).await;
         spinner.finish_and_clear();
         saved
     } else {

@@ -23,10 +23,10 @@ pub(super) struct Socket {
     /// The member's socket: a path, or unix://PATH.
     #[arg(long, env = "SYNOD_SOCKET", default_value = "/run/synod/synod.sock", value_name = "PATH", value_parser = parse_socket)]
     pub(super) socket: PathBuf,
-    /// Fail with OTHER_LOG unless the log has this id, which `status` shows as the cluster. Store it with any index that a
+    /// Fail reads and writes with OTHER_LOG unless the log has this id, which `status` shows as the cluster. Store it with any index that a
     /// script keeps: after a restore, the same index is another entry.
-    #[arg(long, env = "SYNOD_LOG_ID", value_name = "UUID")]
-    log_id: Option<String>,
+    #[arg(long, env = "SYNOD_LOG_ID", value_name = "UUID", value_parser = parse_cluster)]
+    log_id: Option<ClusterId>,
 }
 
 impl Socket {
@@ -34,7 +34,7 @@ impl Socket {
     pub(super) fn client(&self, timeout: Duration) -> anyhow::Result<Client> {
         let client = Client::connect(&self.socket)?.timeout(timeout);
         Ok(match &self.log_id {
-            Some(id) => client.with_log_id(id)?,
+            Some(id) => client.with_log_id(&id.to_string())?,
             None => client,
         })
     }

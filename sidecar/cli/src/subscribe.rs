@@ -1,16 +1,17 @@
 //! `subscribe`: delivers a consumer's entries to standard output or to a command.
 
-use super::Format;
 use super::connect::Member;
 use super::entries::{Form, write_entry};
 use super::failure::complain;
+use super::{Format, stop_signal};
 use anyhow::{Context, bail};
 use clap::Args;
 use futures::StreamExt;
 use std::ffi::OsString;
 use std::io::{ErrorKind, Write};
 use std::process::Stdio;
-use synod_client::Entry;
+use std::time::Duration;
+use synod_client::{Consistency, Entry, RegisterOptions};
 use tokio::io::AsyncWriteExt;
 
 /// Largest number of entries that are printed before `--auto-advance` moves the consumer.
@@ -27,8 +28,8 @@ pub(super) struct Options {
     /// Advance the consumer as soon as entries are printed. Entries that a pipe has buffered are lost if its reader fails.
     #[arg(long, conflicts_with = "command")]
     auto_advance: bool,
-    /// Pass up to N entries to each run of the command, one a line, formatted by -o or --raw.
-    #[arg(long, value_name = "N", requires = "command", value_parser = clap::value_parser!(u16).range(1..=4_096))]
+    /// Pass up to N entries to each run of the command, one a line, formatted by -o.
+    #[arg(long, value_name = "N", requires = "command", conflicts_with = "raw", value_parser = clap::value_parser!(u16).range(1..=4_096))]
     batch: Option<u16>,
     /// text: index and entry, with invisible characters escaped. json: an object a line.
     #[arg(short, long, value_enum)]
@@ -36,13 +37,37 @@ pub(super) struct Options {
     /// Print the bytes of each entry as they are and a newline, and nothing else.
     #[arg(long, conflicts_with = "output")]
     raw: bool,
-    /// Run this command for each entry, with the payload as its standard input, and SYNOD_INDEX and SYNOD_LOG_ID set. The
+    /// Run this command for each entry, with the payload as its standard input, and SYNOD_ENTRY_INDEX and SYNOD_ENTRY_LOG_ID set. The
     /// consumer advances when it exits with 0; otherwise this program stops, and the entry is delivered again next time.
     #[arg(last = true, value_name = "COMMAND")]
     command: Vec<OsString>,
 }
 
 impl Options {
+    /// Prints entries, or runs the command on them.
+    async fn deliver(&self, entries: &[Entry], log_id: &str) -> anyhow::Result<()> {
+        let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return Ok(()) };
+        let Some((program, arguments)) = self.command.split_first() else {
+            let mut out = std::io::stdout().lock();
+            out.write_all(&self.lines(entries)?)?;
+            return Ok(out.flush()?);
+        };
+        let mut command = tokio::process::Command::new(program);
+        // Not SYNOD_LOG_ID, which would bind a `synod` that the command runs against another log.
+        command
+            .args(arguments)
+            .env("SYNOD_ENTRY_INDEX", last.index.to_string())
+            .env("SYNOD_ENTRY_LOG_ID", log_id);
+        execute(command, &self.input(entries)?).await.with_context(|| {
+            format!(
+                "{} failed on entry {}; consumer {} stays before it",
+                program.display(),
+                first.index,
+                self.consumer
+            )
+        })
+    }
+
     /// Formats entries as they are printed.
     fn lines(&self, entries: &[Entry]) -> std::io::Result<Vec<u8>> {
         let form = if self.raw { Form::Raw } else { Form::As(self.output.unwrap_or(Format::Text)) };
@@ -67,7 +92,13 @@ pub(super) async fn run(options: Options) -> anyhow::Result<()> {
     let client = options.member.client()?;
     let (consumers, name) = (client.consumers(), options.consumer.as_str());
     let explain = |error| options.member.explain(error);
-    let position = consumers.register(name).await.map_err(explain)?;
+    let registered = consumers.register_with(name, RegisterOptions::default()).await.map_err(explain)?;
+    let mut position = registered.index;
+    if registered.created {
+        complain(format_args!("synod: consumer {name} is new, and starts at entry {}", position + 1));
+    }
+    let expiry = consumers.get(name, Consistency::Linearizable).await.map_err(explain)?.expiry;
+    let refresh = expiry.map_or(Duration::MAX, |expiry| expiry / 3);
     let log_id = client.log_id().await.map_err(explain)?;
     let prints = options.command.is_empty();
     if prints && !options.auto_advance {
@@ -77,29 +108,26 @@ pub(super) async fn run(options: Options) -> anyhow::Result<()> {
     }
     let size = if prints { PRINT_BATCH } else { options.batch.map_or(1, usize::from) };
     let mut batches = client.subscribe(position + 1).await.map_err(explain)?.ready_chunks(size);
-    while let Some(batch) = batches.next().await {
+    // A signal is handled between two runs of the command, so that none is left behind. Printing can block, and just ends.
+    let mut stop =
+        std::pin::pin!(async { if prints { std::future::pending().await } else { stop_signal().await } });
+    loop {
+        let batch = tokio::select! {
+            biased;
+            stopped = &mut stop => return stopped,
+            batch = batches.next() => batch.context("the subscription ended")?,
+            // Without new entries, an empty advance keeps the consumer from expiring.
+            () = tokio::time::sleep(refresh) => Vec::new(),
+        };
         let entries = batch.into_iter().collect::<Result<Vec<Entry>, _>>().map_err(explain)?;
-        let (Some(first), Some(last)) = (entries.first(), entries.last()) else { continue };
-        if let Some((program, arguments)) = options.command.split_first() {
-            let mut command = tokio::process::Command::new(program);
-            command.args(arguments).env("SYNOD_INDEX", last.index.to_string()).env("SYNOD_LOG_ID", &log_id);
-            execute(command, &options.input(&entries)?).await.with_context(|| {
-                format!(
-                    "{} failed on entry {}; consumer {name} stays before it",
-                    program.display(),
-                    first.index
-                )
-            })?;
-        } else {
-            let mut out = std::io::stdout().lock();
-            out.write_all(&options.lines(&entries)?)?;
-            out.flush()?;
+        options.deliver(&entries, &log_id).await?;
+        if let Some(last) = entries.last().filter(|_| !prints || options.auto_advance) {
+            position = last.index;
+        } else if expiry.is_none() {
+            continue;
         }
-        if !prints || options.auto_advance {
-            consumers.advance(name, last.index).await.map_err(explain)?;
-        }
+        consumers.advance(name, position).await.map_err(explain)?;
     }
-    Ok(())
 }
 
 /// Runs a command on `input`; fails unless it exits with 0.

@@ -17,7 +17,7 @@ fn count(text: &str, unit: Duration) -> Option<u64> {
 /// Parses a duration as seconds: `90`, `90s`, `5m`, `7d`.
 pub(super) fn seconds(text: &str) -> Result<u64, String> {
     count(text, Duration::from_secs(1))
-        .ok_or_else(|| "write seconds, or a time such as 90s, 5m or 2h".to_owned())
+        .ok_or_else(|| "write whole seconds, or a time such as 90s, 5m or 2h".to_owned())
 }
 
 /// Parses how long to wait, as seconds, at most a year.

@@ -1,6 +1,6 @@
 //! What a newcomer types: `subscribe` with a command, units, and errors that say what to do.
 
-use crate::common::{Cluster, binary};
+use crate::common::{Cluster, binary, until};
 use serde_json::Value;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -43,7 +43,7 @@ async fn a_consumer_advances_only_after_its_command_succeeded() {
     assert!(stderr(&printing.wait_with_output().unwrap()).contains("--auto-advance"));
     assert_eq!(position(&client).await, 0);
 
-    let script = r#"payload="$(cat)"; echo "$SYNOD_INDEX $payload"; [ "$payload" != poison ]"#;
+    let script = r#"payload="$(cat)"; echo "$SYNOD_ENTRY_INDEX $payload"; [ "$payload" != poison ]"#;
     for delivered in ["1 a\n2 b\n3 poison\n", "3 poison\n"] {
         let output = synod(socket, &["subscribe", "--consumer", "c", "--", "sh", "-c", script]);
         assert!(stderr(&output).contains("sh failed on entry 3"), "{output:?}");
@@ -57,13 +57,15 @@ async fn a_consumer_advances_only_after_its_command_succeeded() {
         "c",
         "--batch",
         "2",
-        "--raw",
         "--",
         "sh",
         "-c",
-        "cat; [ $SYNOD_INDEX -lt 5 ]",
+        "cat; [ $SYNOD_ENTRY_INDEX -lt 5 ]",
     ];
-    assert_eq!((synod(socket, &batches).stdout, position(&client).await), ("poison\nd\ne\n".into(), 4));
+    assert_eq!(
+        (synod(socket, &batches).stdout, position(&client).await),
+        ("3\tpoison\n4\td\n5\te\n".into(), 4)
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -84,7 +86,14 @@ async fn options_take_units_and_errors_name_the_right_one() {
     assert!(stderr(&nowhere).contains("--data-dir") && !stderr(&nowhere).contains("--socket"), "{nowhere:?}");
 
     stdout(&synod(&member.socket, &["tail", "--log-id", &cluster.cluster_id.to_string()]));
-    assert!(stderr(&synod(&member.socket, &["append", "b", "--log-id", "other"])).contains("OTHER_LOG"));
+    assert!(
+        stderr(&synod(&member.socket, &["append", "b", "--log-id", "00000000-0000-4000-8000-000000000000"]))
+            .contains("OTHER_LOG")
+    );
+
+    assert!(
+        stderr(&synod(&member.socket, &["checkpoint", "save", "1", "-"])).contains("standard input is empty")
+    );
 
     let dev = synod(&member.socket, &["dev", "--dir", member.data_dir.to_str().unwrap()]);
     assert!(stderr(&dev).contains("is the data directory of one member"), "{dev:?}");
@@ -105,4 +114,32 @@ async fn a_member_without_a_log_is_not_another_log() {
     let error =
         client.timeout(std::time::Duration::from_secs(1)).tail(Consistency::Sequential).await.unwrap_err();
     assert_eq!(error.reason, Reason::NotActive);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn an_idle_subscriber_keeps_its_consumer_and_finishes_its_command_at_sigterm() {
+    let cluster = Cluster::of(1).await;
+    let (socket, client) = (&cluster.members[0].socket, cluster.members[0].client());
+    for name in ["c", "witness"] {
+        stdout(&synod(socket, &["consumers", "register", name, "--expiry", "10s"]));
+    }
+    let mut subscriber = binary();
+    subscriber.env("SYNOD_SOCKET", socket).args([
+        "subscribe",
+        "--consumer",
+        "c",
+        "--",
+        "sh",
+        "-c",
+        "kill $PPID; sleep 0.2; cat",
+    ]);
+    let subscriber = subscriber.stdout(Stdio::piped()).spawn().unwrap();
+    until("the consumer without a subscriber has expired", || async {
+        client.consumers().get("witness", Consistency::Linearizable).await.map_or(Ok(()), Err)
+    })
+    .await;
+    client.append_many(vec!["a".into(), "b".into()]).await.unwrap();
+    assert_eq!(stdout(&subscriber.wait_with_output().unwrap()), "a");
+    assert_eq!(position(&client).await, 1);
 }

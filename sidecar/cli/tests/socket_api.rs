@@ -242,9 +242,11 @@ async fn every_answer_names_the_log_and_another_can_be_refused() {
     };
     log(member).tail(wanting(&name)).await.unwrap();
     log(member).tail(wanting(&format!("{}.0", cluster.cluster_id.simple()))).await.unwrap();
-    for other in ["00000000-0000-4000-8000-000000000000", "no id"] {
+    for (other, why) in
+        [("00000000-0000-4000-8000-000000000000", Reason::OtherLog), ("no id", Reason::Invalid)]
+    {
         let refused = log(member).tail(wanting(other)).await.unwrap_err();
-        assert_eq!(reason(&refused), Reason::OtherLog, "{refused}");
+        assert_eq!(reason(&refused), why, "{refused}");
         // A refusal is an answer, too.
         assert_eq!(refused.metadata().get("synod-log").unwrap(), name.as_str());
     }

@@ -31,7 +31,10 @@ pub(super) fn check(shared: &Shared, wanted: &str) -> Result<(), Box<Failure>> {
     let actual = shared.cluster().ok_or_else(|| no_log(shared))?;
     // Earlier versions added a dot and a counter, which applications may have stored.
     let id = wanted.split_once('.').map_or(wanted, |(id, _)| id);
-    if id.parse::<ClusterId>().is_ok_and(|id| id == actual) {
+    let invalid = |_| {
+        failure::refused(Reason::Invalid, format!("{wanted:?} is no log id: that of this member is {actual}"))
+    };
+    if id.parse::<ClusterId>().map_err(invalid)? == actual {
         return Ok(());
     }
     let message = format!(

@@ -165,6 +165,7 @@ async fn headers_go_in_and_come_out() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn another_log_is_refused() {
+    const OTHER: &str = "00000000-0000-4000-8000-000000000000";
     let cluster = Cluster::of(1).await;
     let socket = &cluster.members[0].socket;
     let named = async |path: &str| {
@@ -177,15 +178,15 @@ async fn another_log_is_refused() {
     assert_eq!(named("/v1/nothing").await, log);
     for spoken in SPOKEN {
         let wants = |log: &str| format!("synod-log: {log}");
-        let other = curl(socket, "/v1/entries", &[spoken, "-H", &wants("00.0"), "-d", "x"]).await;
+        let other = curl(socket, "/v1/entries", &[spoken, "-H", &wants(OTHER), "-d", "x"]).await;
         assert_eq!(other.reason().1, "OTHER_LOG", "{other:?}");
         assert_eq!(other.body["outcome"], "NOT_APPENDED", "{other:?}");
-        let other = curl(socket, "/v1/tail", &[spoken, "-H", &wants("00.0")]).await;
+        let other = curl(socket, "/v1/tail", &[spoken, "-H", &wants(OTHER)]).await;
         assert_eq!(other.reason().1, "OTHER_LOG", "{other:?}");
         let tail = done(socket, "/v1/tail", &[spoken, "-H", &wants(&log)]).await;
         assert_eq!(tail["last_index"], 0);
         let stream = "/v1/entries/stream?until=tail";
-        let other = curl(socket, stream, &[spoken, "-H", "Last-Event-ID: 0@00"]).await;
+        let other = curl(socket, stream, &[spoken, "-H", &format!("Last-Event-ID: 0@{OTHER}")]).await;
         assert_eq!(other.reason().1, "OTHER_LOG", "{other:?}");
         let mut resumed = Events::open(socket, stream, &[spoken, "-H", &format!("Last-Event-ID: 0@{log}")]);
         assert_eq!(resumed.next().await.unwrap().0, "end");
