@@ -7,7 +7,7 @@ SUITES := test-process test-simulation test-torture test-sdk test-kubernetes tes
 .PHONY: help try demo demo-down cluster cluster-down test $(SUITES) test-all suites lint verify advisories fix tools rust
 .PHONY: sdks chaos figures dashboard bench sim sim-explain opsim opsim-explain mutants search fuzz torture volumes powercut
 .PHONY: fault-pairs
-.PHONY: evidence cover sbom
+.PHONY: cover sbom
 # Targets share target/ and the local Kubernetes.
 .NOTPARALLEL:
 
@@ -212,9 +212,6 @@ powercut: rust ## Cut the power of all real members at once under load: make pow
 
 fault-pairs: rust ## Damage each file of a member while another is away; ONLY='journal-0 zero' selects cells
 	@SYNOD_FAULT_PAIRS='$(ONLY)' cargo test --locked --workspace --test process -- --nocapture --ignored torture::pairs
-
-evidence: rust ## sim, torture, powercut, volumes; the table of it to docs/reliability.md: FOR=30m RUNS=200
-	@$(call run,synod-evidence) --for $(FOR) --runs $(RUNS) $(EVIDENCE_ARGS)
 
 cover: rust $(TARPAULIN) ## Which lines of sidecar/paxos the core's tests and some simulated seeds run
 	@'$(TARPAULIN)' tarpaulin --packages synod-paxos synod-sim --tests --engine llvm --skip-clean --locked \
