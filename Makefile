@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 SUITES := test-process test-simulation test-torture test-sdk test-kubernetes test-e2e test-mutants test-search test-interop test-upgrade
 .PHONY: help try demo demo-down cluster cluster-down test $(SUITES) test-all suites lint verify advisories fix tools rust
-.PHONY: sdks chaos figures dashboard bench sim sim-explain opsim opsim-explain mutants search fuzz torture volumes powercut
+.PHONY: sdks chaos figures bench sim sim-explain opsim opsim-explain mutants search fuzz torture volumes powercut
 .PHONY: fault-pairs
 .PHONY: cover sbom
 # Targets share target/ and the local Kubernetes.
@@ -60,7 +60,7 @@ SUITE := export SYNOD_NEXTEST='$(NEXTEST)'; $(call run,synod-suites)
 suite = $(SUITE) run $(1) $(if $(ONLY),--only '$(ONLY)')
 
 test-process: rust $(NEXTEST) ## Suite: the other tests of real processes; needs root
-	@tests/dashboard/prometheus > /dev/null
+	@tests/tools/prometheus > /dev/null
 	@sidecar/tests/instructions/valgrind > /dev/null
 	@$(call suite,process)
 
@@ -110,8 +110,7 @@ test-interop: sdks $(NEXTEST) ## Suite: stock clients, collector, OpenAPI tester
 	@for program in tracing/build http/schemathesis stock/go stock/node; do \
 	  "sidecar/cli/tests/$$program" > /dev/null; \
 	done
-	@tests/dashboard/prometheus > /dev/null
-	@tests/dashboard/draw --install
+	@tests/tools/prometheus > /dev/null
 	@folder="$$(mktemp -d)"; trap 'rm -rf "$$folder"' EXIT; \
 	  sidecar/cli/tests/stock/python "$$folder/python" > /dev/null; \
 	  sidecar/cli/tests/stock/grpc-go "$$folder/go" > /dev/null; \
@@ -141,10 +140,6 @@ chaos: rust ## Faults by chance on a local Kubernetes, under load: make chaos FO
 
 figures: rust ## How fast the operator is on a local Kubernetes: make figures, or FIGURES_ARGS='--many 500'
 	@$(call test_cluster,--release); $(call run,figures) $(FIGURES_ARGS)
-
-dashboard: rust ## Record faults on a local Kubernetes for a quarter of an hour, and draw the Grafana dashboard of it
-	@$(call test_cluster,--release); $(call run,dashboard)
-	@tests/dashboard/draw target/dashboard target/dashboard.png; echo target/dashboard.png
 
 verify: tools lint ## Check without changing: format, clippy, bans, licences, sources, generated files, suites
 	@$(DENY) --log-level warn check bans licenses sources

@@ -13,7 +13,6 @@
 //! then runs no other test at the same time.
 
 pub mod chaos;
-pub mod dashboard;
 pub mod figures;
 pub mod lent;
 pub mod load;

@@ -82,7 +82,7 @@ pub(crate) fn document(part: &str, exposition: &str) {
 
 /// The programs of Prometheus.
 pub(crate) fn programs() -> PathBuf {
-    let find = root().join("tests/dashboard/prometheus");
+    let find = root().join("tests/tools/prometheus");
     let found = Command::new(find).stderr(Stdio::inherit()).output().unwrap();
     assert!(found.status.success(), "Prometheus is missing");
     PathBuf::from(String::from_utf8(found.stdout).unwrap().trim())

@@ -90,13 +90,6 @@ async fn a_member_exports_what_the_page_the_alerts_and_the_dashboard_name() {
         }
     });
     prometheus.has_all(|metric| !metric.starts_with("synod_operator_"));
-    // The program that draws it for the guide knows everything that the dashboard uses.
-    let picture = dir.path().join("dashboard.png");
-    let mut draw = Command::new(root().join("tests/dashboard/draw"));
-    draw.arg(format!("http://{address}")).arg(&picture).args(["--open", "--minutes", "1", "--scrape", "1"]);
-    let drawn = draw.output().unwrap();
-    assert!(drawn.status.success(), "{}", String::from_utf8_lossy(&drawn.stderr));
-    assert!(fs::read(&picture).unwrap().starts_with(b"\x89PNG"));
     appending.abort();
     document("member", &get(member.health, "/metrics").unwrap());
 }

@@ -1,1 +1,0 @@
-"""Draws a Grafana dashboard from its JSON and the data in a Prometheus."""
