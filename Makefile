@@ -61,7 +61,7 @@ suite = $(SUITE) run $(1) $(if $(ONLY),--only '$(ONLY)')
 
 test-process: rust $(NEXTEST) ## Suite: the other tests of real processes; needs root
 	@tests/tools/prometheus > /dev/null
-	@sidecar/tests/instructions/valgrind > /dev/null
+	@sidecar/member/tests/instructions/valgrind > /dev/null
 	@$(call suite,process)
 
 test-simulation: rust $(NEXTEST) ## Suite: the full fixed seed ranges of both simulators, and exhaustive storage faults
@@ -190,7 +190,7 @@ search: rust ## Visit every state of small clusters: make search SEARCH_ARGS='--
 fuzz: rust $(FUZZ) ## Throw bytes at every decoder, FOR each: make fuzz FOR=10m
 	@CARGO_FUZZ='$(FUZZ)' fuzz/run '$(FOR)' $(TARGETS)
 
-TORTURE := cargo test --release --locked --package synod-sidecar --test process -- --nocapture --ignored
+TORTURE := cargo test --release --locked --package synod-cli --test process -- --nocapture --ignored
 # Volumes of each kind that `make volumes` wipes, rolls back and swaps; cuts of `make powercut`.
 RUNS ?= 200
 
@@ -217,7 +217,7 @@ cover: rust $(TARPAULIN) ## Which lines of sidecar/paxos the core's tests and so
 BENCH_ARGS ?= beside $(if $(QUICK),closed --rounds 3 --seconds 1 --only ' 1 client;256 clients')
 
 bench: rust ## Compare with etcd and NATS on this machine: make bench, QUICK=1, or BENCH_ARGS='--help' for more
-	@cargo build --release --locked --package synod-sidecar --package synod-bench
+	@cargo build --release --locked --package synod-cli --package synod-bench
 	@SYNOD_BENCH_PEERS="$$(tests/bench/peers/build)" SYNOD_SIDECAR=target/release/synod-sidecar \
 	  target/release/synod-bench $(BENCH_ARGS)
 

@@ -7,7 +7,7 @@ COPY . .
 RUN target="$(uname -m)-unknown-linux-gnu" \
  && cargo build --release --locked --target "$target" \
       --config "target.$target.rustflags=['-C','target-feature=+crt-static']" \
-      -p synod-sidecar --bin synod-sidecar \
+      -p synod-cli --bin synod-sidecar \
  && mkdir -p /image/bin \
  && cp "target/$target/release/synod-sidecar" /image/bin/ \
  && ln -s synod-sidecar /image/bin/synod

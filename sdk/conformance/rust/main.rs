@@ -3,7 +3,7 @@
 mod arguments;
 mod calls;
 #[allow(dead_code, reason = "the example has a command line, too")]
-#[path = "../../../sidecar/client/examples/kv.rs"]
+#[path = "../../rust/examples/kv.rs"]
 mod kv;
 mod machine;
 mod problem;

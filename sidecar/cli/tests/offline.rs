@@ -1,6 +1,6 @@
 //! `inspect`, `verify`, `export` and `recover` on the directories of a stopped cluster.
 
-#[path = "../../tests/medium/mod.rs"]
+#[path = "../../member/tests/medium/mod.rs"]
 mod medium;
 
 use bytes::Bytes;

@@ -110,7 +110,7 @@ fn reads_take_a_heartbeat_round_each() {
 
 /// The instructions of a scenario with `size` requests.
 fn instructions(scenario: &str, size: u64) -> f64 {
-    let finder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../tests/instructions/valgrind");
+    let finder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../member/tests/instructions/valgrind");
     let found = Command::new(finder).output().unwrap();
     assert!(found.status.success(), "valgrind is missing: {}", String::from_utf8_lossy(&found.stderr));
     let output = Command::new(String::from_utf8(found.stdout).unwrap().trim())

@@ -27,7 +27,7 @@ pub struct Product {
 
 /// All of the project's images. Each contains one program, which runs as user 65532.
 pub const PRODUCTS: &[Product] = &[
-    Product { package: "synod-sidecar", bin: "synod-sidecar", image: "synod-sidecar" },
+    Product { package: "synod-cli", bin: "synod-sidecar", image: "synod-sidecar" },
     Product { package: "synod-operator", bin: "synod-operator", image: "synod-operator" },
     Product { package: "journal", bin: "journal", image: "journal" },
 ];

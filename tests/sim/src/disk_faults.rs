@@ -1,7 +1,7 @@
 //! The faults of a disk: one list for the simulator's disk model and for the tests of the real storage
 //! engine, so that a fault added to one must be handled by the other. A sweep that never has one fails
 //! (`tests/seeds.rs`). The real storage is tested with each fault by a `match` without a catch-all
-//! (`sidecar/tests/disk_fault_list.rs`), which does not compile until a new fault has an arm.
+//! (`sidecar/member/tests/disk_fault_list.rs`), which does not compile until a new fault has an arm.
 //!
 //! Numbers are those of the catalogue in docs: reliability.md. Each fault says what a member must survive,
 //! and within which bound the simulator keeps it: anything beyond the bound is not survivable by design.

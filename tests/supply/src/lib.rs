@@ -13,7 +13,7 @@ use cargo_lock::Lockfile;
 use serde_json::{Value, json};
 
 /// The programs that Synod ships, by the name of their package.
-pub const PROGRAMS: [&str; 2] = ["synod-sidecar", "synod-operator"];
+pub const PROGRAMS: [&str; 2] = ["synod-cli", "synod-operator"];
 
 /// The machine that bills are made for where no other is asked for.
 pub const TARGET: &str = "x86_64-unknown-linux-gnu";

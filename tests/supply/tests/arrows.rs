@@ -10,7 +10,7 @@ use std::path::Path;
 use synod_supply::workspace;
 
 /// The crates without a circle. Others are added when they have none.
-const CRATES: [&str; 5] = ["sidecar", "sidecar/cli", "sidecar/client", "sidecar/storage", "sidecar/types"];
+const CRATES: [&str; 5] = ["sidecar/member", "sidecar/cli", "sdk/rust", "sidecar/storage", "sidecar/types"];
 /// Minimum number of imports between modules: if the search finds fewer, it is broken.
 const LEAST_IMPORTS: usize = 300;
 

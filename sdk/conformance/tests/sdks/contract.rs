@@ -81,7 +81,7 @@ fn every_name_of_the_table_is_in_its_sdk() {
     let table = rows(between(&contract, "## Names", "\n## "));
     assert!(table.len() > 20);
     let sources: [&[&str]; 4] = [
-        &["sidecar/client/src"],
+        &["sdk/rust/src"],
         &["sdk/python/src"],
         &["sdk/go/synod", "sdk/go/machine"],
         &["sdk/typescript/src"],

@@ -21,7 +21,7 @@ fn synod() -> PathBuf {
     }
     let test = std::env::current_exe().expect("the test's own path");
     let program = test.ancestors().nth(2).expect("target/debug").join("synod");
-    assert!(program.exists(), "{} is missing: cargo build --package synod-sidecar", program.display());
+    assert!(program.exists(), "{} is missing: cargo build --package synod-cli", program.display());
     program
 }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use synod_client::testing::Cluster;
 use synod_client::{AppendError, AppendOptions, Client, Reason};
 
-#[path = "../../../../sidecar/client/examples/rates.rs"]
+#[path = "../../../rust/examples/rates.rs"]
 #[allow(dead_code)]
 mod rates;
 

@@ -4,5 +4,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    synod_sidecar::main()
+    synod_cli::main()
 }

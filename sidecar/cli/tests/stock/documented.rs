@@ -98,7 +98,7 @@ async fn java() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: interop"]
 async fn rust() {
-    let example = Path::new(env!("CARGO_MANIFEST_DIR")).join("../client/examples/first_minute.rs");
+    let example = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../sdk/rust/examples/first_minute.rs");
     let source = fs::read_to_string(example).unwrap();
     assert_eq!(source.split_once("\n\n").unwrap().1, block("Rust", "rust"));
     let cluster = Cluster::of(1).await;

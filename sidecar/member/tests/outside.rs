@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use synod_member::outside::DECODERS;
 
 fn corpus(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/corpus").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/corpus").join(name)
 }
 
 /// The corpus of a target, ordered by name.
@@ -70,7 +70,7 @@ fn level_1_keeps_its_bytes() {
 /// Each decoder has a fuzz target, and each target a decoder.
 #[test]
 fn every_decoder_is_fuzzed() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../fuzz/fuzz_targets");
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/fuzz_targets");
     let targets: BTreeSet<String> = std::fs::read_dir(folder)
         .expect("the targets are there")
         .map(|entry| entry.expect("readable").path())
