@@ -1,4 +1,4 @@
-//! See `synod_member::outside::accepted`.
+//! See `synod_member::fuzzing::accepted`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| synod_member::outside::accepted(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| synod_member::fuzzing::accepted(bytes));

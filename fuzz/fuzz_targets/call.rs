@@ -1,4 +1,4 @@
-//! See `synod_member::outside::call`.
+//! See `synod_member::fuzzing::call`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| synod_member::outside::call(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| synod_member::fuzzing::call(bytes));

@@ -1,4 +1,4 @@
-//! See `synod_member::outside::genesis`.
+//! See `synod_member::fuzzing::genesis`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| synod_member::outside::genesis(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| synod_member::fuzzing::genesis(bytes));

@@ -1,4 +1,4 @@
-//! See `synod_member::outside::stored_row`.
+//! See `synod_member::fuzzing::stored_row`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| synod_member::outside::stored_row(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| synod_member::fuzzing::stored_row(bytes));

@@ -1,4 +1,4 @@
-//! See `synod_member::outside::value`.
+//! See `synod_member::fuzzing::value`.
 #![no_main]
 
-libfuzzer_sys::fuzz_target!(|bytes: &[u8]| synod_member::outside::value(bytes));
+libfuzzer_sys::fuzz_target!(|bytes: &[u8]| synod_member::fuzzing::value(bytes));

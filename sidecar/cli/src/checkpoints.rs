@@ -3,7 +3,7 @@
 use super::Format;
 use super::connect::{Member, Socket, print_json, takes_part};
 use super::failure::{Unprinted, complain, say};
-use super::show::{bytes_bar, print, table};
+use super::status::{bytes_bar, print, table};
 use super::{stop_signal, units};
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};

@@ -2,7 +2,7 @@
 
 use super::connect::{Member, print_json};
 use super::failure::{Unprinted, say};
-use super::show::{print, table};
+use super::status::{print, table};
 use super::{Format, units};
 use anyhow::Context;
 use clap::{Args, Subcommand};

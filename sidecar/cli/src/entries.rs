@@ -18,7 +18,7 @@ use synod_client::{
     AppendOptions as HowToAppend, Appended, Client, Consistency, Entry, IdempotencyKey, NewEntry,
     ReadOptions as How, Reason, Repeats, RequestError, Start, Until,
 };
-use synod_member::shown::ShownEntry;
+use synod_member::entry_json::ShownEntry;
 use synod_paxos::{Time, limits};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 

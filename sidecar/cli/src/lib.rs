@@ -8,12 +8,12 @@ mod consumers;
 mod dev;
 mod entries;
 mod failure;
-mod logs;
+mod logging;
 mod offline;
 mod recover;
 mod role;
 mod run;
-mod show;
+mod status;
 mod subscribe;
 mod units;
 mod wait;
@@ -60,11 +60,11 @@ enum Command {
     #[command(subcommand)]
     Consumers(consumers::Command),
     /// Show what this member knows of itself and its cluster.
-    Status(show::Options),
+    Status(status::Options),
     /// List the members of the cluster.
-    Members(show::Options),
+    Members(status::Options),
     /// List all configurations and leaderships so far.
-    History(show::Options),
+    History(status::Options),
     /// Print whether this member leads, and the fencing epoch that its application appends with.
     Role(role::Options),
     /// Wait until this member is ready, or knows a leader.
@@ -179,9 +179,9 @@ async fn dispatch(command: Command) -> anyhow::Result<()> {
         Command::Subscribe(options) => subscribe::run(options).await,
         Command::Checkpoint(command) => checkpoints::run(command).await,
         Command::Consumers(command) => consumers::run(command).await,
-        Command::Status(options) => show::status(options).await,
-        Command::Members(options) => show::members(options).await,
-        Command::History(options) => show::history(options).await,
+        Command::Status(options) => status::status(options).await,
+        Command::Members(options) => status::members(options).await,
+        Command::History(options) => status::history(options).await,
         Command::Role(options) => role::run(options).await,
         Command::Wait(options) => wait::wait(options).await,
         Command::Probe(options) => wait::probe(options).await,

@@ -2,7 +2,7 @@
 
 use super::connect::print_json;
 use super::failure::say;
-use super::{Format, Told, show};
+use super::{Format, Told, status};
 use anyhow::{Context, bail};
 use clap::Args;
 use comfy_table::presets;
@@ -10,7 +10,7 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
-use synod_member::shown::ShownEntry;
+use synod_member::entry_json::ShownEntry;
 use synod_paxos::system::SystemState;
 use synod_paxos::{Ballot, DurableState, Index};
 
@@ -180,11 +180,11 @@ fn segment(segment: SegmentFile) -> Segment {
 }
 
 pub(super) fn print(rows: &[(&str, String)]) -> anyhow::Result<()> {
-    let mut table = show::table(presets::NOTHING);
+    let mut table = status::table(presets::NOTHING);
     for (name, value) in rows {
         table.add_row(vec![(*name).to_owned(), value.clone()]);
     }
-    show::print(&table)
+    status::print(&table)
 }
 
 fn files(segments: &[Segment]) -> String {
@@ -281,7 +281,7 @@ fn system_at_chosen(state: &DurableState) -> Option<SystemState> {
 fn look_at_checkpoints(offline: &Offline, dir: &Path) -> anyhow::Result<Looked> {
     let mut looked = Looked::default();
     let Some(system) = system_at_chosen(&offline.state(Rows::AboveApplied)?) else { return Ok(looked) };
-    let progress = show::bytes_bar(system.checkpoints.iter().map(|checkpoint| checkpoint.length).sum())?;
+    let progress = status::bytes_bar(system.checkpoints.iter().map(|checkpoint| checkpoint.length).sum())?;
     for checkpoint in &system.checkpoints {
         progress.set_message(format!("checkpoint {}", checkpoint.index));
         match checkpoints::look(dir, checkpoint, |read| progress.inc(read)) {

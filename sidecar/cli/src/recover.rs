@@ -2,7 +2,7 @@
 
 use super::connect::print_json;
 use super::failure::Unprinted;
-use super::{Format, offline, show};
+use super::{Format, offline, status};
 use anyhow::{Context, bail};
 use clap::Args;
 use serde::Serialize;
@@ -229,7 +229,7 @@ type Source<'a> = (Checkpoint, Option<&'a Path>);
 
 /// Finds for each checkpoint a directory that has every byte of it.
 fn sources<'a>(checkpoints: &[Checkpoint], dirs: &'a [PathBuf]) -> anyhow::Result<Vec<Source<'a>>> {
-    let progress = show::bytes_bar(checkpoints.iter().map(|checkpoint| checkpoint.length).sum())?;
+    let progress = status::bytes_bar(checkpoints.iter().map(|checkpoint| checkpoint.length).sum())?;
     let sound = |dir: &&PathBuf, checkpoint: &Checkpoint| {
         progress.set_message(format!("reading checkpoint {}", checkpoint.index));
         checkpoints::look(dir, checkpoint, |read| progress.inc(read)) == Standing::Sound
@@ -272,7 +272,7 @@ fn found(
 
 fn copy(sources: &[Source<'_>], to: &Path) -> anyhow::Result<()> {
     let sources = sources.iter().filter_map(|(checkpoint, from)| Some((checkpoint, (*from)?)));
-    let progress = show::bytes_bar(sources.clone().map(|(checkpoint, _)| checkpoint.length).sum())?;
+    let progress = status::bytes_bar(sources.clone().map(|(checkpoint, _)| checkpoint.length).sum())?;
     for (checkpoint, from) in sources {
         progress.set_message(format!("copying checkpoint {}", checkpoint.index));
         checkpoints::copy(from, to, checkpoint, |read| progress.inc(read)).with_context(|| {

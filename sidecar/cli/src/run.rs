@@ -2,7 +2,7 @@
 
 use super::connect::{parse_cluster, parse_name};
 use super::{stop_signal, units};
-use crate::logs::{LogFormat, start_logging};
+use crate::logging::{LogFormat, start_logging};
 use anyhow::Context;
 use clap::Args;
 use rustix::process::{Signal, getppid, set_parent_process_death_signal};

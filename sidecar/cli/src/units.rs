@@ -1,7 +1,7 @@
 //! Parsers for durations, times and sizes on the command line.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use synod_member::shown::read_time;
+use synod_member::entry_json::read_time;
 
 /// Longest wait on the command line, in seconds: a year.
 const YEAR: u64 = 31_536_000;

@@ -1,7 +1,7 @@
 //! One member: assembles the disk, the core's driver, the transport and the servers.
 
+mod disk_space;
 mod origin;
-mod room;
 mod supervisor;
 
 use crate::checkpoints::{Checkpoints, Keeper, PeerCheckpointsService, blocking};
@@ -10,20 +10,20 @@ use crate::descriptors;
 use crate::driver::{Driver, Fatal, Identity};
 use crate::recovery::{PeerDiskService, Recovery};
 use crate::scrub::{self, Scrubber};
+use crate::server;
 use crate::server::admin::{Access, AdminService};
+use crate::server::grpc::standard_services;
 use crate::server::health::{self, Health};
 use crate::server::listen::{self, Bound, ListenError};
-use crate::server::observed::observed;
-use crate::server::{
-    self, Callers, CheckpointsService, ClusterService, ConsumersService, Guard, LogService, standard,
-};
+use crate::server::metric_labels::observed;
+use crate::server::{Callers, CheckpointsService, ClusterService, ConsumersService, Guard, LogService};
 use crate::shared::Shared;
 use crate::space::Space;
 use crate::storage::{self, Opened, StorageError};
 use crate::telemetry::Metrics;
 use crate::tls::{Tls, TlsError};
 use crate::transport::{Context, Dialer, PeerService, PeerSource};
-use room::Starting;
+use disk_space::Starting;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -314,7 +314,8 @@ impl Member {
             self.servers.push(serve(router, incoming, stopped));
         }
         let (reporter, health) = tonic_health::server::health_reporter();
-        self.tasks.push(tokio::spawn(standard::report(reporter, self.shared.clone()).in_current_span()));
+        self.tasks
+            .push(tokio::spawn(standard_services::report(reporter, self.shared.clone()).in_current_span()));
         let clients = |callers: &Callers| {
             let log = LogService::server(self.shared.clone(), guard.clone());
             let consumers = ConsumersService::server(self.shared.clone(), guard.clone());
@@ -325,7 +326,7 @@ impl Member {
                 .add_service(InterceptedService::new(checkpoints, callers.clone()))
                 .add_service(InterceptedService::new(cluster, callers.clone()))
                 .add_service(InterceptedService::new(health.clone(), callers.clone()));
-            match standard::reflection() {
+            match standard_services::reflection() {
                 Some(shown) => routes.add_service(InterceptedService::new(shown, callers.clone())),
                 None => routes,
             }
@@ -388,7 +389,7 @@ impl Member {
         let dialer = Dialer::new(context.clone(), self.config.peers.clone());
         self.tasks.push(tokio::spawn(dialer.run().in_current_span()));
         self.shared.space().look();
-        self.tasks.push(tokio::spawn(room::watch(self.shared.clone()).in_current_span()));
+        self.tasks.push(tokio::spawn(disk_space::watch(self.shared.clone()).in_current_span()));
     }
 
     /// The running core.

@@ -1,7 +1,7 @@
 //! The scrubber: rereads the whole log in the background at intervals, and has damaged rows healed from peers
 //! (docs: storage.md, "The scrubber"; protocol.md, "Integrity").
 
-use crate::pace::Pace;
+use crate::rate_limit::Pace;
 use crate::shared::Shared;
 use crate::storage::{Place, StorageError};
 use crate::telemetry::Metrics;

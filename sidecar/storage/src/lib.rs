@@ -25,46 +25,41 @@ macro_rules! planted {
     };
 }
 
-mod check;
-mod contents;
-mod create;
 pub mod descriptors;
-mod disk;
-mod draft;
 mod encoding;
 mod fail_stop;
-mod fetched;
 mod files;
+mod fuzzing;
 pub mod inodes;
-mod journal;
-mod keeper;
-mod layout;
 mod load;
 mod offline;
+mod open;
 mod random;
 mod read;
-mod rows;
 mod scrub;
 mod segment;
-mod succession;
-mod sums;
+mod snapshot_parts;
+mod transaction;
 mod view;
+mod wal;
 mod wal_position;
 mod write;
 
-pub use check::check_stored;
-pub use contents::Mark;
-pub use create::{check_empty, create, create_on};
-pub use disk::{Opened, open, open_member, open_on, open_with};
 pub use files::{DIRECTORY, Files, LEGACY, is_bad_sector};
-pub use journal::LogStorage;
+pub use fuzzing::check_stored;
 pub use load::Rows;
+pub use offline::create::{check_empty, create, create_on};
+pub use offline::replace::{
+    discard_draft, draft, finish_succession, former_logs, move_aside, settle, succeed,
+};
 pub use offline::{Checked, Offline, SegmentFile};
+pub use open::{Opened, open, open_member, open_on, open_with};
 pub use random::mint_member;
 pub use read::LogReader;
 pub use scrub::{Place, Scrubbed};
-pub use succession::{discard_draft, draft, finish_succession, former_logs, move_aside, settle, succeed};
+pub use segment::contents::Mark;
 pub use view::View;
+pub use wal::LogStorage;
 
 use std::path::PathBuf;
 

@@ -1,11 +1,11 @@
 //! Loading the contents of a disk.
 
 use crate::StorageError;
-use crate::contents::lists;
 use crate::encoding::{self, PEERS, SNAPSHOTS, name};
-use crate::fetched;
-use crate::layout::Layout;
+use crate::segment::contents::lists;
+use crate::segment::layout::Layout;
 use crate::segment::{Standing, file_name, in_file, standing};
+use crate::snapshot_parts;
 use crate::view::View;
 use bytes::Bytes;
 use redb::ReadableTable;
@@ -88,7 +88,7 @@ pub(crate) fn load_newest(layout: &Layout, lists_only: bool) -> Result<Loaded, S
     state.tombstone = pair(name::TOMBSTONE)?.map(|(version, slot)| (version, Slot(slot)));
     state.fenced = meta.get(name::FENCED).map(|bytes| String::from_utf8_lossy(bytes).into_owned());
     state.undecided = meta.contains_key(name::UNDECIDED);
-    state.fetched = fetched::load(&transaction)?;
+    state.fetched = snapshot_parts::load(&transaction)?;
     for peer in transaction.open_table(PEERS)?.iter()? {
         let (member, counters) = peer?;
         let member = member.value();

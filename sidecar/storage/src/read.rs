@@ -2,12 +2,12 @@
 
 use crate::StorageError;
 use crate::encoding::{self, MARKS, META, SKIPPED, Summary, name};
-use crate::journal::{Recent, Shared};
-use crate::layout::{Current, Layout, Older, layout};
 use crate::load::load_newest;
-use crate::rows::RowTable;
+use crate::segment::layout::{Current, Layout, Older, layout};
+use crate::segment::rows::RowTable;
 use crate::segment::{Db, in_file, trim_through};
 use crate::view::View;
+use crate::wal::{Recent, Shared};
 use bytes::Bytes;
 use redb::{ReadOnlyTable, ReadTransaction};
 use std::sync::{Arc, Weak};

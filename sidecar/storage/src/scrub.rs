@@ -3,9 +3,9 @@
 
 use crate::StorageError;
 use crate::encoding::{self, MARKS, META, ROW_HEAD, SKIPPED, name};
-use crate::layout::{Layout, layout};
 use crate::load::snapshot;
 use crate::read::{LogReader, cluster};
+use crate::segment::layout::{Layout, layout};
 use crate::segment::{file_name, in_file, trim_through};
 use crate::view::View;
 use bytes::Bytes;

@@ -3,10 +3,10 @@
 
 use crate::StorageError;
 use crate::encoding::{self, Summary};
-use crate::journal::Rows as Recent;
-use crate::layout::{Layout, Older};
-use crate::rows::{RowTable, RowsFrom};
+use crate::segment::layout::{Layout, Older};
+use crate::segment::rows::{RowTable, RowsFrom};
 use crate::segment::{Db, in_file, trim_through};
+use crate::wal::Rows as Recent;
 use std::iter::Peekable;
 use std::sync::Arc;
 use synod_paxos::limits::ITEM_BYTES;
@@ -220,7 +220,7 @@ impl View {
             return Ok(false);
         }
         let before = self.layout.older.iter().map(|older| older.summary.slots.1).max().unwrap_or(0);
-        Ok(slot + crate::contents::window(&db.begin_read()?)? > before)
+        Ok(slot + crate::segment::contents::window(&db.begin_read()?)? > before)
     }
 
     fn source(&self, older: &Arc<Older>, from: u64) -> Result<Source, StorageError> {

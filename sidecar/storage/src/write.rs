@@ -1,12 +1,12 @@
 //! The database writer: each commit is one transaction in the newest segment.
 
-use crate::contents::{Mark, left_of};
-use crate::draft::{Draft, Meta, carry_member, put};
 use crate::encoding::{self, Format, MARKS, META, ROWS, SKIPPED, SNAPSHOTS, Summary, name};
 use crate::files::explain_io;
-use crate::keeper::{Job, Keeper};
-use crate::layout::{Current, Layout, Older, layout};
+use crate::segment::contents::{Mark, left_of};
+use crate::segment::layout::{Current, Layout, Older, layout};
+use crate::segment::worker::{Job, Keeper};
 use crate::segment::{Db, Segment, begin};
+use crate::transaction::{Draft, Meta, carry_member, put};
 use crate::wal_position::{WalLayout, WalPosition};
 use crate::{Options, StorageError};
 use redb::{ReadableDatabase, ReadableTable, WriteTransaction};

@@ -11,8 +11,8 @@
 //! retries.
 
 mod content;
-mod ordered;
-mod pump;
+mod session;
+mod stream;
 
 use content::Content;
 pub use content::NewEntry;
@@ -231,7 +231,7 @@ impl Appender {
     pub(crate) fn start(channel: Transport, calls: Transport, seen: Arc<AtomicU64>) -> Appender {
         // Bounded by the callers, which already hold their payloads.
         let (commands, queue) = mpsc::unbounded_channel();
-        tokio::spawn(pump::run(channel, queue));
+        tokio::spawn(stream::run(channel, queue));
         let loose_bytes = Arc::new(Semaphore::new(LOOSE_BYTES as usize));
         Appender { commands, loose_bytes, seen, calls, minter: Arc::default(), is_closing: Arc::default() }
     }

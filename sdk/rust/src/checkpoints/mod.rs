@@ -1,8 +1,8 @@
 //! Checkpoints: saving and fetching the application's state at an index.
 
-mod fetched;
+mod download;
 
-pub use fetched::Fetched;
+pub use download::Fetched;
 
 use crate::error::{CheckpointError, RequestError, failed};
 use crate::retry::{FIRST_PAUSE, LONGEST, LONGEST_PAUSE};

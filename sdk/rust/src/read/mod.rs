@@ -1,6 +1,6 @@
 //! Reading: splits pages into entries.
 
-mod back;
+mod reverse;
 mod subscription;
 
 pub(crate) use subscription::subscribe;
@@ -265,7 +265,7 @@ pub(crate) fn read(
     options: ReadOptions,
 ) -> Entries {
     if options.reverse {
-        return Entries(entries(back::Backwards::new(channel, seen, timeout, from.unwrap_or(0), options)));
+        return Entries(entries(reverse::Backwards::new(channel, seen, timeout, from.unwrap_or(0), options)));
     }
     let page = Page { next: from, ..Page::default() };
     let left = options.limit.unwrap_or(u64::MAX);

@@ -7,7 +7,7 @@ mod links;
 
 use super::failure::{complain, say};
 use super::stop_signal;
-use crate::logs::{LogFormat, start_logging};
+use crate::logging::{LogFormat, start_logging};
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use cluster::Cluster;

@@ -11,22 +11,22 @@
 //! against its digest before it gets its name, and block by block whenever it is read.
 
 mod file;
-mod keeper;
 mod offline;
 mod peer;
 mod pull;
 mod save;
 mod store;
+mod worker;
 
-pub use keeper::Keeper;
 pub use offline::{Standing, copy, copy_all, look};
 pub use peer::PeerCheckpointsService;
 pub use save::Saving;
 pub use store::FOLDER;
 pub(crate) use store::sync_existing;
+pub use worker::Keeper;
 
 use crate::driver::{Application, Unanswered};
-use crate::pace::Pace;
+use crate::rate_limit::Pace;
 use crate::shared::Shared;
 use crate::telemetry::Metrics;
 use crate::transport::Context;

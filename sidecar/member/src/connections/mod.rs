@@ -2,23 +2,25 @@
 //! they do not identify themselves in time. Every port and socket of a member gets its connections from
 //! here (docs: reliability.md, "Bounds").
 
-mod answers;
+mod admission;
 mod authority;
-mod bodies;
-mod calls;
-mod fair;
-mod fields;
+mod fair_share;
+mod field_counter;
+mod metrics;
+mod request_body;
+mod response_body;
 mod serve;
+mod stall_detector;
 mod stream;
-mod table;
-mod wire;
 
-pub use bodies::{Budgets, CALLS, Explain, INCOMING, InHand, OUTGOING, PLAIN_BODY, Refused, Tally, Weight};
-pub(crate) use calls::DONE;
-pub use calls::{Calls, Observed};
+pub use admission::{Crowded, Source, Table, Usage};
+pub(crate) use metrics::DONE;
+pub use metrics::{Calls, Observed};
+pub use request_body::{
+    Budgets, CALLS, Explain, INCOMING, InHand, OUTGOING, PLAIN_BODY, Refused, Tally, Weight,
+};
 pub use serve::{Plain, Terms, serve};
 pub use stream::{Accept, Caller, Connection, Incoming};
-pub use table::{Crowded, Source, Table, Usage};
 
 use parking_lot::Mutex;
 use std::collections::HashMap;

@@ -1,11 +1,11 @@
 //! Serves the connections of a Unix socket, limits what their calls hold, and ends them with the member.
 
-use super::answers::Given;
-use super::bodies::{Budgets, Counted, InHand, Refused, Weight};
-use super::calls::{Observed, Seen};
-use super::fair::Cut;
-use super::table::{Activity, Open};
-use super::wire::{PIECE, Wire};
+use super::admission::{Activity, Open};
+use super::fair_share::Cut;
+use super::metrics::{Observed, Seen};
+use super::request_body::{Budgets, Counted, InHand, Refused, Weight};
+use super::response_body::Given;
+use super::stall_detector::{PIECE, Wire};
 use super::{Accept, Caller, Connection, Incoming};
 use hyper::rt::Executor;
 use hyper_util::rt::{TokioIo, TokioTimer};

@@ -1,7 +1,7 @@
 //! The connections themselves: accepts them, gives them a place, secures them, and hands them to a server.
 
+use super::admission::{Activity, Crowded, Place, Source, Table, Ticket};
 use super::authority::Authorities;
-use super::table::{Activity, Crowded, Place, Source, Table, Ticket};
 use super::{Known, Limits};
 use crate::descriptors;
 use crate::tls::Tls;

@@ -1,9 +1,9 @@
 //! The driver's interface for the servers and the transport.
 
 use super::disk::Done;
+use super::entry_cache::{Position, Window};
 use super::peers::Link;
 use super::reports::{Application, Facts, History, Report};
-use super::window::{Position, Window};
 use crate::storage::{LogReader, Place, Scrubbed, StorageError};
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -9,27 +9,27 @@
 //! Each turn takes all waiting inputs, then all outputs. The more there is to do, the more of it shares a
 //! slot, a message and a sync.
 
-mod answers;
 mod disk;
+mod entry_cache;
 mod handle;
 mod notices;
 mod peers;
 mod reports;
-mod window;
+mod responses;
 
+pub use entry_cache::{Position, Window};
 pub(crate) use handle::Command;
 use handle::Ends;
 pub use handle::{APPENDS_IN_FLIGHT_BYTES, CallOutcome, CallReply, Handle, Unanswered};
 pub use peers::Identity;
 pub(crate) use peers::Link;
 pub use reports::{Application, Facts, History, Report};
-pub use window::{Position, Window};
 
 use crate::clock;
 use crate::storage::{LogReader, Mark, Opened, StorageError};
 use crate::telemetry::Metrics;
-use answers::{Pending, Reply};
 use disk::{Done, Job, ViewJob};
+use responses::{Pending, Reply};
 use std::collections::HashMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, mpsc as blocking};

@@ -3,7 +3,8 @@
 //! It has two listeners: a Unix socket in the data directory, which only the sidecar's own user can open, and
 //! the admin port, which accepts only this cluster's operator. Every call passes the same check.
 
-use super::{cluster, convert, deadline, failure};
+use super::grpc::cluster;
+use super::{convert, deadline, failure};
 use crate::connections::Caller;
 use crate::recovery::{Order, Recovery, Refused, Survivor};
 use crate::shared::Shared;

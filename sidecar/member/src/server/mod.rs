@@ -1,42 +1,32 @@
 //! The services of a member: the socket, the admin service and the health port.
 
 pub mod admin;
-mod append_stream;
-mod check;
-mod checkpoints;
-mod cluster;
-mod consumers;
 mod convert;
 mod deadline;
-mod explained;
 pub mod failure;
-mod following;
-mod freshness;
+pub(crate) mod grpc;
 pub mod health;
 pub mod http;
-mod identity;
-mod kept;
 pub mod listen;
-mod log;
-pub(crate) mod observed;
-mod paced;
-mod reading;
-mod seeking;
-mod shares;
-pub(crate) mod standard;
-mod traced;
+mod log_id;
+pub(crate) mod metric_labels;
+mod middleware;
+pub(crate) mod read;
+mod session_quota;
+mod trace_headers;
+mod validation;
 
-pub(crate) use check::check_request;
-pub use checkpoints::CheckpointsService;
-pub use cluster::ClusterService;
-pub use consumers::ConsumersService;
-pub use log::LogService;
+pub use grpc::checkpoints::CheckpointsService;
+pub use grpc::cluster::ClusterService;
+pub use grpc::consumers::ConsumersService;
+pub use grpc::log::LogService;
+pub(crate) use validation::check_request;
 
 use crate::connections::{Caller, Calls, Crowded, Refused};
 use crate::driver::Handle;
 use crate::shared::Shared;
 use crate::space::Space;
-use shares::Shares;
+use session_quota::Shares;
 use std::sync::Arc;
 use synod_paxos::value::{Identity, Operation};
 use synod_proto::v1::{AppendResponse, Failure, Outcome, Reason};

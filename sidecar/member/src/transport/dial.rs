@@ -1,7 +1,7 @@
 //! The outgoing side: one task for each address, which keeps three streams to the member at that address.
 
 use super::link::{Frames, Lanes, Link};
-use super::refusal::refuses;
+use super::port_probe::refuses;
 use super::{
     CONNECTION_WINDOW, Contact, Context, GreetingError, Linked, PeerSource, STREAM_WINDOW, check_greeting,
 };

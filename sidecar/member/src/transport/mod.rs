@@ -11,7 +11,7 @@ mod dial;
 mod duplicate;
 mod link;
 mod peers;
-mod refusal;
+mod port_probe;
 pub mod wire;
 
 pub use accept::PeerService;

@@ -1,22 +1,22 @@
 //! Messages between members: a struct for each, in a file for each topic, and [`Message`], which is any of them.
 
+mod catch_up;
 mod election;
 mod envelope;
 mod forwarding;
-mod greeting;
-mod learning;
+mod handshake;
 mod membership;
-mod reading;
+mod reads;
 mod replication;
 mod snapshots;
 
+pub use catch_up::{LearnRequest, Learned};
 pub use election::{Busy, Canvass, CanvassReply, Nack, Prepare, Promise, PromiseMore, ViewId};
 pub use envelope::{Incoming, Outgoing};
 pub use forwarding::{Forward, ForwardOutcome, ForwardReply};
-pub use greeting::{Counters, Hello, Welcome};
-pub use learning::{LearnRequest, Learned};
+pub use handshake::{Counters, Hello, Welcome};
 pub use membership::{HandOver, Retire};
-pub use reading::{ReadPoint, ReadPointRequest};
+pub use reads::{ReadPoint, ReadPointRequest};
 pub use replication::{Accept, Accepted, AlreadyChosen, ChainPoint, Diverged, Heartbeat, HeartbeatReply};
 pub use snapshots::{SnapshotChunk, SnapshotRequest};
 

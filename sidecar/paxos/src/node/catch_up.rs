@@ -1,7 +1,7 @@
 //! Catching up: a lagging member fetches chosen values from the logs of others.
 
 use super::Node;
-use super::pace::Wish;
+use super::catch_up_rate::Wish;
 use super::shared::Shared;
 use crate::io::Notice;
 use crate::messages::{LearnRequest, Learned};

@@ -2,7 +2,7 @@
 //! 7, "Election under partial connectivity").
 
 use super::Node;
-use super::evidence::Evidence;
+use super::leader_failure::Evidence;
 use super::proposer::Proposer;
 use crate::io::{Notice, Output};
 use crate::messages::{Canvass, CanvassReply, Nack, Prepare};

@@ -2,8 +2,8 @@
 //! "Configurations", genesis; "Identity and amnesia").
 
 use super::Node;
+use super::incarnations::Successors;
 use super::shared::Shared;
-use super::successors::Successors;
 use crate::configuration::Configuration;
 use crate::genesis::Genesis;
 use crate::io::{AdminOutcome, Notice, Output, Refusal};

@@ -1,7 +1,7 @@
 //! What a node does with each input: every message goes to the part of the node that handles it.
 
 use super::Node;
-use super::pace::Wish;
+use super::catch_up_rate::Wish;
 use crate::io::{AdminCommand, Input, Output, Refusal};
 use crate::messages::{Incoming, Message};
 use crate::status::MemberState;

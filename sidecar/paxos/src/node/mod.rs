@@ -38,25 +38,24 @@
 //! | `shared` | what all modules use: identity, applied state, outputs and writes |
 
 mod acceptor;
-mod adopted;
 mod appends;
 mod batches;
 mod catch_up;
+mod catch_up_rate;
 mod chains;
-mod decoded;
+mod decode_cache;
 mod disk;
 mod divergence;
 mod election;
-mod evidence;
 mod heartbeat;
 mod identity;
+mod incarnations;
 mod inputs;
 mod invariants;
+mod leader_failure;
 mod learner;
 mod lease;
 mod membership;
-mod own_disk;
-mod pace;
 mod phase_one;
 mod pipeline;
 mod proposer;
@@ -64,14 +63,15 @@ mod random;
 mod reads;
 mod report;
 mod retention;
+mod row_repair;
 mod rows;
 mod shared;
+mod slow_disk;
 mod snapshots;
 mod space;
-mod successors;
-mod undecided;
+mod unreadable_values;
 mod views;
-mod wanted;
+mod wal_recovery;
 
 use crate::codec::DecodeError;
 use crate::genesis::Genesis;
@@ -101,15 +101,15 @@ pub struct Node {
     handshake: identity::Handshake,
     peers: identity::Peers,
     /// Set while this disk may have forgotten its last promises and votes.
-    undecided: Option<undecided::Undecided>,
+    undecided: Option<wal_recovery::Undecided>,
 
     /// The highest promised ballot; this member answers no lower one. It is durable before any answer is
     /// sent.
     promised: Ballot,
     rows: rows::Rows,
-    decoded: decoded::Decoded,
+    decoded: decode_cache::Decoded,
     /// Damaged rows of applied slots, which are fetched again from other members.
-    wanted: wanted::Wanted,
+    wanted: row_repair::Wanted,
     views: views::Views,
     leases: lease::Leases,
     snapshots: snapshots::Snapshots,
@@ -131,7 +131,7 @@ pub struct Node {
     election: election::Election,
     proposer: Option<proposer::Proposer>,
     catch_up: catch_up::CatchUp,
-    pace: pace::Pace,
+    pace: catch_up_rate::Pace,
     appends: appends::Appends,
     reads: reads::Reads,
     membership: membership::Membership,
@@ -156,8 +156,8 @@ impl Node {
             undecided: None,
             promised: if planted!(PromiseForgotten) { Ballot::ZERO } else { disk.promised },
             rows: rows::Rows::default(),
-            decoded: decoded::Decoded::default(),
-            wanted: wanted::Wanted::default(),
+            decoded: decode_cache::Decoded::default(),
+            wanted: row_repair::Wanted::default(),
             views: views::Views::default(),
             leases: lease::Leases::new(now, disk.lease),
             snapshots: snapshots::Snapshots::new(disk.snapshots, disk.fetched),
@@ -170,7 +170,7 @@ impl Node {
             election: election::Election::new(now, disk.incarnation),
             proposer: None,
             catch_up: catch_up::CatchUp::default(),
-            pace: pace::Pace::default(),
+            pace: catch_up_rate::Pace::default(),
             appends: appends::Appends::default(),
             reads: reads::Reads::new(disk.incarnation),
             membership: membership::Membership::default(),

@@ -4,11 +4,11 @@
 use super::Node;
 use super::batches::Queue;
 use super::heartbeat::{PeerProgress, SentHeartbeats};
-use super::own_disk::OwnDisk;
 use super::phase_one::PartialPromise;
 use super::pipeline::Pipeline;
 use super::reads::LeaderReads;
 use super::retention::{Holders, Housekeeping};
+use super::slow_disk::OwnDisk;
 use crate::configuration::Configuration;
 use crate::messages::{Accept, ChainPoint};
 use crate::row::{self, Row};

@@ -6,7 +6,7 @@
 //! so the receiver can then learn every slot that is not trimmed.
 
 use super::Node;
-use super::pace::{Pace, Wish};
+use super::catch_up_rate::{Pace, Wish};
 use super::shared::Shared;
 use crate::io::{Notice, Output, Refusal};
 use crate::limits;

@@ -3,8 +3,8 @@
 use super::problem::Problem;
 use super::{Answer, Api, Asked, json};
 use crate::checkpoints::CHUNK_BYTES;
-use crate::server::checkpoints::{PATIENCE, refused, stalled};
 use crate::server::failure;
+use crate::server::grpc::checkpoints::{PATIENCE, refused, stalled};
 use crate::views;
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, Response, StatusCode, header};

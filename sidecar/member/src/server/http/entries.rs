@@ -3,8 +3,8 @@
 use super::input::Place;
 use super::problem::Problem;
 use super::{Answer, Api, Asked, events, input, json};
-use crate::server::{failure, identity};
-use crate::shown::ShownEntry;
+use crate::entry_json::ShownEntry;
+use crate::server::{failure, log_id};
 use axum::http::HeaderValue;
 use bytes::Bytes;
 use schemars::JsonSchema;
@@ -161,7 +161,7 @@ fn resume_index(api: &Api, id: &HeaderValue) -> Result<u64, Problem> {
     let index = Some(index).filter(|index| index.bytes().all(|byte| byte.is_ascii_digit()));
     let next = index.and_then(|index| index.parse::<u64>().ok()?.checked_add(1)).ok_or_else(invalid)?;
     if let Some(log) = log {
-        identity::check(&api.shared, log).map_err(|failure| failure::status(*failure))?;
+        log_id::check(&api.shared, log).map_err(|failure| failure::status(*failure))?;
     }
     Ok(next)
 }
@@ -175,7 +175,7 @@ pub(super) async fn follow(api: &Api, asked: Asked) -> Answer {
         Place::Word => End::Tail(AtTail {}),
     });
     let seen = asked.headers.get("last-event-id").map(|id| resume_index(api, id));
-    let log = identity::log_id(&api.shared).ok_or_else(|| failure::status(identity::no_log(&api.shared)))?;
+    let log = log_id::log_id(&api.shared).ok_or_else(|| failure::status(log_id::no_log(&api.shared)))?;
     let first = api.first_index();
     let start = seen.transpose()?.map(Start::From).or(beginning).unwrap_or(Start::From(first));
     if matches!(start, Start::From(from) if from < first) {

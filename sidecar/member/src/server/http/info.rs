@@ -2,7 +2,7 @@
 
 use super::{Answer, Api, json};
 use crate::connections::PLAIN_BODY;
-use crate::server::cluster;
+use crate::server::grpc::cluster;
 use crate::views;
 use schemars::JsonSchema;
 use serde::Serialize;

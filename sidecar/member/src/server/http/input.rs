@@ -1,7 +1,7 @@
 //! Parses the query and the body of a request. Anything unknown is refused, never ignored.
 
 use super::problem::Problem;
-use crate::shown;
+use crate::entry_json;
 use axum::body::Body;
 use axum::http::HeaderMap;
 use base64::Engine;
@@ -101,7 +101,7 @@ impl Query {
     /// A time, if present.
     pub(super) fn time(&self, name: &str) -> Result<Option<Time>, Problem> {
         let Some(value) = self.0.get(name) else { return Ok(None) };
-        let time = shown::read_time(value);
+        let time = entry_json::read_time(value);
         let message =
             || Problem::invalid(format!("{name} is no time of RFC 3339, such as 2026-12-01T09:30:00Z"));
         time.map(Some).ok_or_else(message)

@@ -12,9 +12,10 @@ mod problem;
 mod role;
 mod routes;
 
-use super::cluster::ClusterService;
-use super::identity::LogHeader;
-use super::{CheckpointsService, ConsumersService, Guard, LogService, cluster, failure};
+use super::grpc::cluster;
+use super::grpc::cluster::ClusterService;
+use super::log_id::LogHeader;
+use super::{CheckpointsService, ConsumersService, Guard, LogService, failure};
 use crate::checkpoints::Checkpoints;
 use crate::connections::{Plain, Weight};
 use crate::shared::Shared;

@@ -1,6 +1,6 @@
 //! Canvass and phase 1.
 
-use super::parts::{ballot, ballot_out, maybe_ballot, nanos, row_out, rows, slot};
+use super::common::{ballot, ballot_out, maybe_ballot, nanos, row_out, rows, slot};
 use super::{Malformed, OnWire};
 use std::time::Duration;
 use synod_paxos::messages::{Busy, Canvass, CanvassReply, Nack, Prepare, Promise, PromiseMore, ViewId};

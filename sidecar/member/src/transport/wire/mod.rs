@@ -1,16 +1,16 @@
 //! Maps the core's messages to those on the wire and back: for each, both directions are side by side, in a file
 //! for each topic. They are complete: a new message or field does not compile until it is handled here.
 
+mod catch_up;
+mod common;
 mod election;
-mod greeting;
-mod learning;
-mod parts;
+mod forwarding;
+mod handshake;
 mod replication;
-mod serving;
 
-pub(crate) use parts::{ballot, ballot_out, cluster, digest, row_out, rows, slot};
+pub(crate) use common::{ballot, ballot_out, cluster, digest, row_out, rows, slot};
 
-use parts::count;
+use common::count;
 use synod_paxos::messages::{Counters, Incoming, Message, Outgoing};
 use synod_paxos::{Incarnation, MemberId, WriteCounter};
 use synod_proto::peer::v1 as peer;

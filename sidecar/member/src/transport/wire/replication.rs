@@ -1,6 +1,6 @@
 //! Phase 2, and the heartbeats of a leader.
 
-use super::parts::{ballot, ballot_out, chain, chain_out, count, counters_out, gossip, nanos, slot};
+use super::common::{ballot, ballot_out, chain, chain_out, count, counters_out, gossip, nanos, slot};
 use super::{Malformed, OnWire};
 use std::time::Duration;
 use synod_paxos::messages::{Accept, Accepted, AlreadyChosen, Diverged, Heartbeat, HeartbeatReply};

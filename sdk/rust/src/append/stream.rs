@@ -1,0 +1,319 @@
+//! The task that owns the append stream. It follows the decisions of [`Ordered`], and passes other calls
+//! through.
+
+use super::session::{Next, Ordered};
+use super::{Attempt, Command, FIRST_PAUSE, IN_FLIGHT, LONGEST_PAUSE, Loose, transport, wait};
+use crate::error::{RequestError, failed};
+use crate::read::log;
+use crate::transport::Transport;
+use futures::future::{BoxFuture, FutureExt, OptionFuture};
+use std::collections::{HashMap, VecDeque};
+use std::time::Duration;
+use synod_proto::v1::{
+    AppendRequest, AppendStreamRequest, AppendStreamResponse, CloseSessionRequest, OpenSessionRequest,
+    Outcome as Known, Reason, append_stream_response::Outcome,
+};
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Instant;
+use tokio_stream::wrappers::UnboundedReceiverStream;
+use tonic::{Request, Status, Streaming};
+
+/// How long a member may take to open a session. A member without a leader says so when this has passed, which is
+/// before the deadline of most appends that wait for the session.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a member may take to close a session.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum number of queued commands that are handled together.
+const COMMANDS: usize = 128;
+
+/// Who waits for the answer to a tag.
+enum Waiting {
+    Loose(oneshot::Sender<Attempt>),
+    Ordered(u64),
+}
+
+/// An open append stream.
+struct Connection {
+    requests: mpsc::UnboundedSender<AppendStreamRequest>,
+    answers: Streaming<AppendStreamResponse>,
+}
+
+struct Pump {
+    channel: Transport,
+    ordered: Ordered,
+    loose: VecDeque<Loose>,
+    connection: Option<Connection>,
+    /// Set while a connection is being opened.
+    connecting: Option<BoxFuture<'static, Result<Connection, RequestError>>>,
+    opening: Option<BoxFuture<'static, Result<u64, RequestError>>>,
+    waiting: HashMap<u64, Waiting>,
+    next_tag: u64,
+    closing: Vec<oneshot::Sender<()>>,
+    /// Until then, no call of the session is sent.
+    paused: Option<Instant>,
+    /// The length of the next pause.
+    pause: Duration,
+}
+
+/// Runs until the client is closed, or all its clones are dropped.
+pub(super) async fn run(channel: Transport, mut commands: mpsc::UnboundedReceiver<Command>) {
+    let mut closed = std::pin::pin!(channel.binding.closed.clone().cancelled_owned());
+    let mut pump = Pump::new(channel);
+    loop {
+        pump.advance();
+        let answer = OptionFuture::from(pump.connection.as_mut().map(|c| c.answers.message()));
+        let wake = [pump.paused, pump.ordered.next_deadline()].into_iter().flatten().min();
+        tokio::select! {
+            command = commands.recv() => match command {
+                Some(command) => {
+                    pump.command(command);
+                    for _ in 0..COMMANDS {
+                        let Ok(command) = commands.try_recv() else { break };
+                        pump.command(command);
+                    }
+                }
+                None => break,
+            },
+            () = &mut closed => break,
+            Some(answer) = answer => pump.take(answer),
+            Some(connected) = OptionFuture::from(pump.connecting.as_mut()) => pump.connected(connected),
+            Some(opened) = OptionFuture::from(pump.opening.as_mut()) => pump.opened(opened),
+            () = until(wake) => {
+                let now = Instant::now();
+                pump.paused = pump.paused.filter(|at| *at > now);
+                pump.ordered.expire(now);
+            }
+        }
+    }
+    pump.ordered.abandon(&RequestError::closed());
+    close_session(pump.channel, pump.ordered.session()).await;
+}
+
+async fn until(moment: Option<Instant>) {
+    match moment {
+        Some(at) => tokio::time::sleep_until(at).await,
+        None => std::future::pending().await,
+    }
+}
+
+/// Closes a session. Failure does not matter, since an open session expires.
+async fn close_session(channel: Transport, session: Option<u64>) {
+    let Some(session) = session else { return };
+    let mut request = Request::new(CloseSessionRequest { session });
+    request.set_timeout(CLOSE_TIMEOUT);
+    drop(log(channel).close_session(request).await);
+}
+
+async fn open_session(channel: Transport) -> Result<u64, RequestError> {
+    let mut request = Request::new(OpenSessionRequest {});
+    request.set_timeout(OPEN_TIMEOUT);
+    let opened = log(channel).open_session(request).await.map_err(|status| {
+        let error = failed(status);
+        // Nothing was appended. After a connection failure or a timeout, the next attempt may succeed.
+        let again = matches!(error.reason, Reason::Transport | Reason::Deadline);
+        let outcome = if again { Known::Unknown } else { Known::NotAppended };
+        error.of_append(outcome)
+    });
+    Ok(opened?.into_inner().session)
+}
+
+async fn connect(channel: Transport) -> Result<Connection, RequestError> {
+    // Bounded by `IN_FLIGHT` and by the callers' permits for bytes.
+    let (requests, stream) = mpsc::unbounded_channel();
+    let answers = log(channel).append_stream(UnboundedReceiverStream::new(stream)).await;
+    let answers = answers.map_err(failed)?;
+    Ok(Connection { requests, answers: answers.into_inner() })
+}
+
+impl Pump {
+    fn new(channel: Transport) -> Pump {
+        Pump {
+            channel,
+            ordered: Ordered::new(),
+            loose: VecDeque::new(),
+            connection: None,
+            connecting: None,
+            opening: None,
+            waiting: HashMap::new(),
+            next_tag: 1,
+            closing: Vec::new(),
+            paused: None,
+            pause: FIRST_PAUSE,
+        }
+    }
+
+    fn command(&mut self, command: Command) {
+        match command {
+            Command::Ordered(job) => self.ordered.push(job),
+            Command::Loose(loose) => self.loose.push_back(loose),
+            Command::Close(done) => self.closing.push(done),
+        }
+    }
+
+    /// Starts and sends everything that is possible now.
+    fn advance(&mut self) {
+        let now = Instant::now();
+        let held = self.paused.is_some();
+        if self.ordered.needs_session() && self.opening.is_none() && !held {
+            self.opening = Some(open_session(self.channel.clone()).boxed());
+        }
+        let wants_stream = !self.loose.is_empty() || (self.ordered.has_work() && !held);
+        if wants_stream && self.connection.is_none() && self.connecting.is_none() {
+            self.connecting = Some(connect(self.channel.clone()).boxed());
+        }
+        if self.connection.is_some() {
+            while self.waiting.len() < IN_FLIGHT
+                && let Some(Loose { request, deadline, answer }) = self.loose.pop_front()
+            {
+                self.send(request, deadline, Waiting::Loose(answer));
+            }
+        }
+        // A call that cannot be sent pauses the session. Check the pause before each call, or this loop would
+        // not end.
+        while self.connection.is_some()
+            && self.paused.is_none()
+            && let Some((sequence, request, deadline)) = self.ordered.take(now)
+        {
+            self.send(request, deadline, Waiting::Ordered(sequence));
+        }
+        if !self.closing.is_empty() && self.ordered.is_idle() && self.waiting.is_empty() {
+            let (channel, session) = (self.channel.clone(), self.ordered.session());
+            let closing = std::mem::take(&mut self.closing);
+            self.ordered = Ordered::new();
+            tokio::spawn(async move {
+                close_session(channel, session).await;
+                // A receiver that no longer waits does not need the answer.
+                for done in closing {
+                    let _ = done.send(());
+                }
+            });
+        }
+    }
+
+    fn send(&mut self, append: AppendRequest, deadline: Instant, waiting: Waiting) {
+        let tag = self.next_tag;
+        self.next_tag += 1;
+        self.waiting.insert(tag, waiting);
+        let left = deadline.saturating_duration_since(Instant::now());
+        let timeout_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX).max(1);
+        let request = AppendStreamRequest { tag, append: Some(append), timeout_ms };
+        let sent = self.connection.as_ref().is_some_and(|c| c.requests.send(request).is_ok());
+        if !sent {
+            self.answer(tag, Attempt::NotSent(transport("the connection broke")));
+        }
+    }
+
+    fn answer(&mut self, tag: u64, attempt: Attempt) {
+        match self.waiting.remove(&tag) {
+            // A caller that gave up no longer listens.
+            Some(Waiting::Loose(answer)) => drop(answer.send(attempt)),
+            Some(Waiting::Ordered(sequence)) => {
+                if matches!(attempt, Attempt::Appended(_)) {
+                    self.pause = FIRST_PAUSE;
+                }
+                if let Next::Pause(hint) = self.ordered.answered(sequence, attempt, Instant::now()) {
+                    self.hold(hint);
+                }
+            }
+            None => {}
+        }
+    }
+
+    /// Pauses the calls of the session.
+    fn hold(&mut self, hint: Option<Duration>) {
+        let error = RequestError { retry_after: hint, ..transport("") };
+        self.paused = Some(Instant::now() + wait(&error, self.pause));
+        self.pause = (self.pause * 2).min(LONGEST_PAUSE);
+    }
+
+    fn take(&mut self, answer: Result<Option<AppendStreamResponse>, Status>) {
+        let answer = match answer {
+            Ok(Some(answer)) => answer,
+            Ok(None) => return self.cut(&transport("the member closed the stream")),
+            Err(status) => return self.cut(&failed(status)),
+        };
+        let attempt = match answer.outcome {
+            Some(Outcome::Appended(appended)) => Attempt::Appended(appended.into()),
+            Some(Outcome::Failure(failure)) => match failure.expected_sequence {
+                Some(due) => Attempt::OutOfTurn { due, error: RequestError::from_failure(failure) },
+                None => Attempt::Failed(RequestError::from_failure(failure)),
+            },
+            None => Attempt::Lost(transport("the member gave an answer that this client does not know")),
+        };
+        self.answer(answer.tag, attempt);
+    }
+
+    fn cut(&mut self, error: &RequestError) {
+        self.connection = None;
+        for (_, waiting) in self.waiting.drain() {
+            if let Waiting::Loose(answer) = waiting {
+                // A caller that gave up no longer listens.
+                drop(answer.send(Attempt::Lost(error.clone())));
+            }
+        }
+        self.ordered.cut(error);
+        self.hold(None);
+    }
+
+    fn connected(&mut self, connected: Result<Connection, RequestError>) {
+        self.connecting = None;
+        match connected {
+            Ok(connection) => self.connection = Some(connection),
+            Err(error) => {
+                for loose in self.loose.drain(..) {
+                    // A caller that gave up no longer listens.
+                    drop(loose.answer.send(Attempt::NotSent(error.clone())));
+                }
+                self.ordered.cut(&error);
+                if error.ends_client() {
+                    self.ordered.abandon(&error);
+                }
+                self.hold(None);
+            }
+        }
+    }
+
+    fn opened(&mut self, opened: Result<u64, RequestError>) {
+        self.opening = None;
+        match opened {
+            Ok(session) => self.ordered.opened(session),
+            Err(error) => {
+                let hint = error.retry_after;
+                if self.ordered.not_opened(error) {
+                    self.hold(hint);
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::append::{Condition, Job};
+    use bytes::Bytes;
+    use tonic::codec::Codec;
+    use tonic::transport::Endpoint;
+    use tonic_prost::ProstCodec;
+
+    /// A member that is killed closes its side of the stream, and this side may try to send before it has
+    /// noticed. (Found by `make torture`: the task looped forever and blocked everything else on its thread.)
+    #[tokio::test]
+    async fn what_cannot_be_sent_waits_for_the_next_stream() {
+        let (requests, closed) = mpsc::unbounded_channel();
+        drop(closed);
+        let mut codec = ProstCodec::<AppendStreamRequest, AppendStreamResponse>::default();
+        let answers = Streaming::new_empty(codec.decoder(), tonic::body::Body::empty());
+        let channel = Endpoint::from_static("http://[::1]:1").connect_lazy();
+        let mut pump = Pump::new(Transport { channel, binding: Default::default() });
+        pump.connection = Some(Connection { requests, answers });
+        pump.ordered.opened(7);
+        let (answer, _reply) = oneshot::channel();
+        let deadline = Instant::now() + Duration::from_millis(300);
+        let content = vec![Bytes::from("x")].into();
+        pump.ordered.push(Job { content, condition: Condition::default(), deadline, answer, permit: None });
+        pump.advance();
+        assert!(pump.paused.is_some());
+        assert_eq!(pump.next_tag, 2, "it was tried once");
+    }
+}

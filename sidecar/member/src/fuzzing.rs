@@ -1,0 +1,138 @@
+//! Every decoder of bytes from outside: from peers, from the disk, from the socket. Only the fuzz targets in
+//! `fuzz/` and the test over their corpus call these functions (docs: reliability.md, fault 53).
+//!
+//! Each accepts any bytes. It must neither panic nor use more memory than a small multiple of their length,
+//! and encoding what it accepted must give the same bytes again.
+
+mod requests;
+
+use crate::transport::wire;
+use bytes::Bytes;
+use prost::Message as _;
+use synod_paxos::messages::{Accept, Forward, Learned, Promise, SnapshotChunk, Welcome};
+use synod_paxos::system::SystemState;
+use synod_paxos::value::{self, Call, Value};
+use synod_paxos::{Genesis, Message, Slot};
+use synod_proto::peer::v1 as peer;
+
+/// Decodes any bytes; panics if the decoder breaks one of the rules above.
+pub type Decoder = fn(&[u8]);
+
+/// The decoders by name; fuzz targets and their corpora have the same names.
+pub const DECODERS: &[(&str, Decoder)] = &[
+    ("peer_message", peer_message),
+    ("stored_row", stored_row),
+    ("value", value),
+    ("call", call),
+    ("snapshot", snapshot),
+    ("genesis", genesis),
+    ("socket_request", socket_request),
+    ("accepted", accepted),
+];
+
+/// A frame from a peer: a greeting or a message, and the values encoded within.
+///
+/// # Panics
+/// If a decoder breaks a rule.
+pub fn peer_message(bytes: &[u8]) {
+    let Ok(frame) = peer::PeerFrame::decode(bytes) else { return };
+    assert_eq!(peer::PeerFrame::decode(frame.encode_to_vec().as_slice()).as_ref(), Ok(&frame));
+    let Some(peer::peer_frame::Frame::Envelope(envelope)) = frame.frame else { return };
+    let Ok(incoming) = wire::decode(envelope) else { return };
+    match incoming.message {
+        Message::Welcome(Welcome { full_genesis: Some(bytes), .. }) => genesis(&bytes),
+        Message::Promise(Promise { rows, .. }) | Message::Learned(Learned { rows, .. }) => {
+            rows.iter().for_each(|row| value(&row.value));
+        }
+        Message::Accept(Accept { value: bytes, .. }) => value(&bytes),
+        Message::Forward(Forward { call: bytes, .. }) => call(&bytes),
+        Message::SnapshotChunk(SnapshotChunk { bytes, .. }) => snapshot(&bytes),
+        _ => {}
+    }
+}
+
+/// A stored row of any kind other than values and states.
+///
+/// # Panics
+/// If a decoder breaks a rule.
+pub fn stored_row(bytes: &[u8]) {
+    crate::storage::check_stored(bytes);
+}
+
+/// The value that a slot decides.
+///
+/// # Panics
+/// If a decoder breaks a rule.
+pub fn value(bytes: &[u8]) {
+    let bytes = Bytes::copy_from_slice(bytes);
+    let Ok(value) = Value::decode(bytes.clone()) else { return };
+    assert_eq!(value.encode(), bytes, "{value:?}");
+    // The entries that a value adds can be counted whatever set of calls is listed as refused.
+    let count = |skipped: &[u32]| value::entries_added(bytes.clone(), skipped).map(|entries| entries.len());
+    assert!(count(&[0, 3, u32::MAX]).is_ok_and(|fewer| count(&[]).is_ok_and(|all| fewer <= all)));
+}
+
+/// A forwarded call.
+///
+/// # Panics
+/// If a decoder breaks a rule.
+pub fn call(bytes: &[u8]) {
+    let bytes = Bytes::copy_from_slice(bytes);
+    let Ok(call) = Call::decode(bytes.clone()) else { return };
+    assert_eq!(call.encode(), bytes, "{call:?}");
+}
+
+/// Requests that were accepted from a caller: they must encode, decode to the same
+/// on every member, and apply.
+///
+/// # Panics
+/// If a decoder breaks a rule.
+pub fn accepted(bytes: &[u8]) {
+    let Some(mut asked) = requests::Asked::read(bytes) else { return };
+    let genesis = asked.genesis();
+    if genesis.validate().is_err() {
+        return;
+    }
+    assert_eq!(Genesis::decode(genesis.encode()).as_ref(), Ok(&genesis));
+    let mut state = SystemState::new(&genesis);
+    for value in asked.values(&state) {
+        let Some(bytes) = value.encode_checked() else { panic!("accepted, and not read back: {value:?}") };
+        let next = state.applied.next();
+        assert!(state.apply(next, &bytes).is_ok(), "{value:?}");
+        assert_eq!(SystemState::decode(state.encode()).as_ref(), Ok(&state), "{value:?}");
+    }
+}
+
+/// The system state, which is stored beside the rows and is the content of a snapshot.
+///
+/// # Panics
+/// If a decoder breaks a rule.
+pub fn snapshot(bytes: &[u8]) {
+    let Ok(state) = SystemState::decode(Bytes::copy_from_slice(bytes)) else { return };
+    let again = state.encode();
+    assert_eq!(SystemState::decode(again.clone()).as_ref(), Ok(&state));
+    // A no-op can be applied to any state that has a next slot.
+    if state.applied < Slot(u64::MAX) {
+        let mut state = state;
+        let next = state.applied.next();
+        assert!(state.apply(next, &Value::NoOp.encode()).is_ok());
+    }
+}
+
+/// The first configuration, as a peer sends it or the disk holds it.
+///
+/// # Panics
+/// If a decoder breaks a rule.
+pub fn genesis(bytes: &[u8]) {
+    let bytes = Bytes::copy_from_slice(bytes);
+    let Ok(genesis) = Genesis::decode(bytes) else { return };
+    assert_eq!(Genesis::decode(genesis.encode()).as_ref(), Ok(&genesis));
+}
+
+/// A request from a client or an administrator.
+///
+/// # Panics
+/// If a decoder breaks a rule.
+pub fn socket_request(bytes: &[u8]) {
+    crate::server::check_request(bytes);
+}

@@ -1,0 +1,97 @@
+//! Names of calls and reasons of answers, for metrics and traces. Both come from small fixed
+//! sets, whatever callers send.
+
+use super::grpc::append_stream::STREAMED;
+use super::http::{Why, call_name};
+use crate::connections::{Calls, DONE, Observed};
+use prost::Message;
+use prost_types::FileDescriptorSet;
+use std::collections::BTreeMap;
+use std::sync::OnceLock;
+use synod_proto::v1::{Failure, Reason};
+use tonic::codegen::http::request::Parts;
+use tonic::codegen::http::{Extensions, HeaderMap};
+use tonic::{Code, Status};
+
+/// Name for anything that is not a known call.
+const OTHER: &str = "other";
+
+/// How the calls on a member's sockets are counted.
+///
+/// The failures of appends are exported from the start. A counter that first appears with a value has no rate,
+/// and the first failures are those that matter.
+pub(crate) fn observed(calls: &Calls) -> Observed {
+    for call in ["Log.Append", STREAMED, "POST /v1/entries"] {
+        for reason in [Reason::NoLeader, Reason::OutcomeUnknown, Reason::Deadline, Reason::Backpressure] {
+            let _ = calls.answered.get_or_create(&[("call", call), ("reason", reason.word())]);
+        }
+    }
+    Observed { calls: calls.clone(), name, reason }
+}
+
+/// Every method by its path, named like `Log.Append`. The map is created once and never freed.
+fn methods() -> &'static BTreeMap<String, &'static str> {
+    static METHODS: OnceLock<BTreeMap<String, &'static str>> = OnceLock::new();
+    METHODS.get_or_init(|| {
+        let files = FileDescriptorSet::decode(synod_proto::DESCRIPTORS).unwrap_or_default().file;
+        let mut methods = BTreeMap::new();
+        for file in &files {
+            for service in &file.service {
+                for method in &service.method {
+                    let name = format!("{}.{}", service.name(), method.name());
+                    let path = format!("/{}.{}/{}", file.package(), service.name(), method.name());
+                    methods.insert(path, &*name.leak());
+                }
+            }
+        }
+        methods
+    })
+}
+
+fn name(request: &Parts, is_plain: bool) -> &'static str {
+    match is_plain {
+        true => call_name(&request.method, request.uri.path()).unwrap_or(OTHER),
+        false => methods().get(request.uri.path()).copied().unwrap_or(OTHER),
+    }
+}
+
+fn reason(headers: &HeaderMap, extensions: &Extensions) -> Option<&'static str> {
+    if let Some(Why(reason)) = extensions.get() {
+        return Some(reason.word());
+    }
+    let status = Status::from_header_map(headers)?;
+    if status.code() == Code::Ok {
+        return Some(DONE);
+    }
+    Some(Failure::from_status(&status).map_or(OTHER, |failure| failure.reason().word()))
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn calls_have_names() {
+        assert_eq!(methods()["/synod.v1.Log/AppendStream"], "Log.AppendStream");
+        let asked = |path: &str| tonic::codegen::http::Request::get(path).body(()).unwrap().into_parts().0;
+        assert_eq!(name(&asked("/synod.v1.Log/Read"), false), "Log.Read");
+        assert_eq!(name(&asked("/v1/consumers/billing"), true), "GET /v1/consumers/{name}");
+        // An unknown request does not create a name.
+        for (path, is_plain) in [("/synod.v1.Log/Read", true), ("/v1/entries", false), ("/x", true)] {
+            assert_eq!(name(&asked(path), is_plain), OTHER, "{path}");
+        }
+    }
+
+    #[test]
+    fn answers_have_reasons() {
+        let (mut headers, none) = (HeaderMap::new(), Extensions::new());
+        assert_eq!(reason(&headers, &none), None);
+        let failure = Failure::new(Reason::ExpectedIndex, "the last index is 7");
+        failure.to_status().add_header(&mut headers).unwrap();
+        assert_eq!(reason(&headers, &none), Some("EXPECTED_INDEX"));
+        let mut plain = Extensions::new();
+        plain.insert(Why(Reason::Invalid));
+        assert_eq!(reason(&HeaderMap::new(), &plain), Some("INVALID"));
+    }
+}

@@ -1,0 +1,7 @@
+//! Reading the log for any service: consistency, pages and subscriptions.
+
+pub(crate) mod consistency;
+pub(crate) mod flow_control;
+pub(crate) mod pages;
+pub(crate) mod subscription;
+pub(crate) mod time_search;

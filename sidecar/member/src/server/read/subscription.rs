@@ -1,0 +1,190 @@
+//! Subscriptions: entries from a position on, then new ones as they are applied.
+
+use super::consistency;
+use super::pages;
+use super::pages::{PAGE, Reading};
+use super::time_search;
+use crate::driver::{Facts, Handle, Position};
+use crate::server::{active, failure};
+use crate::shared::Shared;
+use std::sync::Arc;
+use std::time::Duration;
+use synod_paxos::{Index, Time};
+use synod_proto::Timestamp;
+use synod_proto::v1::subscribe_request::{End, Start};
+use synod_proto::v1::subscribe_response::Event;
+use synod_proto::v1::{CaughtUp, Failure, Heartbeat, Reason, SubscribeRequest, SubscribeResponse};
+use tokio::sync::{OwnedSemaphorePermit, watch};
+use tokio::time::Instant;
+use tonic::Status;
+
+/// Time without a message after which a stream sends a heartbeat.
+const HEARTBEAT: Duration = Duration::from_secs(10);
+
+/// A subscription. The reader sets the pace: a page is read only when it has taken the one before.
+pub(crate) struct Following {
+    positions: watch::Receiver<Position>,
+    facts: watch::Receiver<Facts>,
+    shared: Arc<Shared>,
+    reading: Reading,
+    /// The last requested index.
+    until: Option<Index>,
+    /// Entries before this time are skipped; after the first later one, every entry is sent.
+    not_before: Option<Time>,
+    /// The last index at the start of the subscription; its delivery is reported once.
+    catching_up: Option<Index>,
+    next_heartbeat: Instant,
+    _permit: OwnedSemaphorePermit,
+}
+
+/// A message, and its page's place among those in memory.
+pub(crate) type Message = (SubscribeResponse, Option<pages::Turn>);
+
+/// The next step of the subscription.
+enum Turn {
+    Read(Index),
+    Heartbeat,
+    NotActive,
+    Stopping,
+}
+
+impl Following {
+    /// Determines the start and the end. If this needs a fresh view, it waits for one until `deadline`.
+    pub(crate) async fn begin(
+        shared: Arc<Shared>,
+        request: SubscribeRequest,
+        permit: OwnedSemaphorePermit,
+        deadline: Instant,
+    ) -> Result<Following, Status> {
+        active(&shared)?;
+        let handle = shared.handle();
+        let is_fresh = matches!(request.start, Some(Start::Now(_) | Start::Consumer(_)))
+            || matches!(request.end, Some(End::Tail(_)));
+        let mut last = match is_fresh {
+            true => consistency::point(&shared, None, deadline).await?.1,
+            false => handle.position().index,
+        };
+        let not_before = match &request.start {
+            Some(Start::Time(time)) => Some(time_of(time)?),
+            _ => None,
+        };
+        let next = match request.start {
+            Some(Start::From(0)) | None => {
+                let message =
+                    "indexes begin at 1: subscribe from 1, or from the first entry that is retained";
+                return Err(failure::status(failure::refused(Reason::Index, message)));
+            }
+            Some(Start::From(index)) => Index(index),
+            Some(Start::FirstRetained(_)) => handle.first_index(),
+            Some(Start::Now(_)) => last.next(),
+            Some(Start::Consumer(name)) => {
+                // Another owner may have moved it since the end of the log was asked for.
+                let done = position_of(&handle, &name).await?;
+                last = last.max(done);
+                done.next()
+            }
+            Some(Start::Time(_)) => time_search::index_at(&handle, not_before.unwrap_or_default()).await?,
+        };
+        let until = match request.end {
+            None => None,
+            Some(End::Until(index)) => Some(Index(index)),
+            Some(End::Tail(_)) => Some(last),
+        };
+        Ok(Following {
+            positions: handle.watch(),
+            facts: handle.facts(),
+            shared,
+            reading: Reading { handle, next },
+            until,
+            not_before,
+            catching_up: Some(last),
+            next_heartbeat: Instant::now() + HEARTBEAT,
+            _permit: permit,
+        })
+    }
+
+    /// The next message; `None` at the requested end.
+    pub(crate) async fn message(&mut self) -> Result<Option<Message>, Status> {
+        loop {
+            if self.until.is_some_and(|until| self.reading.next > until) {
+                return Ok(None);
+            }
+            self.reading.check_retained()?;
+            if let Some(last) = self.catching_up.filter(|last| self.reading.next > *last) {
+                self.catching_up = None;
+                let event = Event::CaughtUp(CaughtUp { last_index: last.0 });
+                return Ok(Some((SubscribeResponse { entries: Vec::new(), event: Some(event) }, None)));
+            }
+            let mut in_hand = None;
+            let message = match self.turn().await {
+                Turn::Read(through) => {
+                    let through = self.until.map_or(through, |until| until.min(through));
+                    in_hand = pages::turn().await;
+                    let mut entries = self.reading.page(through, PAGE).await?;
+                    if let Some(time) = self.not_before {
+                        entries.retain(|entry| time_search::is_at(entry, time));
+                        if entries.is_empty() {
+                            continue;
+                        }
+                        self.not_before = None;
+                    }
+                    SubscribeResponse { entries, event: None }
+                }
+                Turn::Heartbeat => {
+                    let last_index = self.positions.borrow().index.0;
+                    let event = Event::Heartbeat(Heartbeat { last_index });
+                    SubscribeResponse { entries: Vec::new(), event: Some(event) }
+                }
+                Turn::NotActive => {
+                    active(&self.shared)?;
+                    return Err(failure::status(failure::stopping()));
+                }
+                Turn::Stopping => return Err(failure::status(failure::stopping())),
+            };
+            self.next_heartbeat = Instant::now() + HEARTBEAT;
+            return Ok(Some((message, in_hand)));
+        }
+    }
+
+    async fn turn(&mut self) -> Turn {
+        let next = self.reading.next;
+        tokio::select! {
+            biased;
+            () = self.shared.stopped() => Turn::Stopping,
+            changed = self.facts.wait_for(|facts| facts.excluded().is_some()) => {
+                if changed.is_ok() { Turn::NotActive } else { Turn::Stopping }
+            }
+            reached = self.positions.wait_for(|position| position.index >= next) => {
+                reached.map_or(Turn::Stopping, |position| Turn::Read(position.index))
+            }
+            () = self.reading.handle.stopped() => Turn::Stopping,
+            () = tokio::time::sleep_until(self.next_heartbeat) => Turn::Heartbeat,
+        }
+    }
+}
+
+/// Parses the time in a request.
+fn time_of(wire: &Timestamp) -> Result<Time, Status> {
+    synod_proto::micros(wire).map(Time).ok_or_else(|| {
+        let message = "the time is none, or before 1970";
+        failure::status(failure::refused(Reason::Invalid, message))
+    })
+}
+
+/// The position of a consumer.
+async fn position_of(handle: &Handle, name: &str) -> Result<Index, Status> {
+    let known = handle.application().await;
+    let known = known.map_err(|error| failure::status(failure::unanswered(&error)))?;
+    known.cursors.get(name).copied().ok_or_else(|| {
+        let message = format!("no consumer '{name}' is registered: register it first");
+        failure::status(failure::refused(Reason::UnknownConsumer, message))
+    })
+}
+
+/// The reason for ending the stream of a reader that does not read.
+pub(crate) fn slow((untaken, _): &Message) -> Failure {
+    let next = untaken.entries.first().map(|entry| entry.index);
+    let from = next.map_or_else(|| "behind what it has".to_owned(), |next| format!("from index {next}"));
+    let message = format!("this reader took nothing for a minute while there was something: go on {from}");
+    Failure { next, ..failure::refused(Reason::SlowReader, message) }
+}

@@ -1,0 +1,134 @@
+//! Clients' calls and reads on their way to the leader, hand-over and retirement.
+
+use super::common::{ballot, ballot_out, chain, chain_out, count, slot};
+use super::{Malformed, OnWire};
+use synod_paxos::messages::{
+    Forward, ForwardOutcome, ForwardReply, HandOver, ReadPoint, ReadPointRequest, Retire,
+};
+use synod_paxos::{Incarnation, Index, RequestId, SessionId};
+use synod_proto::peer::v1 as peer;
+use synod_proto::peer::v1::forward_reply::Outcome;
+
+impl OnWire for Forward {
+    type Wire = peer::Forward;
+
+    fn to_wire(&self) -> peer::Forward {
+        peer::Forward {
+            request: self.request.0,
+            ballot: Some(ballot_out(self.ballot)),
+            sequence: self.sequence,
+            call: self.call.clone(),
+        }
+    }
+
+    fn from_wire(m: peer::Forward) -> Result<Forward, Malformed> {
+        Ok(Forward {
+            request: RequestId(m.request),
+            ballot: ballot(m.ballot)?,
+            sequence: m.sequence,
+            call: m.call,
+        })
+    }
+}
+
+impl OnWire for ForwardReply {
+    type Wire = peer::ForwardReply;
+
+    fn to_wire(&self) -> peer::ForwardReply {
+        peer::ForwardReply {
+            request: self.request.0,
+            incarnation: self.incarnation.0,
+            ballot: Some(ballot_out(self.ballot)),
+            outcome: Some(outcome_out(&self.outcome)),
+        }
+    }
+
+    fn from_wire(m: peer::ForwardReply) -> Result<ForwardReply, Malformed> {
+        Ok(ForwardReply {
+            request: RequestId(m.request),
+            incarnation: Incarnation(count(m.incarnation)?),
+            ballot: ballot(m.ballot)?,
+            outcome: outcome(m.outcome.ok_or(Malformed("outcome"))?)?,
+        })
+    }
+}
+
+impl OnWire for ReadPointRequest {
+    type Wire = peer::ReadPointRequest;
+
+    fn to_wire(&self) -> peer::ReadPointRequest {
+        peer::ReadPointRequest { request: self.request.0, ballot: Some(ballot_out(self.ballot)) }
+    }
+
+    fn from_wire(m: peer::ReadPointRequest) -> Result<ReadPointRequest, Malformed> {
+        Ok(ReadPointRequest { request: RequestId(m.request), ballot: ballot(m.ballot)? })
+    }
+}
+
+impl OnWire for ReadPoint {
+    type Wire = peer::ReadPoint;
+
+    fn to_wire(&self) -> peer::ReadPoint {
+        peer::ReadPoint {
+            request: self.request.0,
+            slot: self.slot.map(|slot| slot.0),
+            chain: self.chain.map(chain_out),
+        }
+    }
+
+    fn from_wire(m: peer::ReadPoint) -> Result<ReadPoint, Malformed> {
+        Ok(ReadPoint {
+            request: RequestId(m.request),
+            slot: m.slot.map(slot).transpose()?,
+            chain: m.chain.as_ref().map(chain).transpose()?,
+        })
+    }
+}
+
+impl OnWire for HandOver {
+    type Wire = peer::HandOver;
+
+    fn to_wire(&self) -> peer::HandOver {
+        peer::HandOver { ballot: Some(ballot_out(self.ballot)) }
+    }
+
+    fn from_wire(m: peer::HandOver) -> Result<HandOver, Malformed> {
+        Ok(HandOver { ballot: ballot(m.ballot)? })
+    }
+}
+
+impl OnWire for Retire {
+    type Wire = peer::Retire;
+
+    fn to_wire(&self) -> peer::Retire {
+        peer::Retire { version: self.version, slot: self.slot.0 }
+    }
+
+    fn from_wire(m: peer::Retire) -> Result<Retire, Malformed> {
+        Ok(Retire { version: count(m.version)?, slot: slot(m.slot)? })
+    }
+}
+
+fn outcome_out(outcome: &ForwardOutcome) -> Outcome {
+    match outcome {
+        ForwardOutcome::Appended { first, last, repeat } => {
+            Outcome::Appended(peer::Appended { first_index: first.0, last_index: last.0, repeat: *repeat })
+        }
+        ForwardOutcome::SessionOpened(session) => Outcome::SessionOpened(session.0),
+        ForwardOutcome::UnexpectedIndex { tail } => Outcome::UnexpectedTail(tail.0),
+        ForwardOutcome::Refused(why) => Outcome::Refused(why.clone()),
+    }
+}
+
+fn outcome(wire: Outcome) -> Result<ForwardOutcome, Malformed> {
+    Ok(match wire {
+        Outcome::Appended(m) => ForwardOutcome::Appended {
+            first: Index(count(m.first_index)?),
+            last: Index(count(m.last_index)?),
+            repeat: m.repeat,
+        },
+        Outcome::SessionOpened(session) => ForwardOutcome::SessionOpened(SessionId(session)),
+        Outcome::UnexpectedTail(tail) => ForwardOutcome::UnexpectedIndex { tail: Index(count(tail)?) },
+        Outcome::Refused(why) => ForwardOutcome::Refused(why),
+    })
+}

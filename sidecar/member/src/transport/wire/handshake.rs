@@ -1,0 +1,55 @@
+//! The handshake.
+
+use super::common::{ballot, ballot_out, counters, counters_out, digest, digest_out, gossip, slot};
+use super::{Malformed, OnWire};
+use synod_paxos::MemberId;
+use synod_paxos::messages::{Hello, Welcome};
+use synod_proto::peer::v1 as peer;
+
+impl OnWire for Hello {
+    type Wire = peer::Hello;
+
+    fn to_wire(&self) -> peer::Hello {
+        peer::Hello {
+            nonce: self.nonce,
+            genesis_digest: digest_out(self.genesis),
+            needs_genesis: self.needs_genesis,
+        }
+    }
+
+    fn from_wire(m: peer::Hello) -> Result<Hello, Malformed> {
+        Ok(Hello { nonce: m.nonce, genesis: digest(&m.genesis_digest)?, needs_genesis: m.needs_genesis })
+    }
+}
+
+impl OnWire for Welcome {
+    type Wire = peer::Welcome;
+
+    fn to_wire(&self) -> peer::Welcome {
+        peer::Welcome {
+            nonce: self.nonce,
+            // Its member is the receiver, which `encode` fills in.
+            remembered: Some(counters_out(MemberId(0), self.remembered)),
+            gossip: self.gossip.iter().map(|(member, counters)| counters_out(*member, *counters)).collect(),
+            genesis_digest: digest_out(self.genesis),
+            genesis: self.full_genesis.clone().unwrap_or_default(),
+            chosen_through: self.chosen_through.0,
+            promised: Some(ballot_out(self.promised)),
+            last_slot: self.last_slot.0,
+        }
+    }
+
+    fn from_wire(m: peer::Welcome) -> Result<Welcome, Malformed> {
+        Ok(Welcome {
+            nonce: m.nonce,
+            remembered: m.remembered.as_ref().map(counters).transpose()?.unwrap_or_default(),
+            gossip: m.gossip.iter().map(gossip).collect::<Result<_, _>>()?,
+            genesis: digest(&m.genesis_digest)?,
+            full_genesis: Some(m.genesis).filter(|genesis| !genesis.is_empty()),
+            chosen_through: slot(m.chosen_through)?,
+            // The previous version sends none, and no member of its log is undecided.
+            promised: ballot(m.promised.or(Some(Default::default())))?,
+            last_slot: slot(m.last_slot)?,
+        })
+    }
+}

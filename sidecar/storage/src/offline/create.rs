@@ -1,0 +1,91 @@
+//! Writing a complete state into an empty data directory.
+
+use crate::encoding::{self, META, name};
+use crate::files::{Directory, Files, LEGACY, explain_io};
+use crate::load::Rows;
+use crate::open::open_store;
+use crate::segment::{begin, parse_name};
+use crate::transaction::put;
+use crate::write::RedbStorage;
+use crate::{Options, StorageError};
+use redb::WriteTransaction;
+use std::path::Path;
+use std::sync::Arc;
+use synod_paxos::{DurableState, MemberId, Storage, SystemState, Write};
+
+/// Maximum number of rows in one transaction of [`create`].
+const CREATE_ROWS: usize = 256;
+/// Size of the values, in bytes, after which a transaction of [`create`] takes no further row: the database keeps
+/// what is not committed in memory.
+const CREATE_BYTES: usize = 8 << 20;
+
+/// Fails if a member is stored in the directory, or a process has it open. Creates nothing.
+///
+/// # Errors
+/// Returns an error if the directory has a member or cannot be read.
+pub fn check_empty(dir: &Path) -> Result<(), StorageError> {
+    refuse_member(&Directory::look(dir)?)
+}
+
+fn refuse_member(files: &dyn Files) -> Result<(), StorageError> {
+    let names = files.list().map_err(|error| explain_io(files.place(), error))?;
+    match names.iter().any(|name| name == LEGACY || parse_name(name).is_some()) {
+        true => Err(StorageError::NotEmpty { dir: files.place().to_owned() }),
+        false => Ok(()),
+    }
+}
+
+/// Writes a complete state into an empty data directory, as the disk of a member that was never started. The
+/// rows take many transactions; the last one makes the directory a valid member.
+///
+/// # Errors
+/// Returns an error if the directory already has a member or cannot be written.
+pub fn create(dir: &Path, state: &DurableState) -> Result<(), StorageError> {
+    create_on(Arc::new(Directory::open(dir)?), state, Options::default())
+}
+
+/// Like [`create`], but on the caller's own [`Files`].
+///
+/// # Errors
+/// Returns the errors of [`create`].
+pub fn create_on(files: Arc<dyn Files>, state: &DurableState, options: Options) -> Result<(), StorageError> {
+    refuse_member(&*files)?;
+    let (_, mut storage) = open_store(files, None, options, Rows::AboveApplied)?;
+    if let Ok(system) = SystemState::decode(state.system.clone()) {
+        storage.note_level(system.settings.format_level);
+    }
+    let mut writes: Vec<Write> = Vec::new();
+    if let Some(snapshot) = state.snapshots.get(&state.trim_through) {
+        writes.push(Write::Install { slot: state.trim_through, state: snapshot.clone() });
+    }
+    writes.extend(state.genesis.clone().map(Write::Genesis));
+    writes.push(Write::Promised(state.promised));
+    storage.commit(state.written, &mut writes.iter())?;
+    let (mut rows, mut bytes) = (Vec::new(), 0);
+    for row in state.rows.values() {
+        if rows.len() >= CREATE_ROWS || bytes >= CREATE_BYTES {
+            storage.commit(state.written, &mut rows.iter())?;
+            (rows, bytes) = (Vec::new(), 0);
+        }
+        bytes += row.value.len();
+        rows.push(Write::Row(row.clone()));
+    }
+    storage.commit(state.written, &mut rows.iter())?;
+    let mut last = vec![Write::ChosenThrough(state.chosen_through)];
+    last.extend(state.genesis_confirmed.then_some(Write::GenesisConfirmed));
+    storage.commit(state.written, &mut last.iter())?;
+    storage.become_member(state.member)
+}
+
+impl RedbStorage {
+    /// Sets the member id of a disk that was never started.
+    fn become_member(&self, member: MemberId) -> Result<(), StorageError> {
+        let transaction: WriteTransaction = begin(&self.current.database)?;
+        {
+            let mut meta = transaction.open_table(META)?;
+            put(&mut meta, name::MEMBER, &encoding::number(member.0))?;
+            put(&mut meta, name::INCARNATION, &encoding::number(0))?;
+        }
+        Ok(transaction.commit()?)
+    }
+}

@@ -1,0 +1,294 @@
+//! Replacing a member's log by another one that was written beside it: a recovery puts the beginning of a new
+//! cluster in the place of a survivor's log (docs: decisions/0090).
+//!
+//! ```text
+//!  successor/log      the new log while it is written; removed if the process ends
+//!  log.next.MEMBER    the new log, complete: from here on it replaces that of MEMBER
+//!  log.MEMBER         the old log, kept until the disk needs the space
+//!  log                the log that is in use
+//! ```
+//! Each arrow between these names is one rename, and every start finishes what the last process began: a
+//! kill at any point leaves the old log in use, or the new one.
+
+use crate::StorageError;
+use crate::files::{DIRECTORY, Directory, LOCK, explain_io};
+use crate::offline::create::{check_empty, create};
+use std::fs;
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use synod_paxos::{DurableState, MemberId};
+
+/// Where the new log is written.
+pub(crate) const DRAFT: &str = "successor";
+/// Prefix of the name of a new log that is complete; the member whose log it replaces follows.
+const NEXT: &str = "log.next.";
+
+/// Writes the log that will replace this directory's. Nothing changes for the log in use, and a log that an
+/// earlier attempt left unfinished is removed.
+///
+/// # Errors
+/// Returns an error if the log cannot be written; then no part of it is left.
+pub fn draft(dir: &Path, state: &DurableState) -> Result<(), StorageError> {
+    discard_draft(dir)?;
+    create(&dir.join(DRAFT), state).inspect_err(|_| {
+        if let Err(error) = discard_draft(dir) {
+            tracing::warn!(%error, "an unfinished log cannot be removed: the next start tries again");
+        }
+    })
+}
+
+/// Removes a log that was written by [`draft`] and is not wanted any more.
+///
+/// # Errors
+/// Returns an error if it cannot be removed.
+pub fn discard_draft(dir: &Path) -> Result<(), StorageError> {
+    match fs::remove_dir_all(dir.join(DRAFT)) {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(explain_io(dir, error)),
+        _ => Ok(()),
+    }
+}
+
+/// Makes the log that [`draft`] wrote the log of a directory that has none.
+///
+/// # Errors
+/// Returns an error if the directory has a member, or a file cannot be renamed.
+pub fn settle(dir: &Path) -> Result<(), StorageError> {
+    check_empty(dir)?;
+    let log = dir.join(DIRECTORY);
+    let rename = || {
+        // An attempt that failed before it wrote a log may have left its lock.
+        match fs::remove_file(log.join(LOCK)) {
+            Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
+            _ => {}
+        }
+        fs::rename(dir.join(DRAFT).join(DIRECTORY), &log)
+    };
+    rename().map_err(|error| explain_io(dir, error))?;
+    // This also makes the new names durable.
+    drop(Directory::open(dir)?);
+    discard_draft(dir)
+}
+
+/// Puts the log that [`draft`] wrote in the place of `member`'s, which is kept under another name. The caller has
+/// the directory open and writes to the old log no more.
+///
+/// # Errors
+/// Returns an error if a file cannot be renamed. The next start finishes what was decided.
+pub fn succeed(dir: &Path, member: MemberId) -> Result<(), StorageError> {
+    let next = decide(dir, member).map_err(|error| explain_io(dir, error))?;
+    replace(dir, &next, member)
+}
+
+/// The point of no return: before this rename the old log counts, and after it the new one.
+fn decide(dir: &Path, member: MemberId) -> io::Result<PathBuf> {
+    let next = dir.join(format!("{NEXT}{member}"));
+    fs::rename(dir.join(DRAFT).join(DIRECTORY), &next)?;
+    sync(dir)?;
+    Ok(next)
+}
+
+/// Renames the logs, or what is left to be renamed.
+fn replace(dir: &Path, next: &Path, member: MemberId) -> Result<(), StorageError> {
+    let rename = || {
+        let log = dir.join(DIRECTORY);
+        // Missing: the last process ended between the two renames.
+        if log.try_exists()? {
+            fs::rename(&log, aside(dir, member))?;
+            sync(dir)?;
+        }
+        fs::rename(next, &log)?;
+        sync(dir)
+    };
+    rename().map_err(|error| explain_io(dir, error))?;
+    tracing::warn!(%member, "a recovered log has taken the place of this member's, which is kept beside it");
+    discard_draft(dir)
+}
+
+/// Finishes a replacement that was decided when the last process ended, and removes a log that it left
+/// unfinished. A start calls this before it opens the directory.
+///
+/// # Errors
+/// Returns an error if the directory is in use or a file cannot be renamed.
+pub fn finish_succession(dir: &Path) -> Result<(), StorageError> {
+    match decided(dir).map_err(|error| explain_io(dir, error))? {
+        Some((next, member)) => {
+            // The lock of the old log: another process may still use it.
+            let _old = Directory::look(dir)?;
+            replace(dir, &next, member)
+        }
+        None => {
+            // Another process may be writing it.
+            let _lock = Directory::look(dir)?;
+            discard_draft(dir)
+        }
+    }
+}
+
+/// The complete log that waits to be used, and the member that it replaces.
+fn decided(dir: &Path) -> io::Result<Option<(PathBuf, MemberId)>> {
+    let entries = match fs::read_dir(dir) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        entries => entries?,
+    };
+    for entry in entries {
+        let entry = entry?;
+        let name = entry.file_name();
+        let member = name.to_str().and_then(|name| name.strip_prefix(NEXT)?.parse::<MemberId>().ok());
+        if let Some(member) = member {
+            return Ok(Some((entry.path(), member)));
+        }
+    }
+    Ok(None)
+}
+
+/// The path at which the log of a former member of this directory is kept.
+pub(crate) fn aside(dir: &Path, member: MemberId) -> PathBuf {
+    dir.join(format!("{DIRECTORY}.{member}"))
+}
+
+/// Renames the log of `member`, in one step, which leaves an empty data directory. Returns the new path.
+///
+/// # Errors
+/// Returns an error if the log cannot be renamed.
+pub fn move_aside(dir: &Path, member: MemberId) -> Result<PathBuf, StorageError> {
+    let aside = aside(dir, member);
+    std::fs::rename(dir.join(DIRECTORY), &aside).map_err(|error| explain_io(dir, error))?;
+    Ok(aside)
+}
+
+/// Returns the logs of former members that are kept in a data directory, the oldest first.
+///
+/// # Errors
+/// Returns an error if the directory cannot be read.
+pub fn former_logs(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(dir)? {
+        let entry = entry?;
+        let name = entry.file_name();
+        let of = name.to_str().and_then(|name| name.strip_prefix(DIRECTORY)?.strip_prefix('.'));
+        if of.is_some_and(|of| of.parse::<MemberId>().is_ok()) {
+            // Renaming a directory changes the time of its last change of status, and nothing after it does.
+            let since = std::os::unix::fs::MetadataExt::ctime(&entry.metadata()?);
+            found.push((since, entry.path()));
+        }
+    }
+    found.sort();
+    Ok(found.into_iter().map(|(_, path)| path).collect())
+}
+
+fn sync(dir: &Path) -> io::Result<()> {
+    fs::File::open(dir)?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Offline, Rows, open_member};
+    use synod_paxos::{ClusterId, Genesis, Slot};
+
+    const OLD: MemberId = MemberId(0xa1);
+    const NEW: MemberId = MemberId(0xb2);
+
+    fn state(member: MemberId) -> DurableState {
+        let cluster = ClusterId([u8::try_from(member.0).unwrap(); 16]);
+        let mut state = DurableState::empty(member);
+        state.genesis = Some(Genesis::new(cluster, [(member, "m".to_owned())].into()));
+        state.genesis_confirmed = true;
+        state
+    }
+
+    fn member_of(dir: &Path) -> MemberId {
+        finish_succession(dir).unwrap();
+        open_member(dir, None).unwrap().state.member
+    }
+
+    /// A directory with the log of `OLD` and, beside it, a draft of that of `NEW`.
+    fn drafted() -> tempfile::TempDir {
+        let dir = tempfile::tempdir().unwrap();
+        create(dir.path(), &state(OLD)).unwrap();
+        draft(dir.path(), &state(NEW)).unwrap();
+        dir
+    }
+
+    #[test]
+    fn a_kill_between_any_two_steps_leaves_one_of_the_logs() {
+        // Killed while the new log was written, or right after.
+        let dir = drafted();
+        assert_eq!(member_of(dir.path()), OLD);
+        assert!(!dir.path().join(DRAFT).exists());
+
+        // Killed after the decision.
+        let dir = drafted();
+        decide(dir.path(), OLD).unwrap();
+        assert_eq!(member_of(dir.path()), NEW);
+
+        // Killed between the two renames.
+        let dir = drafted();
+        decide(dir.path(), OLD).unwrap();
+        fs::rename(dir.path().join(DIRECTORY), aside(dir.path(), OLD)).unwrap();
+        assert_eq!(member_of(dir.path()), NEW);
+        assert_eq!(member_of(dir.path()), NEW, "it stays");
+        let kept = former_logs(dir.path()).unwrap();
+        assert_eq!(kept, [aside(dir.path(), OLD)]);
+    }
+
+    #[test]
+    fn a_directory_without_a_log_gets_the_draft_as_a_whole() {
+        let dir = tempfile::tempdir().unwrap();
+        draft(dir.path(), &state(NEW)).unwrap();
+        check_empty(dir.path()).unwrap();
+        settle(dir.path()).unwrap();
+        assert_eq!(member_of(dir.path()), NEW);
+        draft(dir.path(), &state(OLD)).unwrap();
+        assert!(matches!(settle(dir.path()), Err(StorageError::NotEmpty { .. })));
+        assert_eq!(member_of(dir.path()), NEW);
+    }
+
+    #[test]
+    fn the_old_log_is_kept_and_can_be_read() {
+        let dir = drafted();
+        succeed(dir.path(), OLD).unwrap();
+        assert_eq!(member_of(dir.path()), NEW);
+        let other = tempfile::tempdir().unwrap();
+        fs::rename(aside(dir.path(), OLD), other.path().join(DIRECTORY)).unwrap();
+        let old = Offline::open(other.path(), None).unwrap().state(Rows::All).unwrap();
+        assert_eq!((old.member, old.trim_through), (OLD, Slot(0)));
+    }
+
+    /// A client may read the old log until after the new one is in use. What its reader stores when it closes the
+    /// files goes where the old log is now.
+    #[test]
+    fn a_reader_that_closes_late_leaves_the_new_log_alone() {
+        let dir = drafted();
+        let crate::Opened { storage, reader, .. } = crate::open(dir.path(), None).unwrap();
+        drop(storage);
+        succeed(dir.path(), OLD).unwrap();
+        let new = open_member(dir.path(), None).unwrap();
+        drop(reader);
+        let sums = "segment-0000000001.redb.sums";
+        assert!(
+            !dir.path().join(DIRECTORY).join(sums).exists() && aside(dir.path(), OLD).join(sums).exists()
+        );
+        drop(new);
+    }
+
+    /// A second process finds no draft of the first one to remove.
+    #[test]
+    fn a_draft_that_another_process_writes_stays() {
+        let dir = drafted();
+        let open = crate::open(dir.path(), None).unwrap();
+        assert!(matches!(finish_succession(dir.path()), Err(StorageError::InUse { .. })));
+        decide(dir.path(), OLD).unwrap();
+        drop(open);
+    }
+
+    #[test]
+    fn a_log_that_another_process_uses_is_not_replaced() {
+        let dir = drafted();
+        let open = crate::open(dir.path(), None).unwrap();
+        decide(dir.path(), OLD).unwrap();
+        assert!(matches!(finish_succession(dir.path()), Err(StorageError::InUse { .. })));
+        drop(open);
+        assert_eq!(member_of(dir.path()), NEW);
+    }
+}

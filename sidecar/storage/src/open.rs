@@ -1,0 +1,398 @@
+//! Opening a data directory.
+
+use crate::encoding::{self, Format, META, OLD_PEERS, PEERS, SNAPSHOTS, Summary, name, peer_checksum, seal};
+use crate::fail_stop::FailStop;
+use crate::files::{Directory, Files, LEGACY, explain_io};
+use crate::load::{Loaded, Rows, load};
+use crate::random::mint_member;
+use crate::read::LogReader;
+use crate::segment::checksums;
+use crate::segment::checksums::summed;
+use crate::segment::contents::{left_of, lists, trimmed_files};
+use crate::segment::layout::Layout;
+use crate::segment::rows::stored_format;
+use crate::segment::worker::{Job, Keeper};
+use crate::segment::{
+    Db, Segment, Standing, Unsummed, begin, file_name, in_file, is_unfinished, open_read_only, open_written,
+    parse_name, prepare, standing, summarize, values,
+};
+use crate::transaction::{Draft, carry_member, put};
+use crate::wal;
+use crate::wal::{LogStorage, OnCorruption, Recent};
+use crate::wal_position::{WalLayout, WalPosition};
+use crate::write::RedbStorage;
+use crate::{Options, StorageError};
+use redb::{ReadableDatabase, ReadableTable};
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::{Arc, RwLock};
+use synod_paxos::{ClusterId, DurableState, Genesis};
+
+/// An open data directory: its contents, its writer and its readers.
+#[derive(Debug)]
+pub struct Opened {
+    /// The state for [`synod_paxos::Node::new`]; of the rows it has only those above `applied`.
+    pub state: DurableState,
+    /// The only writer.
+    pub storage: LogStorage,
+    /// Reads views and entries by index.
+    pub reader: LogReader,
+}
+
+/// Opens the data directory `dir` and creates it if it is missing. An empty one gets a random member id.
+/// Every opening durably raises the incarnation.
+///
+/// # Errors
+/// See [`StorageError`]. If the error says that the directory belongs to another process or cluster, nothing
+/// was changed.
+pub fn open(dir: &Path, wanted: Option<ClusterId>) -> Result<Opened, StorageError> {
+    open_with(dir, wanted, Options::default())
+}
+
+/// Opens the data directory `dir` for a member. The state lists its snapshots without their bytes, since
+/// there may be many.
+///
+/// # Errors
+/// Returns the errors of [`open`].
+pub fn open_member(dir: &Path, wanted: Option<ClusterId>) -> Result<Opened, StorageError> {
+    open_for(Arc::new(Directory::open(dir)?), wanted, Options::default(), Rows::Start)
+}
+
+/// Opens the data directory `dir` with other segment sizes.
+///
+/// # Errors
+/// Returns the errors of [`open`].
+pub fn open_with(dir: &Path, wanted: Option<ClusterId>, options: Options) -> Result<Opened, StorageError> {
+    open_on(Arc::new(Directory::open(dir)?), wanted, options)
+}
+
+/// Opens a data directory on the caller's own [`Files`], for tests of failing disks.
+///
+/// # Errors
+/// Returns the errors of [`open`].
+pub fn open_on(
+    files: Arc<dyn Files>,
+    wanted: Option<ClusterId>,
+    options: Options,
+) -> Result<Opened, StorageError> {
+    open_for(files, wanted, options, Rows::AboveApplied)
+}
+
+fn open_for(
+    files: Arc<dyn Files>,
+    wanted: Option<ClusterId>,
+    options: Options,
+    rows: Rows,
+) -> Result<Opened, StorageError> {
+    let (state, store) = open_store(files, wanted, options, rows)?;
+    let (layout, recent) = (store.layout.clone(), Recent::default());
+    let storage = LogStorage::start(store, recent.clone())?;
+    let reader = LogReader::of(layout, recent, Arc::downgrade(storage.shared()));
+    Ok(Opened { state, storage, reader })
+}
+
+/// Opens the database behind the journal, after bringing in everything that is durable only in the journal.
+pub(crate) fn open_store(
+    files: Arc<dyn Files>,
+    wanted: Option<ClusterId>,
+    options: Options,
+    rows: Rows,
+) -> Result<(DurableState, RedbStorage), StorageError> {
+    let files = FailStop::wrap(files);
+    let segment = match find(&files, wanted)? {
+        Some(segment) => {
+            bring_in(&files, segment, OnCorruption::Fail).map_err(|error| explain(&*files, error))?
+        }
+        None => {
+            wal::remove_orphans(&*files).map_err(|error| explain_io(files.place(), error))?;
+            prepare(&files, 1)?
+        }
+    };
+    boot(&segment).map_err(|error| explain(&*files, error))?;
+    let (state, store) = assemble(files.clone(), segment, options, rows)?;
+    if state.fenced.is_none() {
+        wal::check_segment(&*files, store.current.number, state.written)?;
+    }
+    Ok((state, store))
+}
+
+/// Moves records that a killed process had made durable only in its journal into the database.
+pub(crate) fn bring_in(
+    files: &Arc<dyn Files>,
+    segment: Segment,
+    on_corruption: OnCorruption,
+) -> Result<Segment, StorageError> {
+    let has_journal = {
+        let meta = segment.database.begin_read()?.open_table(META)?;
+        meta.get(name::JOURNAL)?.is_some() || meta.get(name::WAL)?.is_some()
+    };
+    if !has_journal {
+        return Ok(segment);
+    }
+    let options = Options { background: false, ..Options::default() };
+    let (_, mut store) = assemble(files.clone(), segment, options, Rows::None)?;
+    wal::replay(&mut store, on_corruption)?;
+    Ok(store.current.clone())
+}
+
+/// Adds to an error of the disk what can be done about it.
+fn explain(files: &dyn Files, error: StorageError) -> StorageError {
+    match error {
+        StorageError::Database(redb::Error::Io(error)) => explain_io(files.place(), error),
+        other => other,
+    }
+}
+
+/// Returns the numbers of the existing segments, newest last, and removes files that a killed process left
+/// unfinished. In a directory of format 1, its one file becomes the first segment.
+fn numbers(files: &Arc<dyn Files>, wanted: Option<ClusterId>) -> Result<Vec<u64>, StorageError> {
+    let explain = |error| explain_io(files.place(), error);
+    let names = files.list().map_err(explain)?;
+    // Remove checksums whose file is gone.
+    for name in names.iter().filter(|name| summed(name).is_some_and(|of| !names.iter().any(|n| n == of))) {
+        files.remove(name).map_err(explain)?;
+    }
+    for name in names.iter().filter(|name| is_unfinished(name)) {
+        files.remove(name).map_err(explain)?;
+    }
+    let mut numbers: Vec<u64> = names.iter().filter_map(|name| parse_name(name)).collect();
+    numbers.sort_unstable();
+    if !names.iter().any(|name| name == LEGACY) {
+        return Ok(numbers);
+    }
+    if !numbers.is_empty() {
+        return Err(StorageError::TwoFormats { dir: files.place().to_owned() });
+    }
+    // The file is open while it is renamed, so another process that has it open would have been detected.
+    let (database, _) = open_written(files, LEGACY)?;
+    let standing = standing(&**files, 1, &database.begin_read()?)?;
+    if !matches!(standing, Standing::Old) {
+        return Err(StorageError::file(&**files, LEGACY, "it is not of the format that has this file"));
+    }
+    check_cluster(&**files, values(&database.begin_read()?.open_table(META)?)?, wanted)?;
+    files.rename(LEGACY, &file_name(1)).map_err(explain)?;
+    files.sync().map_err(explain)?;
+    Ok(vec![1])
+}
+
+/// The segment that is written; `None` in an empty directory.
+pub(crate) fn find(
+    shared: &Arc<dyn Files>,
+    wanted: Option<ClusterId>,
+) -> Result<Option<Segment>, StorageError> {
+    let mut numbers = numbers(shared, wanted)?;
+    let files = &**shared;
+    while let Some(number) = numbers.pop() {
+        let file = file_name(number);
+        let damaged =
+            checksums::damaged_blocks(files, &file).map_err(|error| explain_io(files.place(), error))?;
+        if !damaged.is_empty() {
+            return leave_damaged(shared, number, &damaged, wanted).map(Some);
+        }
+        let (database, watch) = open_written(shared, &file)?;
+        let transaction = in_file(files, number, database.begin_read().map_err(StorageError::from))?;
+        let meta = match in_file(files, number, standing(files, number, &transaction))? {
+            Standing::Unborn => {
+                drop((transaction, database));
+                files.remove(&file).map_err(|error| explain_io(files.place(), error))?;
+                continue;
+            }
+            Standing::Old if number == 1 && numbers.is_empty() => {
+                let meta = values(&transaction.open_table(META)?)?;
+                drop(transaction);
+                check_cluster(files, meta, wanted)?;
+                let segment = Segment { number, database, watch };
+                upgrade(&segment).map_err(|error| explain(files, error))?;
+                return Ok(Some(segment));
+            }
+            Standing::Old => return Err(StorageError::file(files, &file, "it is of an older format")),
+            Standing::Born(meta) => meta,
+        };
+        check_cluster(files, meta, wanted)?;
+        return Ok(Some(Segment { number, database, watch }));
+    }
+    Ok(None)
+}
+
+/// Continues the log in a new segment, because some blocks of the newest one changed since it was closed
+/// cleanly. The damaged one is only read from now on. The data about the member must be intact; lost rows are
+/// healed from peers.
+fn leave_damaged(
+    shared: &Arc<dyn Files>,
+    number: u64,
+    blocks: &[usize],
+    wanted: Option<ClusterId>,
+) -> Result<Segment, StorageError> {
+    let files = &**shared;
+    let file = file_name(number);
+    tracing::error!(file, blocks = blocks.len(), "damaged on the disk: the log goes on in the next segment");
+    let db = open_read_only(files, &file, Unsummed::Take)?;
+    let before = in_file(files, number, db.begin_read().map_err(StorageError::from))?;
+    let Standing::Born(meta) = in_file(files, number, standing(files, number, &before))? else {
+        return Err(StorageError::file(files, &file, "it is damaged, and says nothing of a member"));
+    };
+    let level = meta.get(name::GENESIS).and_then(|genesis| Genesis::decode(genesis.clone().into()).ok());
+    let level = level.map_or(1, |genesis| genesis.settings.format_level);
+    let (closed, mut older, snapshots) = in_file(files, number, lists(&meta))?;
+    check_cluster(files, meta, wanted)?;
+    let left = in_file(files, number, left_of(number, &before, &older))?;
+    older.push(left);
+    let next = prepare(shared, number + 1)?;
+    let transaction = begin(&next.database)?;
+    let trim_through = crate::segment::trim_through(&before)?;
+    let summary = Summary { number: next.number, ..Summary::default() };
+    let format = Format::Second;
+    let mut draft = Draft { summary, format, snapshots, older, trim_through };
+    carry_member(&before, &transaction, &mut draft, level)?;
+    draft.list(&mut transaction.open_table(META)?, closed)?;
+    transaction.commit()?;
+    Ok(next)
+}
+
+fn check_cluster(
+    files: &dyn Files,
+    mut meta: BTreeMap<String, Vec<u8>>,
+    wanted: Option<ClusterId>,
+) -> Result<(), StorageError> {
+    let found = match (meta.remove(name::GENESIS), meta.remove(name::JOINED)) {
+        (Some(genesis), _) => {
+            let genesis = Genesis::decode(genesis.into());
+            Some(genesis.map_err(|e| StorageError::damaged("the genesis", e))?.cluster)
+        }
+        (None, Some(joined)) => Some(encoding::read_joined(&joined)?.0),
+        (None, None) => None,
+    };
+    match (found, wanted) {
+        (Some(found), Some(wanted)) if found != wanted => {
+            Err(StorageError::OtherCluster { dir: files.place().to_owned(), found, wanted })
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Converts a segment of format 1 in one transaction: adds the checksums of its values and the list of its
+/// snapshots.
+fn upgrade(segment: &Segment) -> Result<(), StorageError> {
+    let transaction = begin(&segment.database)?;
+    {
+        let mut meta = transaction.open_table(META)?;
+        let found = values(&meta)?;
+        for (name, value) in found.iter().filter(|(name, _)| name.as_str() != name::FORMAT) {
+            meta.insert(name.as_str(), seal(name, value).as_slice())?;
+        }
+        let mut peers = transaction.open_table(PEERS)?;
+        for row in transaction.open_table(OLD_PEERS)?.iter()? {
+            let (member, counters) = row?;
+            let (member, (incarnation, written)) = (member.value(), counters.value());
+            peers.insert(member, (incarnation, written, peer_checksum(member, incarnation, written)))?;
+        }
+        let mut snapshots = BTreeMap::new();
+        for row in transaction.open_table(SNAPSHOTS)?.iter()? {
+            snapshots.insert(row?.0.value(), segment.number);
+        }
+        put(&mut meta, name::SNAPSHOTS, &encoding::catalog(&snapshots))?;
+        fill(&mut meta)?;
+    }
+    transaction.delete_table(OLD_PEERS)?;
+    Ok(transaction.commit()?)
+}
+
+/// Adds the values that every written segment must have, where they are missing.
+fn fill(meta: &mut redb::Table<'_, &'static str, &'static [u8]>) -> Result<(), StorageError> {
+    meta.insert(name::FORMAT, encoding::number(Format::Second.number()).as_slice())?;
+    let zero = encoding::number(0);
+    for name in name::ALWAYS {
+        if meta.get(name)?.is_some() {
+            continue;
+        }
+        match name {
+            name::PROMISED => put(meta, name, &encoding::pair(0, 0))?,
+            name::SEGMENTS => put(meta, name, &encoding::segments(0, &[]))?,
+            name::SNAPSHOTS => put(meta, name, &[])?,
+            _ => put(meta, name, &zero)?,
+        }
+    }
+    Ok(())
+}
+
+/// Raises the incarnation. On an empty disk it also mints the member id, which makes the first segment valid.
+/// The write counter does not change: a start must not make up for a write that a restored copy lacks (docs:
+/// protocol.md, "Identity and amnesia").
+fn boot(segment: &Segment) -> Result<(), StorageError> {
+    let transaction = begin(&segment.database)?;
+    {
+        let mut meta = transaction.open_table(META)?;
+        if meta.remove(name::UNBORN)?.is_some() {
+            put(&mut meta, name::MEMBER, &encoding::number(mint_member()?.0))?;
+            fill(&mut meta)?;
+        }
+        let counter = name::INCARNATION;
+        let before = match meta.get(counter)? {
+            Some(sealed) => encoding::read_number(counter, encoding::unseal(counter, sealed.value())?)?,
+            None => 0,
+        };
+        put(&mut meta, counter, &encoding::number(before + 1))?;
+    }
+    Ok(transaction.commit()?)
+}
+
+fn assemble(
+    files: Arc<dyn Files>,
+    segment: Segment,
+    options: Options,
+    rows: Rows,
+) -> Result<(DurableState, RedbStorage), StorageError> {
+    let number = segment.number;
+    let transaction = segment.database.begin_read()?;
+    let Standing::Born(meta) = in_file(&*files, number, standing(&*files, number, &transaction))? else {
+        return Err(StorageError::file(&*files, &file_name(number), "it is of no member after its start"));
+    };
+    let (closed, older, snapshots) = in_file(&*files, number, lists(&meta))?;
+    let format = in_file(&*files, number, transaction.open_table(META).map_err(Into::into))?;
+    let format = in_file(&*files, number, stored_format(&format))?;
+    for name in trimmed_files(&*files, &older, number)? {
+        files.remove(&name).map_err(|error| explain_io(files.place(), error))?;
+    }
+    let summary = in_file(&*files, number, summarize(number, &transaction))?;
+    drop(transaction);
+    if format >= Format::Third {
+        segment.watch.keep();
+    }
+    let db = Db::Written(segment.database.clone(), segment.watch.clone());
+    let layout = Layout::new(files.clone(), (number, db), &older, true);
+    let Loaded { state, damaged } = load(&layout, rows)?;
+    for error in damaged {
+        tracing::warn!(%error, "a snapshot is not served any more; the log is trimmed past it as before");
+    }
+    let mut keeper = Keeper::start(files, options.background)?;
+    for older in layout.older.iter().filter(|older| older.summary.number > closed) {
+        keeper.post(Job::Settle(older.clone()));
+    }
+    let layout = Arc::new(RwLock::new(Arc::new(layout)));
+    let draft = Draft { summary, format, snapshots, older, trim_through: state.trim_through };
+    let level = state.genesis.as_ref().map_or(1, |genesis| genesis.settings.format_level);
+    let journal = [WalLayout::Plain, WalLayout::Sectors].into_iter().find_map(|layout| {
+        let name = layout.meta_name();
+        Some(encoding::read_pair(name, meta.get(name)?).map(|(key, moved)| WalPosition {
+            key,
+            moved,
+            layout,
+        }))
+    });
+    let store = RedbStorage {
+        keeper,
+        current: segment,
+        layout,
+        options,
+        draft,
+        marks: Vec::new(),
+        noted: state.applied,
+        marked: state.applied,
+        leave: false,
+        ask_at: 0,
+        level,
+        journal: journal.transpose()?,
+        written: state.written,
+    };
+    Ok((state, store))
+}

@@ -1,0 +1,389 @@
+//! Segments: the files of the log, and access to each. Only the newest one is written to; older ones never
+//! change.
+
+pub(crate) mod checksums;
+pub(crate) mod contents;
+pub(crate) mod layout;
+pub(crate) mod rows;
+pub(crate) mod worker;
+
+use crate::StorageError;
+use crate::encoding::{self, Format, META, PEERS, ROWS, Summary, name};
+use crate::files::{Files, LEGACY, explain_io, is_shortage};
+use checksums::{Watch, Watched};
+use redb::{
+    Builder, Database, DatabaseError, ReadOnlyDatabase, ReadTransaction, ReadableDatabase, ReadableTable,
+    StorageBackend, TransactionError, WriteTransaction,
+};
+use rows::format_of;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use synod_paxos::Slot;
+
+/// Page cache of the segment that is written, in bytes. Rows are written once and are mostly read back for
+/// members that catch up.
+const CACHE_BYTES: usize = 8 << 20;
+/// Page cache of an older segment while it is open, in bytes.
+const OLDER_CACHE_BYTES: usize = 1 << 20;
+/// Suffix of a file that is not complete yet.
+const NEW: &str = ".new";
+
+/// Returns a segment's file name.
+pub(crate) fn file_name(number: u64) -> String {
+    format!("segment-{number:010}.redb")
+}
+
+/// Returns the number in a segment's file name.
+pub(crate) fn parse_name(name: &str) -> Option<u64> {
+    let number = name.strip_prefix("segment-")?.strip_suffix(".redb")?.parse().ok()?;
+    (file_name(number) == name).then_some(number)
+}
+
+/// Whether the file was abandoned before it got its final name.
+pub(crate) fn is_unfinished(name: &str) -> bool {
+    name.strip_suffix(NEW).and_then(parse_name).is_some()
+}
+
+/// A database that is open for writing or for reading.
+#[derive(Clone)]
+pub(crate) enum Db {
+    Written(Arc<Database>, Arc<Watch>),
+    ReadOnly(Arc<ReadOnlyDatabase>, Arc<Watch>),
+}
+
+impl std::fmt::Debug for Db {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Db::Written(..) => "Written",
+            Db::ReadOnly(..) => "ReadOnly",
+        })
+    }
+}
+
+impl Db {
+    pub(crate) fn begin_read(&self) -> Result<ReadTransaction, TransactionError> {
+        match self {
+            Db::Written(database, _) => database.begin_read(),
+            Db::ReadOnly(database, _) => database.begin_read(),
+        }
+    }
+
+    fn watch(&self) -> &Watch {
+        let (Db::Written(_, watch) | Db::ReadOnly(_, watch)) = self;
+        watch
+    }
+
+    /// Whether blocks of the file are damaged, so that data read from it may be incomplete.
+    pub(crate) fn is_damaged(&self) -> bool {
+        self.watch().is_damaged()
+    }
+
+    /// Whether the file must be reopened after a failed read, and can be.
+    pub(crate) fn has_to_be_opened_anew(&self) -> bool {
+        let is_free = match self {
+            // Reopening repairs the file, so there must be no readers.
+            Db::Written(database, _) => Arc::strong_count(database) == 1,
+            Db::ReadOnly(..) => true,
+        };
+        self.watch().has_failed_to_read() && is_free
+    }
+}
+
+/// Converts redb's error from opening a segment, and adds the file's name.
+fn explain_open(files: &dyn Files, name: &str, error: DatabaseError) -> StorageError {
+    match error {
+        DatabaseError::Storage(redb::StorageError::Io(error))
+            if error.kind() != std::io::ErrorKind::InvalidData =>
+        {
+            explain_io(files.place(), error)
+        }
+        DatabaseError::DatabaseAlreadyOpen => StorageError::InUse { dir: files.place().to_owned() },
+        DatabaseError::RepairAborted => StorageError::Unclean { dir: files.place().to_owned() },
+        other => StorageError::file(files, name, other),
+    }
+}
+
+/// Adds the file's name to an error of reading a segment.
+pub(crate) fn in_file<T>(
+    files: &dyn Files,
+    number: u64,
+    read: Result<T, StorageError>,
+) -> Result<T, StorageError> {
+    read.map_err(|error| match error {
+        StorageError::Damaged { what, why } => {
+            StorageError::file(files, &file_name(number), format!("{what}: {why}"))
+        }
+        StorageError::Database(redb::Error::Io(error)) if is_shortage(&error) => {
+            explain_io(files.place(), error)
+        }
+        StorageError::Database(error) => StorageError::file(files, &file_name(number), error),
+        other => other,
+    })
+}
+
+fn open_file(files: &dyn Files, name: &str, write: bool) -> Result<Box<dyn StorageBackend>, StorageError> {
+    let explain = |error: std::io::Error| match error.kind() {
+        std::io::ErrorKind::NotFound => StorageError::file(files, name, "it is missing"),
+        _ => explain_io(files.place(), error),
+    };
+    let backend = files.open(name, write).map_err(explain)?;
+    // redb would turn an empty file into a new database.
+    if backend.len().map_err(explain)? == 0 {
+        return Err(StorageError::file(files, name, "it is empty"));
+    }
+    Ok(backend)
+}
+
+/// Opens a file for writing, and repairs it if its last process was killed.
+pub(crate) fn open_written(
+    files: &Arc<dyn Files>,
+    name: &str,
+) -> Result<(Arc<Database>, Arc<Watch>), StorageError> {
+    let file = open_file(&**files, name, true)?;
+    let unusable = |error| explain_io(files.place(), error);
+    let (file, watch) = Watched::written(files, name, file).map_err(unusable)?;
+    // A file without checksums was written by a killed process or an earlier version: redb verifies all of it, and then it
+    // gets them.
+    let is_summed = watch.has_sums();
+    let database = Builder::new()
+        .set_cache_size(CACHE_BYTES)
+        .set_check_integrity_on_open(!is_summed)
+        .create_with_backend(file)
+        .map_err(|error| explain_open(&**files, name, error))?;
+    // The file of format 1 is locked as long as it is open. It is opened again under its new name.
+    if !is_summed && name != LEGACY {
+        files.open(name, false).and_then(|file| watch.fill(&*file)).map_err(unusable)?;
+    }
+    Ok((Arc::new(database), watch))
+}
+
+/// What to do with a file that has no block checksums.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Unsummed {
+    /// Compute them and store them next to the file.
+    Store,
+    /// Compute them and keep them in memory, because the directory must not change.
+    Take,
+}
+
+/// Opens a file for reading.
+///
+/// # Errors
+/// Returns [`StorageError::Unclean`] if the file would have to be repaired.
+pub(crate) fn open_read_only(files: &dyn Files, name: &str, unsummed: Unsummed) -> Result<Db, StorageError> {
+    let stored = checksums::stored(files, name);
+    let known = stored.is_some();
+    let opened = open_with(files, name, stored.unwrap_or_default());
+    let (database, watch) = match opened {
+        // A file with checksums was closed cleanly, so only damage makes it appear unclean.
+        Err(StorageError::Unclean { .. }) if known => {
+            return Err(StorageError::file(files, name, "what says how it was closed is damaged"));
+        }
+        opened => opened?,
+    };
+    if known {
+        return Ok(Db::ReadOnly(database, watch));
+    }
+    let taken = match unsummed {
+        Unsummed::Store => checksums::adopt_and_store(files, name)?,
+        Unsummed::Take => checksums::adopt(files, name)?,
+    };
+    let Some(taken) = taken else {
+        // Only reading the pages shows which of them are invalid.
+        tracing::error!(name, "a segment without checksums is damaged: replace this member");
+        watch.note_damaged();
+        return Ok(Db::ReadOnly(database, watch));
+    };
+    open_with(files, name, taken).map(|(database, watch)| Db::ReadOnly(database, watch))
+}
+
+fn open_with(
+    files: &dyn Files,
+    name: &str,
+    sums: Vec<u64>,
+) -> Result<(Arc<ReadOnlyDatabase>, Arc<Watch>), StorageError> {
+    let watched = Watched::read_only(open_file(files, name, false)?, sums);
+    let (file, watch) = watched.map_err(|error| explain_io(files.place(), error))?;
+    let database = Builder::new()
+        .set_cache_size(OLDER_CACHE_BYTES)
+        .open_read_only_with_backend(file)
+        .map_err(|error| explain_open(files, name, error))?;
+    Ok((Arc::new(database), watch))
+}
+
+/// Opens and closes a file that a killed process may have left, which repairs it.
+pub(crate) fn repair(files: &Arc<dyn Files>, number: u64) -> Result<(), StorageError> {
+    let name = file_name(number);
+    let (database, watch) = open_written(files, &name)?;
+    close(&**files, number, database, &watch)
+}
+
+pub(crate) fn close(
+    files: &dyn Files,
+    number: u64,
+    database: Arc<Database>,
+    watch: &Watch,
+) -> Result<(), StorageError> {
+    // The file is no longer written.
+    watch.keep();
+    // If a reader still has the database, the last one to drop it closes it.
+    let Some(database) = Arc::into_inner(database) else { return Ok(()) };
+    database.close().map_err(|error| explain_open(files, &file_name(number), error))
+}
+
+/// Creates the next segment. It is complete and durable under its name, and marked as unborn (not written
+/// yet).
+pub(crate) fn prepare(files: &Arc<dyn Files>, number: u64) -> Result<Segment, StorageError> {
+    let error = match make(files, number) {
+        Err(StorageError::Database(redb::Error::Io(error))) => explain_io(files.place(), error),
+        other => return other,
+    };
+    Err(error)
+}
+
+/// Removes an unfinished segment for which there was no space, so that it takes none.
+pub(crate) fn give_up(files: &dyn Files, number: u64) {
+    // A file that cannot be removed now is removed at the next start, or overwritten.
+    drop(files.remove(&format!("{}{NEW}", file_name(number))));
+}
+
+fn make(files: &Arc<dyn Files>, number: u64) -> Result<Segment, StorageError> {
+    let explain = |error| explain_io(files.place(), error);
+    let (name, new) = (file_name(number), format!("{}{NEW}", file_name(number)));
+    let created = files.create(&new).map_err(explain)?;
+    let (file, watch) = Watched::written(files, &name, created).map_err(explain)?;
+    let database = Builder::new()
+        .set_cache_size(CACHE_BYTES)
+        .create_with_backend(file)
+        .map_err(|error| explain_open(&**files, &name, error))?;
+    let transaction = begin(&database)?;
+    {
+        // Create all tables, so that later code may rely on them.
+        transaction.open_table(ROWS)?;
+        transaction.open_table(PEERS)?;
+        transaction.open_table(encoding::MARKS)?;
+        transaction.open_table(encoding::SKIPPED)?;
+        transaction.open_table(encoding::SNAPSHOTS)?;
+        transaction.open_table(encoding::FETCHED)?;
+        let mut meta = transaction.open_table(META)?;
+        // The first write to the segment raises the format if the log's level allows it.
+        meta.insert(name::FORMAT, encoding::number(Format::Second.number()).as_slice())?;
+        let unborn = encoding::seal(name::UNBORN, &encoding::number(number));
+        meta.insert(name::UNBORN, unborn.as_slice())?;
+    }
+    transaction.commit()?;
+    files.rename(&new, &name).map_err(explain)?;
+    files.sync().map_err(explain)?;
+    Ok(Segment { number, database: Arc::new(database), watch })
+}
+
+/// Begins a transaction with two-phase commit (docs: decisions/0003).
+pub(crate) fn begin(database: &Database) -> Result<WriteTransaction, StorageError> {
+    let mut transaction = database.begin_write()?;
+    transaction.set_two_phase_commit(true);
+    Ok(transaction)
+}
+
+/// The segment that is written, or the prepared next one.
+#[derive(Clone)]
+pub(crate) struct Segment {
+    pub(crate) number: u64,
+    pub(crate) database: Arc<Database>,
+    pub(crate) watch: Arc<Watch>,
+}
+
+impl std::fmt::Debug for Segment {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Segment {}", self.number)
+    }
+}
+
+/// Returns the spans of slots and marks in an open database.
+pub(crate) fn summarize(number: u64, transaction: &ReadTransaction) -> Result<Summary, StorageError> {
+    let rows = transaction.open_table(ROWS)?;
+    let marks = transaction.open_table(encoding::MARKS)?;
+    let mut summary = Summary { number, ..Summary::default() };
+    // Iterate from both ends instead of using redb's first and last: a lost page is read as an empty one.
+    for row in [rows.iter()?.next(), rows.iter()?.next_back()].into_iter().flatten() {
+        summary.add_row(row?.0.value());
+    }
+    for mark in [marks.iter()?.next(), marks.iter()?.next_back()].into_iter().flatten() {
+        let (first, place) = mark?;
+        summary.add_mark(first.value(), place.value().0);
+    }
+    Ok(summary)
+}
+
+/// The kind of a segment.
+pub(crate) enum Standing {
+    /// It was prepared, but never written.
+    Unborn,
+    /// A file of format 1.
+    Old,
+    /// A member's segment, with its meta values by name.
+    Born(BTreeMap<String, Vec<u8>>),
+}
+
+/// Returns the meta values by name, as they are stored.
+pub(crate) fn values(
+    meta: &impl ReadableTable<&'static str, &'static [u8]>,
+) -> Result<BTreeMap<String, Vec<u8>>, StorageError> {
+    let mut found = BTreeMap::new();
+    for row in meta.iter()? {
+        let (name, value) = row?;
+        found.insert(name.value().to_owned(), value.value().to_vec());
+    }
+    Ok(found)
+}
+
+/// Determines the kind of a segment. One that is none of them is damaged.
+pub(crate) fn standing(
+    files: &dyn Files,
+    number: u64,
+    transaction: &ReadTransaction,
+) -> Result<Standing, StorageError> {
+    let mut found = values(&transaction.open_table(META)?)?;
+    let format =
+        found.get(name::FORMAT).ok_or_else(|| StorageError::damaged("the format", "it is missing"))?;
+    match encoding::read_number("the format version", format)? {
+        // Segments of later formats always have one of these lists.
+        encoding::OLD_FORMAT if !found.contains_key(name::SEGMENTS) && !found.contains_key(name::UNBORN) => {
+            return Ok(Standing::Old);
+        }
+        number if Format::from_number(number).is_some() || number == encoding::OLD_FORMAT => {
+            format_of(&found)?;
+        }
+        number => {
+            let (dir, known) = (files.place().to_owned(), Format::NEWEST.number());
+            return Err(StorageError::UnknownFormat { dir, found: number, known });
+        }
+    }
+    if let Some(unborn) = found.get(name::UNBORN) {
+        let own = encoding::read_number(name::UNBORN, encoding::unseal(name::UNBORN, unborn)?)?;
+        if own != number || found.len() != 2 {
+            return Err(StorageError::damaged("the mark of a new segment", "it does not fit"));
+        }
+        return Ok(Standing::Unborn);
+    }
+    if let Some(missing) = name::ALWAYS.iter().find(|name| !found.contains_key(**name)) {
+        return Err(StorageError::damaged("what the member is", format!("`{missing}` is missing")));
+    }
+    for (name, value) in &mut found {
+        if !name::ALWAYS.contains(&name.as_str()) && !name::SOMETIMES.contains(&name.as_str()) {
+            return Err(StorageError::damaged("what the member is", format!("`{name}` is no known name")));
+        }
+        if name != name::FORMAT {
+            *value = encoding::unseal(name, value)?.to_vec();
+        }
+    }
+    Ok(Standing::Born(found))
+}
+
+/// The trim point in this transaction.
+pub(crate) fn trim_through(transaction: &ReadTransaction) -> Result<Slot, StorageError> {
+    let meta = transaction.open_table(META)?;
+    let sealed = meta.get(name::TRIM_THROUGH)?;
+    let sealed = sealed.ok_or_else(|| StorageError::damaged("the trim point", "it is missing"))?;
+    let bytes = encoding::unseal(name::TRIM_THROUGH, sealed.value())?;
+    Ok(Slot(encoding::read_number(name::TRIM_THROUGH, bytes)?))
+}

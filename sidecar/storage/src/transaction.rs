@@ -1,0 +1,220 @@
+//! The bookkeeping of the database's writer, and how a batch of writes becomes records of a segment.
+
+use crate::StorageError;
+use crate::encoding::{
+    self, Format, MARKS, META, PEERS, ROW_HEAD, ROWS, SKIPPED, SNAPSHOTS, Summary, name, peer_checksum, seal,
+};
+use crate::segment::contents::Mark;
+use crate::segment::rows::format_of;
+use crate::segment::values;
+use crate::snapshot_parts;
+use bytes::Bytes;
+use redb::{ReadTransaction, ReadableTable, ReadableTableMetadata, Table, WriteTransaction};
+use std::collections::BTreeMap;
+use synod_paxos::{Ballot, Slot, Write, WriteCounter};
+
+/// The writer's bookkeeping, which a transaction changes.
+#[derive(Clone, Debug)]
+pub(crate) struct Draft {
+    pub(crate) summary: Summary,
+    /// The format of the current segment.
+    pub(crate) format: Format,
+    /// The number of the segment that has each snapshot, by slot.
+    pub(crate) snapshots: BTreeMap<u64, u64>,
+    pub(crate) older: Vec<Summary>,
+    pub(crate) trim_through: Slot,
+}
+
+/// The last value in the batch for each overwritten record.
+#[derive(Default)]
+struct Last<'a> {
+    promised: Option<Ballot>,
+    chosen_through: Option<Slot>,
+    system: Option<(Slot, &'a Bytes)>,
+}
+
+pub(crate) type Meta<'t> = Table<'t, &'static str, &'static [u8]>;
+
+/// Stores a value with its checksum.
+pub(crate) fn put(meta: &mut Meta<'_>, name: &str, value: &[u8]) -> Result<(), StorageError> {
+    meta.insert(name, seal(name, value).as_slice())?;
+    Ok(())
+}
+
+impl Draft {
+    pub(crate) fn write(
+        &mut self,
+        transaction: &WriteTransaction,
+        written: WriteCounter,
+        writes: &mut dyn Iterator<Item = &Write>,
+    ) -> Result<(), StorageError> {
+        let mut meta = transaction.open_table(META)?;
+        let mut last = Last::default();
+        let mut rows = None;
+        for write in writes {
+            match write {
+                Write::Row(row) => {
+                    let rows = match &mut rows {
+                        Some(rows) => rows,
+                        none => none.insert(transaction.open_table(ROWS)?),
+                    };
+                    let mut space = rows.insert_reserve(row.slot.0, ROW_HEAD + row.value.len())?;
+                    encoding::write_row(self.format, row, space.as_mut());
+                    self.summary.add_row(row.slot.0);
+                    self.summary.bytes += (ROW_HEAD + row.value.len()) as u64;
+                }
+                Write::Promised(ballot) => last.promised = Some(*ballot),
+                Write::ChosenThrough(slot) => last.chosen_through = Some(*slot),
+                Write::System { applied, state } => last.system = Some((*applied, state)),
+                Write::Snapshot { slot, state } => self.snapshot(transaction, *slot, state)?,
+                Write::Trim { through } => {
+                    self.trim_through = *through;
+                    self.snapshots.retain(|slot, _| *slot >= through.0);
+                    // Snapshots in other segments are removed with their files.
+                    transaction.open_table(SNAPSHOTS)?.retain_in(..through.0, |_, _| false)?;
+                    snapshot_parts::trim(transaction, *through)?;
+                }
+                Write::SnapshotPart(part) => {
+                    snapshot_parts::put(transaction, part)?;
+                    self.summary.bytes += part.bytes.len() as u64;
+                }
+                Write::Install { slot, state } => {
+                    self.trim_through = *slot;
+                    self.snapshots.clear();
+                    transaction.open_table(SNAPSHOTS)?.retain(|_, _| false)?;
+                    snapshot_parts::clear(transaction)?;
+                    self.snapshot(transaction, *slot, state)?;
+                    last.chosen_through = Some(*slot);
+                    last.system = Some((*slot, state));
+                }
+                Write::Lease(longest) => {
+                    let nanos = u64::try_from(longest.as_nanos()).unwrap_or(u64::MAX);
+                    put(&mut meta, name::LEASE, &encoding::number(nanos))?;
+                }
+                Write::Genesis(genesis) => {
+                    put(&mut meta, name::GENESIS, &genesis.encode())?;
+                    self.raise(&mut meta, genesis.settings.format_level)?;
+                }
+                Write::Joined { cluster, digest } => {
+                    put(&mut meta, name::JOINED, &encoding::joined(*cluster, *digest))?;
+                }
+                Write::GenesisConfirmed => put(&mut meta, name::CONFIRMED, &[])?,
+                Write::Peer { member, counters } => {
+                    let (incarnation, written) = (counters.incarnation.0, counters.written.0);
+                    let row = (incarnation, written, peer_checksum(member.0, incarnation, written));
+                    transaction.open_table(PEERS)?.insert(member.0, row)?;
+                }
+                Write::Tombstone { version, slot } => {
+                    put(&mut meta, name::TOMBSTONE, &encoding::pair(*version, slot.0))?;
+                }
+                Write::Undecided(true) => put(&mut meta, name::UNDECIDED, &[])?,
+                Write::Undecided(false) => drop(meta.remove(name::UNDECIDED)?),
+                Write::Fenced(why) => put(&mut meta, name::FENCED, why.as_bytes())?,
+            }
+        }
+        if let Some(ballot) = last.promised {
+            put(&mut meta, name::PROMISED, &encoding::pair(ballot.round, ballot.member.0))?;
+        }
+        if let Some(slot) = last.chosen_through {
+            put(&mut meta, name::CHOSEN_THROUGH, &encoding::number(slot.0))?;
+        }
+        if let Some((applied, state)) = last.system {
+            put(&mut meta, name::APPLIED, &encoding::number(applied.0))?;
+            put(&mut meta, name::SYSTEM, state)?;
+        }
+        put(&mut meta, name::WRITTEN, &encoding::number(written.0))
+    }
+
+    /// Raises the format to that of the log's level, if the segment has no rows yet.
+    pub(crate) fn raise(&mut self, meta: &mut Meta<'_>, level: u32) -> Result<(), StorageError> {
+        let wanted = Format::at_level(level);
+        if wanted <= self.format || self.summary.slots.1 > 0 {
+            return Ok(());
+        }
+        let number = encoding::number(wanted.number());
+        meta.insert(name::FORMAT, number.as_slice())?;
+        put(meta, name::LAYOUT, &number)?;
+        self.format = wanted;
+        Ok(())
+    }
+
+    fn snapshot(
+        &mut self,
+        transaction: &WriteTransaction,
+        slot: Slot,
+        state: &Bytes,
+    ) -> Result<(), StorageError> {
+        let sealed = encoding::seal_snapshot(slot.0, state);
+        transaction.open_table(SNAPSHOTS)?.insert(slot.0, sealed.as_slice())?;
+        self.snapshots.insert(slot.0, self.summary.number);
+        Ok(())
+    }
+
+    pub(crate) fn mark(&mut self, transaction: &WriteTransaction, new: &[Mark]) -> Result<(), StorageError> {
+        if new.is_empty() {
+            return Ok(());
+        }
+        let mut marks = transaction.open_table(MARKS)?;
+        let mut skipped = transaction.open_table(SKIPPED)?;
+        // Marks of trimmed slots are not needed.
+        for mark in new.iter().filter(|mark| mark.slot > self.trim_through) {
+            let (first, slot, count) = (mark.first.0, mark.slot.0, mark.count);
+            let places = encoding::places(&mark.skipped);
+            let checksum = encoding::mark_checksum(first, slot, count, &places);
+            marks.insert(first, (slot, count, checksum))?;
+            if !mark.skipped.is_empty() {
+                skipped.insert(mark.slot.0, places.as_slice())?;
+            }
+            self.summary.add_mark(first, slot);
+        }
+        Ok(())
+    }
+
+    /// Removes the segments from the list that have nothing left that is needed.
+    pub(crate) fn drop_trimmed(&mut self) {
+        let Draft { snapshots, trim_through, older, .. } = self;
+        older.retain(|summary| {
+            !summary.is_trimmed(trim_through.0) || snapshots.values().any(|number| *number == summary.number)
+        });
+    }
+
+    /// Writes the lists of older segments and of snapshots.
+    pub(crate) fn list(&self, meta: &mut Meta<'_>, closed: u64) -> Result<(), StorageError> {
+        put(meta, name::SEGMENTS, &encoding::segments(closed, &self.older))?;
+        put(meta, name::SNAPSHOTS, &encoding::catalog(&self.snapshots))
+    }
+}
+
+/// Starts a segment with everything that the previous one has about the member. All of these values must be
+/// intact.
+pub(crate) fn carry_member(
+    before: &ReadTransaction,
+    transaction: &WriteTransaction,
+    draft: &mut Draft,
+    level: u32,
+) -> Result<(), StorageError> {
+    let mut meta = transaction.open_table(META)?;
+    meta.remove(name::UNBORN)?;
+    let found = values(&before.open_table(META)?)?;
+    if let Some(missing) = name::ALWAYS.iter().find(|name| !found.contains_key(**name)) {
+        return Err(StorageError::damaged("what the member is", format!("`{missing}` is missing")));
+    }
+    for (name, value) in &found {
+        meta.insert(name.as_str(), value.as_slice())?;
+    }
+    draft.format = format_of(&found)?;
+    draft.raise(&mut meta, level)?;
+    let mut peers = transaction.open_table(PEERS)?;
+    let stored = before.open_table(PEERS)?;
+    let mut carried = 0;
+    for row in stored.iter()? {
+        let (member, counters) = row?;
+        peers.insert(member.value(), counters.value())?;
+        carried += 1;
+    }
+    if carried != stored.len()? || found.len() as u64 != before.open_table(META)?.len()? {
+        // A page is lost, so the promise that is left may be older than the last one given.
+        return Err(StorageError::damaged("what the member is", "some of it is missing"));
+    }
+    snapshot_parts::carry(before, transaction)
+}

@@ -1,0 +1,488 @@
+//! The journal in front of the database: a commit needs one write of a few blocks and one sync.
+//!
+//! ```text
+//!  commit --> record in journal-0 or -1, synced --> answers leave
+//!                  |                                          readers see `recent` over the database
+//!                  +--> queue --> mover: one transaction of the database for all that waits
+//! ```
+//! The database remains the main store: reads by index, scrubs and offline tools use only it. Records that
+//! are only in the journal are also in memory, and after a crash the next start moves them into the database
+//! before anything else. Rare kinds of writes, and entries too large to be written twice, go directly to the
+//! database, after all waiting records. Why, and what was measured: docs: decisions/0055; the layout:
+//! docs/storage.md, "The journal".
+
+mod file;
+mod recent;
+mod record;
+mod replay;
+mod sector;
+mod witness;
+
+use crate::files::{Files, explain_io};
+use crate::segment::contents::Mark;
+use crate::segment::layout::layout;
+use crate::wal_position::{WalLayout, WalPosition};
+use crate::write::RedbStorage;
+use crate::{Options, StorageError};
+use file::Journal;
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+use synod_paxos::{Index, Slot, Storage, Write, WriteCounter};
+use witness::{Witness, WitnessFile};
+
+pub(crate) use file::{is_name, remove_orphans};
+pub(crate) use recent::{Recent, Rows};
+pub(crate) use record::Entry;
+pub(crate) use replay::{GAP, OnCorruption, replay};
+pub(crate) use witness::check_segment;
+
+/// How long a record waits for others before it is moved.
+const GATHER: Duration = Duration::from_millis(200);
+/// Minimum and maximum length of each file, in bytes. Every length is a multiple of the minimum.
+const LENGTHS: (u64, u64) = (16 << 10, 4 << 20);
+/// Divisor of the free space that gives the maximum size of the journal, since the log needs the space on a
+/// small volume.
+const PARTS: u64 = 8;
+
+/// The length of each of the journal's two files, in bytes.
+pub(crate) fn length(options: &Options) -> u64 {
+    (options.least_bytes / 3).next_multiple_of(LENGTHS.0).clamp(LENGTHS.0, LENGTHS.1)
+}
+
+/// Returns a random key, so that bytes written by a client cannot pass for a record.
+fn draw_key() -> Result<u64, StorageError> {
+    if planted!(OldRecordsTaken) {
+        return Ok(1);
+    }
+    crate::random::draw()
+}
+
+/// The records that wait for the mover.
+#[derive(Debug, Default)]
+struct Queue {
+    entries: Vec<Entry>,
+    bytes: usize,
+    /// Since when the first one waits.
+    since: Option<Instant>,
+    /// The first index that they add to the log.
+    first: Option<Index>,
+    /// The last waiting record, or the last that was moved.
+    sequence: u64,
+    /// The last record that is in the database.
+    moved: u64,
+    /// Marks up to this slot are in the database.
+    marked: Slot,
+    /// The log's format level.
+    level: u32,
+    /// The layout for a journal at the last transaction of the database.
+    layout: Option<WalLayout>,
+    /// Whether a journal should be created.
+    wants_journal: bool,
+    /// A journal that was created and is not used yet.
+    journal: Option<Journal>,
+    /// Whether the writer was dropped.
+    ending: bool,
+    /// Whether something failed, after which nothing is written.
+    dead: bool,
+    /// The error, until it is returned once.
+    failed: Option<StorageError>,
+}
+
+/// State shared by the writer, the mover and the readers.
+#[derive(Debug)]
+pub(crate) struct Shared {
+    /// The database. Its lock is held to move waiting records or to write directly.
+    store: Mutex<RedbStorage>,
+    queue: Mutex<Queue>,
+    wake: Condvar,
+    recent: Recent,
+    files: Arc<dyn Files>,
+    /// Number of waiting bytes that are moved without waiting for more.
+    most: usize,
+    options: Options,
+}
+
+impl Shared {
+    fn queue(&self) -> MutexGuard<'_, Queue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the database, unless something failed before.
+    fn store(&self) -> Result<MutexGuard<'_, RedbStorage>, StorageError> {
+        let store = self.store.lock().map_err(|_| dead())?;
+        self.check()?;
+        Ok(store)
+    }
+
+    fn check(&self) -> Result<(), StorageError> {
+        let mut queue = self.queue();
+        match queue.failed.take() {
+            Some(error) => Err(error),
+            None if queue.dead => Err(dead()),
+            None => Ok(()),
+        }
+    }
+
+    /// Records a failure, after which nothing is retried on the disk.
+    fn note<T>(&self, done: Result<T, StorageError>) -> Result<T, StorageError> {
+        if done.is_err() {
+            self.queue().dead = true;
+        }
+        done
+    }
+
+    /// Moves the waiting records into the database, followed by `last`.
+    fn bring_in(&self, store: &mut RedbStorage, last: Option<Entry>) -> Result<(), StorageError> {
+        let (mut entries, through) = {
+            let mut queue = self.queue();
+            (queue.bytes, queue.since, queue.first) = (0, None, None);
+            store.note_level(queue.level);
+            (std::mem::take(&mut queue.entries), queue.sequence)
+        };
+        if let Some(last) = last {
+            // Readers prefer recent rows to those of the database, so the database must not get newer ones
+            // first.
+            if !entries.is_empty() && self.recent.meets(&last) {
+                // The sequence number `through` is that of `last`.
+                self.commit(store, std::mem::take(&mut entries), through - 1)?;
+            }
+            let at = if planted!(MovedOutOfOrder) { 0 } else { entries.len() };
+            entries.insert(at, last);
+        }
+        if entries.is_empty() { Ok(()) } else { self.commit(store, entries, through) }
+    }
+
+    fn commit(
+        &self,
+        store: &mut RedbStorage,
+        mut entries: Vec<Entry>,
+        through: u64,
+    ) -> Result<(), StorageError> {
+        let mut written = WriteCounter(0);
+        for entry in &mut entries {
+            store.add_marks(std::mem::take(&mut entry.marks), entry.noted);
+            written = entry.written;
+        }
+        store.moved_through(through);
+        if planted!(PositionMovedEarly) {
+            store.commit(store.written, &mut std::iter::empty())?;
+        }
+        store.commit(written, &mut entries.iter().flat_map(|entry| &entry.writes))?;
+        self.recent.forget(through);
+        let mut queue = self.queue();
+        (queue.moved, queue.marked) = (through, store.marked());
+        queue.layout = Some(store.journal_layout());
+        Ok(())
+    }
+
+    /// Moves the waiting records if they add entries up to `through`.
+    pub(crate) fn reach(&self, through: Index) -> Result<(), StorageError> {
+        let waits = self.queue().first.is_some_and(|first| first <= through);
+        if waits && !self.turn() { Err(dead()) } else { Ok(()) }
+    }
+
+    /// Moves all waiting records.
+    pub(crate) fn settle(&self) -> Result<(), StorageError> {
+        if self.turn() { Ok(()) } else { Err(dead()) }
+    }
+
+    /// Creates a journal if one is wanted; the next commit uses it.
+    fn make_journal(&self) -> Result<(), StorageError> {
+        if !std::mem::take(&mut self.queue().wants_journal) {
+            return Ok(());
+        }
+        let length = length(&self.options);
+        let layout = self.store()?.journal_layout();
+        let position = WalPosition { key: draw_key()?, moved: 0, layout };
+        let made = match self.files.room() / PARTS < 2 * length && !Journal::is_there(&*self.files, length) {
+            true => Err(StorageError::Full { dir: self.files.place().to_owned() }),
+            false => Journal::open(&*self.files, length, position),
+        };
+        let journal = match made {
+            Err(StorageError::Full { .. }) => {
+                Journal::give_up(&*self.files);
+                tracing::warn!(
+                    "too little space for a journal: until the next start each commit waits for the database"
+                );
+                return Ok(());
+            }
+            journal => journal?,
+        };
+        let mut store = self.store()?;
+        store.begin_journal(Some(position))?;
+        self.queue().journal = Some(journal);
+        Ok(())
+    }
+
+    /// Runs the mover until the writer is dropped.
+    fn run(&self) {
+        loop {
+            let mut queue = self.queue();
+            loop {
+                let rest = queue.since.map(|since| GATHER.saturating_sub(since.elapsed()));
+                if queue.ending
+                    || queue.wants_journal
+                    || queue.bytes >= self.most
+                    || rest == Some(Duration::ZERO)
+                {
+                    break;
+                }
+                queue = match rest {
+                    Some(rest) => {
+                        self.wake.wait_timeout(queue, rest).unwrap_or_else(PoisonError::into_inner).0
+                    }
+                    None => self.wake.wait(queue).unwrap_or_else(PoisonError::into_inner),
+                };
+            }
+            let ending = queue.ending;
+            drop(queue);
+            if ending {
+                return;
+            }
+            if !self.turn() {
+                return;
+            }
+        }
+    }
+
+    /// Creates a journal if one is wanted, and moves the waiting records. Returns false on failure; the next
+    /// commit returns the error.
+    fn turn(&self) -> bool {
+        let turn = || {
+            self.make_journal()?;
+            let mut store = self.store()?;
+            self.bring_in(&mut store, None)
+        };
+        let Err(error) = turn() else { return true };
+        let mut queue = self.queue();
+        if !queue.dead {
+            (queue.failed, queue.dead) = (Some(error), true);
+        }
+        false
+    }
+}
+
+fn dead() -> StorageError {
+    StorageError::Database(redb::Error::PreviousIo)
+}
+
+/// The only writer of a data directory: the journal and the database behind it.
+#[derive(Debug)]
+pub struct LogStorage {
+    shared: Arc<Shared>,
+    journal: Option<Journal>,
+    witness: Option<WitnessFile>,
+    /// Whether a journal was requested.
+    asked: bool,
+    marks: Vec<Mark>,
+    noted: Slot,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl LogStorage {
+    /// Puts a journal in front of a newly opened database.
+    pub(crate) fn start(store: RedbStorage, recent: Recent) -> Result<LogStorage, StorageError> {
+        let options = store.options;
+        let most = (length(&options) / 2) as usize;
+        let noted = store.marked();
+        let queue = Queue { level: store.level, marked: noted, ..Queue::default() };
+        let files = layout(&store.layout).files.clone();
+        let (store, queue) = (Mutex::new(store), Mutex::new(queue));
+        let shared = Arc::new(Shared { store, queue, wake: Condvar::new(), recent, files, most, options });
+        let mut thread = None;
+        if options.background {
+            let mover = shared.clone();
+            let started = thread::Builder::new().name("synod-mover".to_owned()).spawn(move || mover.run());
+            thread = Some(started.map_err(|error| StorageError::Database(redb::Error::Io(error)))?);
+        }
+        let mut storage = LogStorage {
+            shared,
+            journal: None,
+            witness: None,
+            asked: false,
+            marks: Vec::new(),
+            noted,
+            thread,
+        };
+        storage.ask()?;
+        Ok(storage)
+    }
+
+    /// The state for readers, which may outlive the writer.
+    pub(crate) fn shared(&self) -> &Arc<Shared> {
+        &self.shared
+    }
+
+    /// Adds marks to the next commit, after which all marks up to `noted` are known.
+    pub fn add_marks(&mut self, marks: impl IntoIterator<Item = Mark>, noted: Slot) {
+        self.marks.extend(marks);
+        self.noted = noted;
+    }
+
+    /// Every slot up to this one that added entries has its mark in the database, so its entries can be read
+    /// by index.
+    pub fn marked(&self) -> Slot {
+        self.shared.queue().marked
+    }
+
+    /// Sets the log's format level, which determines the format of new segments.
+    pub fn note_level(&mut self, level: u32) {
+        let mut queue = self.shared.queue();
+        queue.level = queue.level.max(level);
+    }
+
+    /// Does the work of the background threads, if [`Options::background`] is off. The next commit returns
+    /// the error of a failure.
+    pub fn keep_house(&mut self) {
+        self.shared.turn();
+        if let Ok(mut store) = self.shared.store.lock() {
+            store.keep_house();
+        }
+    }
+
+    /// Requests a journal if the log's format has one.
+    fn ask(&mut self) -> Result<(), StorageError> {
+        if !self.asked && self.journal.is_none() && self.shared.store()?.has_journal() {
+            self.asked = true;
+            self.witness = WitnessFile::open(&*self.shared.files)?;
+            self.shared.queue().wants_journal = true;
+            self.shared.wake.notify_all();
+        }
+        Ok(())
+    }
+
+    /// Takes over a journal that the mover has created.
+    fn take_journal(&mut self) {
+        if let Some(made) = self.shared.queue().journal.take() {
+            self.journal = Some(made);
+        }
+    }
+
+    /// Ends a journal of an older layout once the format level allows the newer one. The next commit goes to the
+    /// database, and requests another journal.
+    fn end_outdated_journal(&mut self) -> Result<(), StorageError> {
+        let wanted = self.shared.queue().layout;
+        if self.journal.take_if(|journal| wanted.is_some_and(|wanted| wanted != journal.layout())).is_some() {
+            let mut store = self.shared.store()?;
+            self.shared.bring_in(&mut store, None)?;
+            store.begin_journal(None)?;
+            let mut queue = self.shared.queue();
+            (queue.sequence, queue.moved, self.asked) = (0, 0, false);
+        }
+        Ok(())
+    }
+
+    /// Commits an entry directly to the database, after all waiting records.
+    fn commit_directly(&mut self, entry: Entry) -> Result<(), StorageError> {
+        let (shared, written) = (self.shared.clone(), entry.written);
+        let mut store = shared.store()?;
+        // The mover begins a journal under the same lock, so no commit after its beginning lacks a number.
+        self.take_journal();
+        if let Some(journal) = &mut self.journal {
+            shared.queue().sequence = journal.skip();
+        }
+        shared.bring_in(&mut store, Some(entry))?;
+        drop(store);
+        self.ask()?;
+        self.update_witness(written, false)
+    }
+
+    /// Notes in the witness that a commit is durable.
+    fn update_witness(&self, written: WriteCounter, is_record: bool) -> Result<(), StorageError> {
+        let Some(file) = &self.witness else { return Ok(()) };
+        let (key, sequence) =
+            self.journal.as_ref().map_or((0, 0), |journal| (journal.key(), journal.sequence()));
+        let witness = Witness { key, sequence, written, is_record };
+        file.write(witness).map_err(|error| explain_io(self.shared.files.place(), error))
+    }
+
+    /// Makes an entry durable in the journal. Returns false if the entry must go to the database.
+    fn record(&mut self, new: &Entry) -> Result<bool, StorageError> {
+        self.take_journal();
+        self.end_outdated_journal()?;
+        let Some(journal) = &mut self.journal else { return Ok(false) };
+        // A healed row is next read from the database.
+        let heals = |write: &Write| matches!(write, Write::Row(row) if row.slot <= new.noted);
+        if !new.is_recordable() || new.size() > journal.largest() || new.writes.iter().any(heals) {
+            return Ok(false);
+        }
+        loop {
+            let moved = self.shared.queue().moved;
+            let appended = journal.append(new, moved);
+            if appended.map_err(|error| explain_io(self.shared.files.place(), error))? {
+                return Ok(true);
+            }
+            // The mover is behind. Move the records here instead of waiting for it.
+            let mut store = self.shared.store()?;
+            self.shared.bring_in(&mut store, None)?;
+        }
+    }
+
+    /// Passes a durable entry to the mover.
+    fn enqueue(&mut self, entry: Entry) -> Result<(), StorageError> {
+        let sequence = self.journal.as_ref().map_or(0, Journal::sequence);
+        self.shared.recent.add(&entry, sequence);
+        let mut queue = self.shared.queue();
+        queue.sequence = sequence;
+        queue.bytes += entry.size();
+        queue.first = queue.first.or_else(|| entry.marks.first().map(|mark| mark.first));
+        queue.entries.push(entry);
+        let is_much = queue.bytes >= self.shared.most;
+        if self.thread.is_none() {
+            drop(queue);
+            if is_much {
+                let mut store = self.shared.store()?;
+                return self.shared.bring_in(&mut store, None);
+            }
+        } else if queue.since.is_none() || is_much {
+            queue.since.get_or_insert_with(Instant::now);
+            self.shared.wake.notify_all();
+        }
+        Ok(())
+    }
+}
+
+impl Storage for LogStorage {
+    type Error = StorageError;
+
+    fn commit(
+        &mut self,
+        written: WriteCounter,
+        writes: &mut dyn Iterator<Item = &Write>,
+    ) -> Result<(), StorageError> {
+        let marks = std::mem::take(&mut self.marks);
+        let entry = Entry { written, noted: self.noted, marks, writes: writes.cloned().collect() };
+        let done = (|| {
+            self.shared.check()?;
+            if !self.record(&entry)? {
+                return self.commit_directly(entry);
+            }
+            self.update_witness(written, true)?;
+            self.enqueue(entry)
+        })();
+        self.shared.note(done)
+    }
+}
+
+impl Drop for LogStorage {
+    /// Moves everything into the database, so that the next start has nothing to recover.
+    fn drop(&mut self) {
+        self.shared.queue().ending = true;
+        self.shared.wake.notify_all();
+        if let Some(thread) = self.thread.take() {
+            // The panic hook has already reported a panic of the thread.
+            drop(thread.join());
+        }
+        let close = || {
+            let mut store = self.shared.store()?;
+            self.shared.bring_in(&mut store, None)?;
+            store.begin_journal(None)
+        };
+        if !self.shared.queue().dead
+            && let Err(error) = close()
+        {
+            tracing::warn!(%error, "the log was not closed: the next start goes on from its journal");
+        }
+    }
+}

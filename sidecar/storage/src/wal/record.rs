@@ -1,0 +1,229 @@
+//! The encoding of a record: the data that one commit makes durable, under one checksum.
+//!
+//! ```text
+//!  0   "synodjnl"
+//!  8   checksum (16): xxh3 over all that follows, without the padding
+//!  24  log (4): 0, for the day when several logs share a journal
+//!  28  length (4) of the content
+//!  32  key (8): drawn at each start, so that nothing older is taken for this life's
+//!  40  sequence number (8): from 1, one more each
+//!  48  content, then zeros up to the next block
+//! ```
+//! Numbers are little-endian. A record begins at a block boundary, so that a torn write cannot damage an
+//! earlier record.
+
+use crate::segment::contents::Mark;
+use bytes::Bytes;
+use synod_paxos::codec::{DecodeError, Reader, Writer};
+use synod_paxos::messages::Counters;
+use synod_paxos::{Ballot, Incarnation, Index, MemberId, Row, Slot, Write, WriteCounter};
+use xxhash_rust::xxh3::xxh3_128;
+
+const MAGIC: &[u8; 8] = b"synodjnl";
+/// Offset of the part that the checksum covers.
+const COVERED: usize = 24;
+const HEAD: usize = 48;
+
+/// The data that one commit makes durable.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Entry {
+    pub(crate) written: WriteCounter,
+    /// Marks up to this slot are in this entry or in earlier ones.
+    pub(crate) noted: Slot,
+    pub(crate) marks: Vec<Mark>,
+    pub(crate) writes: Vec<Write>,
+}
+
+impl Entry {
+    /// Whether a record can hold the entry. Other kinds of writes are rare and go directly to the database.
+    pub(crate) fn is_recordable(&self) -> bool {
+        self.writes.iter().all(|write| match write {
+            Write::Promised(_)
+            | Write::Row(_)
+            | Write::ChosenThrough(_)
+            | Write::System { .. }
+            | Write::Peer { .. } => true,
+            Write::Snapshot { .. }
+            | Write::Trim { .. }
+            | Write::SnapshotPart(_)
+            | Write::Install { .. }
+            | Write::Lease(_)
+            | Write::Genesis(_)
+            | Write::Joined { .. }
+            | Write::GenesisConfirmed
+            | Write::Tombstone { .. }
+            | Write::Undecided(_)
+            | Write::Fenced(_) => false,
+        })
+    }
+
+    /// Approximate size of the entry in a record, in bytes.
+    pub(crate) fn size(&self) -> usize {
+        let writes = self.writes.iter().map(|write| match write {
+            Write::Row(row) => 64 + row.value.len(),
+            Write::System { state, .. } => 32 + state.len(),
+            _ => 32,
+        });
+        let marks = self.marks.iter().map(|mark| 32 + 4 * mark.skipped.len());
+        HEAD + writes.chain(marks).sum::<usize>()
+    }
+
+    fn encode(&self, w: &mut Writer) {
+        w.u64(self.written.0);
+        w.u64(self.noted.0);
+        w.length(self.marks.len());
+        for mark in &self.marks {
+            w.u64(mark.first.0);
+            w.u64(mark.slot.0);
+            w.u32(mark.count);
+            w.length(mark.skipped.len());
+            mark.skipped.iter().for_each(|place| w.u32(*place));
+        }
+        w.length(self.writes.len());
+        for write in &self.writes {
+            encode_write(write, w);
+        }
+    }
+
+    fn decode(bytes: Bytes) -> Result<Entry, DecodeError> {
+        let bound = bytes.len();
+        let mut r = Reader::new(bytes);
+        let (written, noted) = (WriteCounter(r.u64()?), Slot(r.u64()?));
+        let mut marks = Vec::new();
+        for _ in 0..r.length("marks", bound, 24)? {
+            let (first, slot, count) = (Index(r.u64()?), Slot(r.u64()?), r.u32()?);
+            let skipped = r.length("skipped calls", bound, 4)?;
+            let skipped = (0..skipped).map(|_| r.u32()).collect::<Result<_, _>>()?;
+            marks.push(Mark { first, slot, count, skipped });
+        }
+        let mut writes = Vec::new();
+        for _ in 0..r.length("writes", bound, 9)? {
+            writes.push(decode_write(&mut r, bound)?);
+        }
+        r.end()?;
+        Ok(Entry { written, noted, marks, writes })
+    }
+}
+
+fn encode_write(write: &Write, w: &mut Writer) {
+    match write {
+        Write::Promised(ballot) => {
+            w.u8(1);
+            encode_ballot(*ballot, w);
+        }
+        Write::Row(row) => {
+            w.u8(2);
+            w.u64(row.slot.0);
+            encode_ballot(row.ballot, w);
+            w.bool(row.chosen);
+            w.u64(row.checksum);
+            w.bytes(&row.value);
+        }
+        Write::ChosenThrough(slot) => {
+            w.u8(3);
+            w.u64(slot.0);
+        }
+        Write::System { applied, state } => {
+            w.u8(4);
+            w.u64(applied.0);
+            w.bytes(state);
+        }
+        Write::Peer { member, counters } => {
+            w.u8(5);
+            w.u64(member.0);
+            w.u64(counters.incarnation.0);
+            w.u64(counters.written.0);
+        }
+        other => unreachable!("{other:?} is in no record: see is_recordable"),
+    }
+}
+
+fn decode_write(r: &mut Reader, bound: usize) -> Result<Write, DecodeError> {
+    Ok(match r.u8()? {
+        1 => Write::Promised(decode_ballot(r)?),
+        2 => Write::Row(Row {
+            slot: Slot(r.u64()?),
+            ballot: decode_ballot(r)?,
+            chosen: r.bool()?,
+            checksum: r.u64()?,
+            value: r.bytes("a value", bound)?,
+        }),
+        3 => Write::ChosenThrough(Slot(r.u64()?)),
+        4 => Write::System { applied: Slot(r.u64()?), state: r.bytes("the system state", bound)? },
+        5 => Write::Peer {
+            member: MemberId(r.u64()?),
+            counters: Counters { incarnation: Incarnation(r.u64()?), written: WriteCounter(r.u64()?) },
+        },
+        found => return Err(DecodeError::Unknown { what: "write", found: u64::from(found) }),
+    })
+}
+
+fn encode_ballot(ballot: Ballot, w: &mut Writer) {
+    w.u64(ballot.round);
+    w.u64(ballot.member.0);
+}
+
+fn decode_ballot(r: &mut Reader) -> Result<Ballot, DecodeError> {
+    Ok(Ballot { round: r.u64()?, member: MemberId(r.u64()?) })
+}
+
+fn checksum(covered: &[u8]) -> u128 {
+    xxh3_128(if planted!(HeadAloneChecked) { &covered[..HEAD - COVERED] } else { covered })
+}
+
+/// Encodes a record into `space`, padded to a multiple of `block` bytes. Earlier contents are replaced.
+pub(super) fn write(entry: &Entry, (key, sequence): (u64, u64), block: usize, space: &mut Vec<u8>) {
+    let mut w = Writer::with_capacity(entry.size());
+    entry.encode(&mut w);
+    let content = w.finish();
+    space.clear();
+    space.extend_from_slice(MAGIC);
+    space.extend_from_slice(&[0; 16]);
+    space.extend_from_slice(&0_u32.to_le_bytes());
+    // A record is smaller than its file, which has a few MiB.
+    space.extend_from_slice(&(content.len() as u32).to_le_bytes());
+    space.extend_from_slice(&key.to_le_bytes());
+    space.extend_from_slice(&sequence.to_le_bytes());
+    space.extend_from_slice(&content);
+    let checksum = checksum(&space[COVERED..]);
+    space[MAGIC.len()..COVERED].copy_from_slice(&checksum.to_le_bytes());
+    space.resize(space.len().next_multiple_of(block), 0);
+}
+
+/// A record that was found in a file.
+pub(super) struct Found {
+    pub(super) sequence: u64,
+    pub(super) content: Bytes,
+    /// Its length in bytes, without the padding.
+    pub(super) length: usize,
+}
+
+/// Returns the sequence number and the length in bytes that the record at the beginning of `bytes` claims, if it
+/// has this key. The record may be incomplete.
+pub(super) fn read_head(bytes: &[u8], key: u64) -> Option<(u64, usize)> {
+    let head = bytes.get(..HEAD)?;
+    let number = |from: usize| -> Option<u64> { Some(u64::from_le_bytes(*head[from..].first_chunk()?)) };
+    if !head.starts_with(MAGIC) || number(32)? != key {
+        return None;
+    }
+    let length = u32::from_le_bytes(*head[28..].first_chunk()?) as usize;
+    Some((number(40)?, HEAD.checked_add(length)?))
+}
+
+/// Decodes the record at the beginning of `bytes`, if it is intact and has this key.
+pub(super) fn read(bytes: &Bytes, key: u64) -> Option<Found> {
+    let (sequence, length) = read_head(bytes, key)?;
+    let covered = bytes.get(COVERED..length)?;
+    let is_whole = u128::from_le_bytes(*bytes[MAGIC.len()..].first_chunk()?) == checksum(covered);
+    if !is_whole && !planted!(TornRecordTaken) {
+        return None;
+    }
+    Some(Found { sequence, content: bytes.slice(HEAD..length), length })
+}
+
+impl Found {
+    /// Decodes the data that the record makes durable.
+    pub(super) fn entry(&self) -> Result<Entry, DecodeError> {
+        Entry::decode(self.content.clone())
+    }
+}

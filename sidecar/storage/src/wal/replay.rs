@@ -1,0 +1,220 @@
+//! Replaying the WAL after a crash, and telling a torn write from damage (docs: storage.md, "The journal").
+//!
+//! Source: Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018.
+
+use super::LENGTHS;
+use super::file::{NAMES, read_all};
+use super::record::{self, Entry, Found};
+use super::sector::{self, BLOCK};
+use super::witness::Witness;
+use crate::StorageError;
+use crate::files::{Files, explain_io};
+use crate::segment::layout::layout;
+use crate::wal_position::{WalLayout, WalPosition};
+use crate::write::RedbStorage;
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use synod_paxos::{Storage, Write, WriteCounter};
+
+/// The beginning of the reason for which a copy with a corrupt WAL is fenced.
+pub(crate) const GAP: &str = "the WAL of this volume is corrupt";
+
+/// What to do about a WAL that has lost acknowledged records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum OnCorruption {
+    /// Return an error and change nothing, as a member does.
+    Fail,
+    /// Take the records before the gap and fence the disk, as an offline tool does with its copy.
+    Salvage,
+}
+
+/// The content of one file.
+#[derive(Default)]
+struct Content {
+    bytes: Bytes,
+    /// Numbers of the blocks with an invalid sector.
+    invalid: Vec<usize>,
+}
+
+/// An intact record, its file, and the number of the block after it.
+struct Located {
+    record: Found,
+    file: usize,
+    next_block: usize,
+}
+
+/// The result of reading the WAL.
+#[derive(Default)]
+struct Scan {
+    /// The intact records that the database lacks, in order and up to the first gap.
+    entries: Vec<Entry>,
+    /// The first sign that acknowledged records are lost: a file's number, and a description.
+    corruption: Option<(usize, String)>,
+    /// Whether unreadable records, which may have been acknowledged, follow `entries`.
+    undecided: bool,
+    /// The write counter in the unreadable record, if the witness has it.
+    written: Option<WriteCounter>,
+}
+
+impl Scan {
+    fn corrupt(&mut self, file: usize, why: impl Into<String>) {
+        self.corruption.get_or_insert_with(|| (file, why.into()));
+    }
+}
+
+/// Moves everything that is only in the WAL into the database, in one transaction: the records that were
+/// durable when the process ended. If the last one is unreadable, the same transaction marks the disk as
+/// undecided.
+///
+/// # Errors
+/// Returns an error if a file cannot be read or the database cannot be written. With [`OnCorruption::Fail`],
+/// also if a file is missing, has the wrong length or header, or lacks an acknowledged record.
+pub(crate) fn replay(store: &mut RedbStorage, on_corruption: OnCorruption) -> Result<(), StorageError> {
+    let Some(position) = store.journal.take() else { return Ok(()) };
+    let files = layout(&store.layout).files.clone();
+    let mut scan = scan(&*files, position)?;
+    let last = match scan.corruption {
+        Some((file, why)) if on_corruption == OnCorruption::Fail => {
+            return Err(StorageError::file(&*files, NAMES[file], format!("the WAL is corrupt: {why}")));
+        }
+        Some((file, why)) => Some(Write::Fenced(format!(
+            "{GAP} ({}: {why}); this copy has the database and the {} WAL records before the gap, and may lack \
+             later acknowledged entries; it must not rejoin its cluster, but `export` and `recover --fenced` read it",
+            NAMES[file],
+            scan.entries.len()
+        ))),
+        None => scan.undecided.then_some(Write::Undecided(true)),
+    };
+    let mut written = store.written;
+    for entry in &mut scan.entries {
+        store.add_marks(std::mem::take(&mut entry.marks), entry.noted);
+        written = entry.written;
+    }
+    // Peers may remember the counter of the unreadable record. That must not fence a disk that can heal.
+    let written = scan.written.unwrap_or(written);
+    store.commit(written, &mut scan.entries.iter().flat_map(|entry| &entry.writes).chain(&last))
+}
+
+fn scan(files: &dyn Files, position: WalPosition) -> Result<Scan, StorageError> {
+    let WalPosition { key, moved, layout } = position;
+    let mut scan = Scan::default();
+    let contents = [load(files, 0, position, &mut scan)?, load(files, 1, position, &mut scan)?];
+    if contents[0].bytes.len() != contents[1].bytes.len() && !planted!(WalDamageIgnored) {
+        scan.corrupt(usize::from(contents[1].bytes.len() < contents[0].bytes.len()), "it is too short");
+    }
+    let mut found = find_records(&contents, position);
+    let mut last = moved;
+    if planted!(RecordSkipped) {
+        found.remove(&(moved + 1));
+        last += 1;
+    }
+    for (&sequence, located) in found.range(moved + 1..) {
+        if sequence != last + 1 && !planted!(RecordGapIgnored) {
+            scan.corrupt(located.file, format!("record {} is missing in front of {sequence}", last + 1));
+            break;
+        }
+        match located.record.entry() {
+            Ok(entry) => scan.entries.push(entry),
+            Err(error) => {
+                scan.corrupt(located.file, format!("record {sequence}: {error}"));
+                break;
+            }
+        }
+        last = sequence;
+    }
+    if planted!(WalDamageIgnored) {
+        return Ok(scan);
+    }
+    // Commits that went directly to the database have a sequence number and no record.
+    let newest = found.range(..=last).next_back();
+    let end =
+        newest.map_or((0, layout.start() as usize / BLOCK), |(_, found)| (found.file, found.next_block));
+    scan.undecided = is_tail_damaged(&contents, end, position, last + 1);
+    match Witness::read(files) {
+        Some(witness) if witness.key != key || witness.sequence <= last => {}
+        Some(witness)
+            if witness.sequence == last + 1 && witness.is_record && layout == WalLayout::Sectors =>
+        {
+            (scan.undecided, scan.written) = (true, Some(witness.written));
+        }
+        Some(witness) => scan.corrupt(
+            end.0,
+            format!(
+                "records {} to {} were synced, and neither the WAL nor the newest segment has them",
+                last + 1,
+                witness.sequence
+            ),
+        ),
+        // The previous version writes no witness.
+        None if layout == WalLayout::Plain => {}
+        None => tracing::warn!("the WAL's witness file is missing or damaged; it is written again"),
+    }
+    Ok(scan)
+}
+
+/// Reads file number `file`, and notes in `scan` if it is not a whole file of this WAL.
+fn load(
+    files: &dyn Files,
+    file: usize,
+    position: WalPosition,
+    scan: &mut Scan,
+) -> Result<Content, StorageError> {
+    let bytes = match files.open(NAMES[file], false).and_then(|opened| read_all(&*opened)) {
+        Ok(bytes) => bytes,
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+            scan.corrupt(file, "it is missing");
+            return Ok(Content::default());
+        }
+        Err(error) => return Err(explain_io(files.place(), error)),
+    };
+    let length = bytes.len() as u64;
+    let (content, invalid) = position.layout.decode(bytes, file);
+    let has_header = position.layout == WalLayout::Plain
+        || content.starts_with(&sector::header(file, length, position.key));
+    if !planted!(WalDamageIgnored) {
+        if length == 0 || !length.is_multiple_of(LENGTHS.0) {
+            scan.corrupt(file, format!("it was truncated to {length} bytes"));
+        } else if !has_header {
+            scan.corrupt(file, "its header is damaged, or the file was truncated or replaced");
+        }
+    }
+    Ok(Content { bytes: content.into(), invalid })
+}
+
+/// Returns the intact records with the WAL's key, by sequence number.
+fn find_records(contents: &[Content; 2], position: WalPosition) -> BTreeMap<u64, Located> {
+    let size = position.layout.block_content();
+    let mut found = BTreeMap::new();
+    for (file, content) in contents.iter().enumerate() {
+        let mut block = 0;
+        while block * size < content.bytes.len() {
+            // After the newest records there may be older ones, or a part of one, so try every block.
+            match record::read(&content.bytes.slice(block * size..), position.key) {
+                Some(record) => {
+                    block += record.length.div_ceil(size);
+                    found.insert(record.sequence, Located { record, file, next_block: block });
+                }
+                None => block += 1,
+            }
+        }
+    }
+    found
+}
+
+/// Whether an invalid sector may hide record `sequence`. That record begins in this file and block, after
+/// the last intact one, or else at the start of the other file. Valid sectors there that are not a whole record are
+/// stale or a torn write, which was never acknowledged.
+fn is_tail_damaged(
+    contents: &[Content; 2],
+    (file, block): (usize, usize),
+    position: WalPosition,
+    sequence: u64,
+) -> bool {
+    let size = position.layout.block_content();
+    [(file, block), (1 - file, position.layout.start() as usize / BLOCK)].into_iter().any(|(file, block)| {
+        let Content { bytes, invalid } = &contents[file];
+        let head = bytes.get(block * size..).and_then(|bytes| record::read_head(bytes, position.key));
+        let blocks = head.filter(|head| head.0 == sequence).map_or(1, |(_, length)| length.div_ceil(size));
+        invalid.iter().any(|invalid| (block..block + blocks).contains(invalid))
+    })
+}
