@@ -99,7 +99,7 @@ test-e2e: sdks $(NEXTEST) ## Suite: all end-to-end tests, on Kubernetes 1.36 or 
 
 test-mutants: rust $(NEXTEST) ## Suite: every mutant of the core and the operator must be killed
 	@$(call run,synod-mutants) --build
-	@cargo build --locked --workspace --bin synod-search-planted --features synod-search/planted
+	@cargo build --locked --workspace --bin synod-search-mutants --features synod-search/mutants
 	@$(call suite,mutants) -- --no-capture
 
 test-search: rust $(NEXTEST) ## Suite: exhaustive search of small clusters

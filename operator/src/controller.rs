@@ -273,7 +273,7 @@ async fn run_pipeline(ctx: &Context, ns: &str, name: &str) -> Result<Option<Dura
     let mut new = status::compose(&desired, &read.observed, &plan, &outcome, &refusals);
     new.operator = Some(ctx.settings.lease.clone());
     let at_rest = new.conditions.iter().any(|c| c.type_ == "Ready" && c.status == "True");
-    if known.is_some() && is_due(ctx, &fresh, &new) && !planted!(ToldByOldReads) {
+    if known.is_some() && is_due(ctx, &fresh, &new) && !mutant!(ToldByOldReads) {
         // Never write a status by earlier reads, not even new positions: it would repeat that all is well while
         // a watch lags behind.
         ctx.read_again(ns, name);

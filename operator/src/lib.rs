@@ -11,15 +11,15 @@
 //! `validate`, `plan` and `build` cannot access a client type, so their tests are data in, data out.
 #![forbid(unsafe_code)]
 
-/// Whether a planted bug is active. Always false, except in the build for the operator's simulator.
-#[cfg(feature = "planted")]
-macro_rules! planted {
+/// Whether a mutant is active. Always false, except in the build for the operator's simulator.
+#[cfg(feature = "mutants")]
+macro_rules! mutant {
     ($bug:ident) => {
-        crate::planted::is(crate::planted::Bug::$bug)
+        crate::mutants::is(crate::mutants::Mutant::$bug)
     };
 }
-#[cfg(not(feature = "planted"))]
-macro_rules! planted {
+#[cfg(not(feature = "mutants"))]
+macro_rules! mutant {
     ($bug:ident) => {
         false
     };
@@ -42,18 +42,18 @@ mod looped;
 pub mod manifests;
 pub mod members;
 pub mod metrics;
+#[cfg(feature = "mutants")]
+pub mod mutants;
 pub mod names;
 pub mod observed;
 mod ownership;
 mod pauses;
 pub mod plan;
-#[cfg(feature = "planted")]
-pub mod planted;
 pub mod plugin;
 mod poll;
 pub mod recovery;
 mod report;
-#[cfg(any(test, feature = "planted"))]
+#[cfg(any(test, feature = "mutants"))]
 pub mod served;
 pub mod settings;
 pub mod status;

@@ -60,7 +60,7 @@ pub(crate) fn check_owner(meta: &ObjectMeta, desired: &Desired, kind: Kind) -> R
     let mut owners = meta.owner_references.iter().flatten();
     if owners.any(|owner| owner.kind == "PaxosCluster" && owner.name == cluster.name) {
         Err(Error::Leftover { kind, name })
-    } else if !is_orphan(meta, cluster) || planted!(OrphansNotAdopted) {
+    } else if !is_orphan(meta, cluster) || mutant!(OrphansNotAdopted) {
         Err(Error::NameConflict { kind, name })
     } else if origin(meta).is_some() || desired.has_orphaned_set {
         Ok(Ownership::Orphaned)

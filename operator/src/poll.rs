@@ -54,7 +54,7 @@ pub(crate) fn start(
 ) -> Duration {
     let may_write = !desired.spec.paused && !read.observed.deleting;
     let is_useful =
-        may_write && pause > INTERVAL && read.observed.budget.is_some() && !planted!(LeaderNotPolled);
+        may_write && pause > INTERVAL && read.observed.budget.is_some() && !mutant!(LeaderNotPolled);
     let name = desired.name.clone();
     let Some(poll) = is_useful.then(|| LeaderPoll::new(ctx, desired, read, changes?, pause)).flatten() else {
         return pause;

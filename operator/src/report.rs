@@ -93,7 +93,7 @@ pub(crate) async fn write_status(
     }
     let mut object = fresh.clone();
     object.status = Some(new);
-    if planted!(StatusUnconditional) {
+    if mutant!(StatusUnconditional) {
         object.metadata.resource_version = None;
     }
     let params =

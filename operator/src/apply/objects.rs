@@ -157,7 +157,7 @@ pub(super) async fn stateful_set(desk: &mut Desk<'_>, read: &Dereferenced, size:
     if ctx.turns.holds(uid) {
         object.value["metadata"]["annotations"][ANNOTATION_TURN] = "true".into();
     }
-    if let Some(set) = set.filter(|_| !planted!(SetWithoutVersion)) {
+    if let Some(set) = set.filter(|_| !mutant!(SetWithoutVersion)) {
         object.value["metadata"]["resourceVersion"] = Value::String(set.resource_version.clone());
     }
     let mut after = None;
@@ -166,7 +166,7 @@ pub(super) async fn stateful_set(desk: &mut Desk<'_>, read: &Dereferenced, size:
     } else {
         let work = async {
             after = Some(match set {
-                None if !planted!(SetMadeByApply) => create(ctx, desired, &object).await?,
+                None if !mutant!(SetMadeByApply) => create(ctx, desired, &object).await?,
                 _ => put(ctx, desired, &mut object, unchanged, set.is_some_and(|s| s.contradicts)).await?,
             });
             Ok(())

@@ -55,7 +55,7 @@ pub(crate) async fn uncount(ctx: &Context, desired: &Desired, labels: &[RoleLabe
 async fn annotate(desk: &mut Desk<'_>, counted: Vec<u32>) -> Result<(), Error> {
     let (ctx, name) = (desk.ctx, &desk.desired.name);
     let pods = counted.into_iter().map(|ordinal| name.pod(ordinal)).collect::<Vec<_>>().join(",");
-    if ctx.applied_within(&name.uid, KEY, &pods, i64::MAX) || planted!(BudgetNotRecounted) {
+    if ctx.applied_within(&name.uid, KEY, &pods, i64::MAX) || mutant!(BudgetNotRecounted) {
         return Ok(());
     }
     let work = async {

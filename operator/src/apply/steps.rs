@@ -41,7 +41,7 @@ pub(super) async fn take(
             // Use the settings that were recorded with the list of founders: the spec may have changed since
             // the first of them was initialized.
             let recorded = read.observed.status.bootstrap.as_ref().and_then(|b| b.settings.as_ref());
-            let recorded = recorded.filter(|_| !planted!(SettingsOfTheDay)).map(Settings::from);
+            let recorded = recorded.filter(|_| !mutant!(SettingsOfTheDay)).map(Settings::from);
             let settings = recorded.unwrap_or(desired.settings);
             for ordinal in targets {
                 let cluster = *cluster;
@@ -77,7 +77,7 @@ pub(super) async fn take(
         }
         Step::Renew { ordinal, member, left } => hand.ask(*ordinal, Ask::Renew(*member, *left)).await?,
         Step::DeletePod { ordinal, uid, force } => hand.delete_pod(*ordinal, uid, *force).await?,
-        Step::Evict { ordinal, uid } if planted!(RestartedByDelete) => {
+        Step::Evict { ordinal, uid } if mutant!(RestartedByDelete) => {
             hand.delete_pod(*ordinal, uid, false).await?;
         }
         Step::Evict { ordinal, uid } => return hand.evict(*ordinal, uid).await,
@@ -192,7 +192,7 @@ impl Hand<'_> {
     async fn delete_claim(&self, ordinal: u32, uid: &str, version: &str) -> Result<(), Error> {
         let claim = self.desired.name.claim(ordinal);
         let mut params = exactly(uid);
-        if let Some(conditions) = params.preconditions.as_mut().filter(|_| !planted!(ClaimOfThenDeleted)) {
+        if let Some(conditions) = params.preconditions.as_mut().filter(|_| !mutant!(ClaimOfThenDeleted)) {
             conditions.resource_version = Some(version.to_owned());
         }
         let deleted = self.claims().delete(&claim, &params).await;
@@ -212,7 +212,7 @@ impl Hand<'_> {
         let pod = self.desired.name.pod(ordinal);
         // Written by hand: kube's own method names the options differently from the API, so that the
         // UID would be lost.
-        let preconditions = (!planted!(DeletesWithoutUid)).then(|| json!({ "uid": uid }));
+        let preconditions = (!mutant!(DeletesWithoutUid)).then(|| json!({ "uid": uid }));
         let eviction = json!({
             "apiVersion": "policy/v1", "kind": "Eviction",
             "metadata": { "name": pod, "namespace": self.desired.name.namespace },
@@ -247,7 +247,7 @@ pub(super) fn merging() -> PatchParams {
 
 /// Restricts a delete to this one object.
 fn exactly(uid: &str) -> DeleteParams {
-    if planted!(DeletesWithoutUid) {
+    if mutant!(DeletesWithoutUid) {
         return DeleteParams::default();
     }
     DeleteParams::default().preconditions(Preconditions { uid: Some(uid.to_owned()), resource_version: None })

@@ -185,7 +185,7 @@ fn claim(name: &ClusterName, claim: &PersistentVolumeClaim) -> ClaimFacts {
     let volume = claim.spec.as_ref().and_then(|s| s.volume_name.clone()).filter(|v| !v.is_empty());
     // A user can recreate a claim for another volume and copy its metadata.
     let of = annotation(ANNOTATION_VOLUME);
-    let own = of.is_none() || of == volume.as_ref() || planted!(MarkBelieved);
+    let own = of.is_none() || of == volume.as_ref() || mutant!(MarkBelieved);
     let mark = |key: &str| annotation(key).filter(|_| own);
     let retired = meta.labels.as_ref().and_then(|l| l.get(LABEL_RETIRED));
     ClaimFacts {

@@ -302,7 +302,7 @@ async fn list_nodes(
     pods: &BTreeMap<u32, PodFacts>,
     lost: bool,
 ) -> Option<Arc<BTreeMap<String, NodeFacts>>> {
-    if let Some(known) = ctx.nodes().filter(|_| !lost || planted!(NodesReadOnce)) {
+    if let Some(known) = ctx.nodes().filter(|_| !lost || mutant!(NodesReadOnce)) {
         let lacks = |nodes: &BTreeMap<String, NodeFacts>| {
             pods.values().filter_map(|p| p.node.as_ref()).any(|node| !nodes.contains_key(node))
         };

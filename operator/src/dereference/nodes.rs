@@ -76,7 +76,7 @@ pub(super) fn can_use(volume: &PersistentVolume, name: &str, node: &NodeFacts) -
 /// nothing, is never stranded, because a new node may fit.
 pub(super) fn stranded(volume: &PersistentVolume, nodes: &BTreeMap<String, NodeFacts>) -> bool {
     let affinity = volume.spec.as_ref().and_then(|s| s.node_affinity.as_ref());
-    let Some(required) = affinity.and_then(|a| a.required.as_ref()) else { return planted!(MovableGivenUp) };
+    let Some(required) = affinity.and_then(|a| a.required.as_ref()) else { return mutant!(MovableGivenUp) };
     let terms = &required.node_selector_terms;
     !terms.is_empty()
         && terms.iter().all(names_a_node)
@@ -106,7 +106,7 @@ fn fits(term: &NodeSelectorTerm, name: &str, node: &NodeFacts) -> bool {
 
 /// The value of a node's label.
 fn value<'a>(node: &'a NodeFacts, name: &'a str, key: &str) -> Option<&'a str> {
-    if planted!(NamesForLabels) { Some(name) } else { node.labels.get(key).map(String::as_str) }
+    if mutant!(NamesForLabels) { Some(name) } else { node.labels.get(key).map(String::as_str) }
 }
 
 /// Whether a value meets one requirement. An unknown operator counts as met: a volume must not be given up

@@ -119,7 +119,7 @@ pub async fn read(ctx: &Context, desired: &Desired, is_deleting: bool) -> Result
     // Keep only what is used: the objects of many stable clusters would fill the operator's memory.
     let (set_facts, pods) = (own_set.map(facts::set), facts::pods(name, &pods));
     // Another application's StatefulSet of this name has PVCs of these names, too.
-    if ownership != Some(None) && !planted!(UnlabelledPvcsIgnored) {
+    if ownership != Some(None) && !mutant!(UnlabelledPvcsIgnored) {
         let pod_count = pods.keys().last().map_or(0, |ordinal| ordinal + 1);
         let in_use = set_facts.as_ref().filter(|_| !is_deleting).map(|set| set.replicas.max(pod_count));
         claims.extend(unlabelled_claims(ctx, desired, &claims, in_use).await?);

@@ -58,7 +58,7 @@ impl View<'_> {
     pub(crate) fn cause(&self, ordinal: u32) -> Option<Cause> {
         let pod = self.observed.pods.get(&ordinal)?;
         // The node comes first: while it is down, the pod's status is out of date, and a deletion does not finish.
-        let on_node = self.node_cause(pod).filter(|_| ordinal < self.size() && !planted!(NodeCauseHidden));
+        let on_node = self.node_cause(pod).filter(|_| ordinal < self.size() && !mutant!(NodeCauseHidden));
         if on_node.is_some() || pod.deleting {
             return on_node;
         }
@@ -123,8 +123,7 @@ impl View<'_> {
         let is_about_volumes = |warning: &&String| {
             warning.starts_with("FailedMount") || warning.starts_with("FailedAttachVolume")
         };
-        let warning =
-            pod.warning.as_ref().filter(is_about_volumes).filter(|_| !planted!(MountCauseHidden))?;
+        let warning = pod.warning.as_ref().filter(is_about_volumes).filter(|_| !mutant!(MountCauseHidden))?;
         // A new member does not help against a missing Secret of the application.
         let volume = self.observed.claims.get(&ordinal).and_then(|claim| claim.volume.as_ref());
         let replace = volume

@@ -18,7 +18,7 @@ pub(super) fn verdict(view: &View<'_>) -> Verdict {
     if o.deleting {
         return Verdict::Wait(Gate::new(GateKind::Deleting, "the PaxosCluster is being deleted"), None);
     }
-    if view.desired.spec.paused && !planted!(PausedIgnored) {
+    if view.desired.spec.paused && !mutant!(PausedIgnored) {
         return Verdict::Wait(
             Gate::new(GateKind::Paused, "spec.paused is true: set it to false to go on"),
             None,
@@ -43,7 +43,7 @@ fn pods(view: &View<'_>) -> Verdict {
             .filter(|(ordinal, c)| c.deleting && view.observed.pods.contains_key(ordinal))
             .map(|(ordinal, _)| view.desired.name.claim(*ordinal))
             .collect();
-        if current > 0 && !going.is_empty() && !planted!(GoingDiskHibernated) {
+        if current > 0 && !going.is_empty() && !mutant!(GoingDiskHibernated) {
             let why = format!(
                 "{}: being deleted, their disks would go with the pods; raise spec.replicas to have them replaced",
                 going.join(", ")
@@ -107,7 +107,7 @@ fn sought(view: &View<'_>) -> u32 {
     let voters = view.voters();
     let here = voters.iter().filter(|member| !view.silent(**member)).count();
     let enough = voters.is_empty() || here >= majority(voters.len());
-    if !answer || enough || planted!(KeptDisksNotSearched) {
+    if !answer || enough || mutant!(KeptDisksNotSearched) {
         return 0;
     }
     let kept = o.claims.iter().filter(|(ordinal, c)| **ordinal >= size && c.volume.is_some() && !c.deleting);
@@ -142,12 +142,12 @@ fn unformed(view: &View<'_>) -> Verdict {
     let o = view.observed;
     // The disks of a PaxosCluster of the same name that has just been deleted still go: their log is no longer there to
     // be adopted.
-    let stays = |ordinal: &u32| !goes(view, *ordinal) || planted!(GoingLogAdopted);
+    let stays = |ordinal: &u32| !goes(view, *ordinal) || mutant!(GoingLogAdopted);
     let claims = o.claims.iter().filter(|(ordinal, c)| c.retired.is_none() && stays(ordinal));
     let reports = o.reports.iter().filter(|(ordinal, _)| stays(ordinal));
     let named: BTreeSet<ClusterId> = (claims.filter_map(|(_, c)| c.cluster))
         .chain(reports.filter_map(|(_, r)| r.cluster))
-        .filter(|_| !planted!(KeptDisksIgnored))
+        .filter(|_| !mutant!(KeptDisksIgnored))
         .collect();
     let mut ids = named.iter();
     match (ids.next(), ids.next()) {
@@ -337,7 +337,7 @@ fn start_over(view: &View<'_>, members: &[(u32, MemberId)]) -> Verdict {
         let own = r.cluster == view.cluster || listed(r.member);
         own && !matches!(r.state, MemberState::Joining | MemberState::Uninitialized)
     };
-    if o.reports.values().any(confirmed) && !planted!(StartedOver) {
+    if o.reports.values().any(confirmed) && !mutant!(StartedOver) {
         return Verdict::Idle;
     }
     if gone >= majority(members.len()) {
@@ -387,7 +387,7 @@ fn adopted(view: &View<'_>, cluster: ClusterId) -> Verdict {
         return Verdict::step(Step::ConfirmBootstrap, OperationType::Bootstrap, None);
     }
     if o.reports.values().any(|r| r.cluster == Some(cluster)) {
-        return match told(view, cluster).filter(|_| !planted!(ToldListForgotten)) {
+        return match told(view, cluster).filter(|_| !mutant!(ToldListForgotten)) {
             Some(step) => Verdict::step(step, OperationType::Bootstrap, None),
             None => Verdict::Idle,
         };

@@ -72,7 +72,7 @@ pub(super) fn admit(view: &View<'_>, ordinal: u32) -> Verdict {
         // Do not count members that are about to leave: the last of them may hold the only copy.
         let stays = |m: &&ConfigMember| view.homes.get(&m.member).is_none_or(|o| *o < view.desired.replicas);
         let voters = u32::try_from(config.voters().filter(stays).count()).unwrap_or(u32::MAX);
-        if voters >= view.desired.voters() && !planted!(PromotedPastTheMost) {
+        if voters >= view.desired.voters() && !mutant!(PromotedPastTheMost) {
             return Verdict::Idle;
         }
         if !view.caught_up(report.member) {
@@ -106,7 +106,7 @@ pub(super) fn admit(view: &View<'_>, ordinal: u32) -> Verdict {
             let digest = leader.genesis_digest.clone();
             Verdict::step(Step::Join { ordinal, cluster, digest }, kind, ordinal)
         }
-        MemberState::Removed if planted!(RemovedAddedAgain) => {
+        MemberState::Removed if mutant!(RemovedAddedAgain) => {
             Verdict::step(Step::AddLearner(change("add")), kind, ordinal)
         }
         MemberState::Removed => {

@@ -345,7 +345,7 @@ pub fn plan(desired: &Desired, observed: &Observed) -> Plan {
     let budget = tighten::budget(&view, leaving, rolling);
     let rests = matches!(&verdict, Verdict::Wait(gate, _) if gate.forbids_writes());
     let claims = match &verdict {
-        Verdict::Do(..) | Verdict::Wait(..) if planted!(RetainLate) => Vec::new(),
+        Verdict::Do(..) | Verdict::Wait(..) if mutant!(RetainLate) => Vec::new(),
         _ => claims::patches(&view, rests),
     };
     let size = held_size(&view, &verdict);
@@ -373,7 +373,7 @@ pub fn plan(desired: &Desired, observed: &Observed) -> Plan {
 fn held_size(view: &View<'_>, verdict: &Verdict) -> u32 {
     let own = view.size();
     match verdict {
-        _ if planted!(PutBackBelowMembers) => return own,
+        _ if mutant!(PutBackBelowMembers) => return own,
         Verdict::Do(Step::Scale { to, .. }, _) if own == 0 => return *to,
         _ if own == 0 => return own,
         _ => {}

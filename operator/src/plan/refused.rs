@@ -21,7 +21,7 @@ impl Step {
 impl View<'_> {
     /// Whether the API server has refused this write lately.
     pub(super) fn is_refused(&self, write: Write) -> bool {
-        self.observed.refused.contains_key(&write) && !planted!(RefusedStepRepeated)
+        self.observed.refused.contains_key(&write) && !mutant!(RefusedStepRepeated)
     }
 
     /// Turns a step into a wait if it needs a write that is refused.

@@ -20,7 +20,7 @@ pub(super) fn verdict(view: &View<'_>) -> Verdict {
         if view.claim_goes(*ordinal) {
             continue;
         }
-        let part = takes_part(view, *ordinal) && !planted!(BrokenThoughVoting);
+        let part = takes_part(view, *ordinal) && !mutant!(BrokenThoughVoting);
         // A pod may never begin, for instance since a Secret that its template names is missing.
         let old = |since| view.observed.now.duration_since(since).as_secs() > STARTS;
         let idle = pod.node.is_some() && !pod.began && pod.created.is_some_and(old);
@@ -66,7 +66,7 @@ pub(crate) fn cut_off(view: &View<'_>) -> BTreeSet<String> {
 fn takes_part(view: &View<'_>, ordinal: u32) -> bool {
     let says_so = match view.observed.reports.get(&ordinal) {
         Some(report) => report.state == MemberState::Active,
-        None => view.observed.pods.get(&ordinal).is_some_and(|pod| pod.serving) && !planted!(UnheardIsBroken),
+        None => view.observed.pods.get(&ordinal).is_some_and(|pod| pod.serving) && !mutant!(UnheardIsBroken),
     };
     says_so || view.members_at(ordinal).iter().any(|m| view.live.contains(m))
 }
@@ -76,7 +76,7 @@ fn takes_part(view: &View<'_>, ordinal: u32) -> bool {
 fn abandoned(view: &View<'_>, ordinal: u32, pod: &PodFacts) -> bool {
     let (Some(nodes), Some(node)) = (&view.observed.nodes, &pod.node) else { return false };
     let gone =
-        nodes.get(node).is_none_or(|n| n.out_of_service && pod.deleting) || planted!(ForcedWhereNodesLive);
+        nodes.get(node).is_none_or(|n| n.out_of_service && pod.deleting) || mutant!(ForcedWhereNodesLive);
     let heard = view.observed.reports.contains_key(&ordinal)
         || view.members_at(ordinal).iter().any(|m| view.live.contains(m));
     let usable = view.observed.claims.get(&ordinal).is_some_and(|c| !c.stranded);

@@ -17,7 +17,7 @@ const KIND: OperationType = OperationType::Replace;
 /// Promotes any caught-up learner while the log has fewer voters than the spec requests. This comes before all other changes:
 /// the ordinal that lost its voter may take long to get a new disk.
 pub(super) fn restore_voters(view: &View<'_>) -> Verdict {
-    if has_all_voters(view) || planted!(SpareLearnerIgnored) {
+    if has_all_voters(view) || mutant!(SpareLearnerIgnored) {
         return Verdict::Idle;
     }
     let mut promotions = spare_learners(view).map(|ordinal| view.unless_refused(grow::admit(view, ordinal)));
@@ -152,7 +152,7 @@ fn leftover(view: &View<'_>, ordinal: u32) -> Verdict {
             view.retired(member) && (fenced || silent || (report.is_some() && (declared || claim.deleting)))
         }
         // The disk never belonged to a member. It is deleted only if no member can use it.
-        None if planted!(StillbornKept) => false,
+        None if mutant!(StillbornKept) => false,
         None => fenced || (silent && (declared || claim.deleting || given_up(view, ordinal, member))),
     };
     if !foreign && (kept || !goes) {
@@ -206,7 +206,7 @@ fn cause(view: &View<'_>, member: MemberId, ordinal: u32) -> Option<Cause> {
     let report = o.reports.get(&ordinal);
     let answers = report.is_some_and(|r| r.member == member);
     let fenced = report.is_some_and(|r| r.member == member && matches!(r.state, MemberState::Fenced(_)))
-        && !planted!(FencedKept);
+        && !mutant!(FencedKept);
     // The ordinal reports another disk, either unused or of another member: the old one is gone.
     let other = |r: &Report| {
         matches!(r.state, MemberState::Uninitialized | MemberState::Joining) || view.configured(r.member)
@@ -225,13 +225,13 @@ fn cause(view: &View<'_>, member: MemberId, ordinal: u32) -> Option<Cause> {
     if fenced || emptied || stranded(view, member, ordinal) || (has_no_volume && is_replaceable()) {
         return Some(Cause::Gone);
     }
-    if o.replace.contains(&member) && !planted!(DeclaredForgotten) {
+    if o.replace.contains(&member) && !mutant!(DeclaredForgotten) {
         return Some(Cause::Declared);
     }
     // A member that is about to leave needs no new disk; until it does, it may hold the last complete copy.
     let stays = ordinal < view.desired.replicas;
     // The claim may be that of the previous member, or its volume may belong to another ordinal.
-    let own = |c: &&ClaimFacts| c.member == Some(member) && !c.has_old_marks || planted!(GoingTakenByItsPod);
+    let own = |c: &&ClaimFacts| c.member == Some(member) && !c.has_old_marks || mutant!(GoingTakenByItsPod);
     let claim = o.claims.get(&ordinal).filter(own)?;
     (stays && claim.deleting && claim.retired.is_none()).then_some(Cause::Going)
 }
@@ -239,7 +239,7 @@ fn cause(view: &View<'_>, member: MemberId, ordinal: u32) -> Option<Cause> {
 /// Whether no pod can run the member: none reports its id, and no silent pod can have its disk.
 fn is_nowhere(view: &View<'_>, member: MemberId) -> bool {
     let elsewhere = |ordinal| view.may_be_at(member, ordinal) && !given_up(view, ordinal, None);
-    planted!(SwapTakenForLoss) || (view.silent(member) && !(0..view.size()).any(elsewhere))
+    mutant!(SwapTakenForLoss) || (view.silent(member) && !(0..view.size()).any(elsewhere))
 }
 
 /// Whether no node has been able to use the member's volume for longer than `replaceLost.after`.
@@ -254,7 +254,7 @@ fn given_up(view: &View<'_>, ordinal: u32, member: Option<MemberId>) -> bool {
     {
         return false;
     }
-    let after = if planted!(GivenUpAtOnce) { 0 } else { i128::from(view.desired.replace_after_ms) };
+    let after = if mutant!(GivenUpAtOnce) { 0 } else { i128::from(view.desired.replace_after_ms) };
     // While no operator looked, the node may have come back, and have gone again.
     let seen = |since: Timestamp| since.max(view.observed.watched_since);
     view.stranded_since(ordinal, member)

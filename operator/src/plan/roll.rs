@@ -19,7 +19,7 @@ pub(super) fn verdict(view: &View<'_>) -> Verdict {
     // current one. docs: decisions/0045.
     let refused = view.observed.template_refused;
     let stands = view.observed.waits_turn || refused || view.desired.is_at_fault(Part::Template);
-    if stands && !planted!(HandTemplateRolled) {
+    if stands && !mutant!(HandTemplateRolled) {
         return Verdict::Idle;
     }
     let mut outdated = Vec::new();
@@ -54,12 +54,12 @@ pub(super) fn verdict(view: &View<'_>) -> Verdict {
     }
     let (blocked, outdated): (Vec<_>, Vec<_>) = outdated
         .into_iter()
-        .partition(|(_, pod)| pod.obstacle.is_some() && pod.node.is_some() && !planted!(CordonIgnored));
+        .partition(|(_, pod)| pod.obstacle.is_some() && pod.node.is_some() && !mutant!(CordonIgnored));
     // A template may be what keeps the operator from a voter that works, as the leader says. If it hangs instead, no other
     // pod may restart.
     let unheard = outdated.iter().find(|(ordinal, _)| works_unheard(view, *ordinal));
     if let Some(gate) =
-        others_not_ready(view, unheard.map(|(ordinal, _)| *ordinal)).filter(|_| !planted!(RestartUnchecked))
+        others_not_ready(view, unheard.map(|(ordinal, _)| *ordinal)).filter(|_| !mutant!(RestartUnchecked))
     {
         return gate;
     }
@@ -70,7 +70,7 @@ pub(super) fn verdict(view: &View<'_>) -> Verdict {
     // Pods that are not ready come first, even the leader's: the budget counts such a pod as down, and would
     // not let any other go. Then comes the highest ordinal, as in a StatefulSet, and the leader last.
     let follows = |(o, _): &&(u32, &PodFacts)| Some(*o) != leader;
-    let unready = || outdated.iter().rev().filter(|(_, p)| !p.ready && !planted!(UnreadyLast));
+    let unready = || outdated.iter().rev().filter(|(_, p)| !p.ready && !mutant!(UnreadyLast));
     let next = unready().find(follows).or(unready().next());
     let next = next.or(outdated.iter().rev().find(follows)).or(outdated.last());
     // For the same reason, ready pods wait for a skipped one that is not ready.
@@ -101,7 +101,7 @@ fn restart(view: &View<'_>, ordinal: u32, pod: &PodFacts) -> Verdict {
     let voters = view.voters().len();
     // Only the disk of a configured member is needed.
     let needed = !view.members_at(ordinal).is_empty() || view.may_hold(ordinal).is_some();
-    if view.claim_goes(ordinal) && needed && !planted!(GoingDiskRestarted) {
+    if view.claim_goes(ordinal) && needed && !mutant!(GoingDiskRestarted) {
         let claim = view.desired.name.claim(ordinal);
         let why = format!("claim {claim} is being deleted: its disk would go with the pod");
         return Verdict::wait(GateKind::ClaimTerminating, why, kind, ordinal);
@@ -111,13 +111,13 @@ fn restart(view: &View<'_>, ordinal: u32, pod: &PodFacts) -> Verdict {
     let votes = member.is_some_and(|m| view.voters().contains(&m));
     if let (Some(member), true) = (member, votes && voters > 2)
         && !view.quorum_while_down(member)
-        && !planted!(RestartUnchecked)
+        && !mutant!(RestartUnchecked)
     {
         let why =
             format!("while {} restarts the other voters would be no quorum", view.desired.name.pod(ordinal));
         return Verdict::wait(GateKind::QuorumAtRisk, why, kind, ordinal);
     }
-    if Some(ordinal) == leader && voters > 1 && !planted!(LeaderEvicted) {
+    if Some(ordinal) == leader && voters > 1 && !mutant!(LeaderEvicted) {
         return match (view.successor(ordinal), view.cluster) {
             (Some((to, member)), Some(cluster)) => {
                 Verdict::step(Step::TransferLeader { from: ordinal, to, member, cluster }, kind, ordinal)
@@ -187,7 +187,7 @@ fn others_not_ready(view: &View<'_>, unheard: Option<u32>) -> Option<Verdict> {
         // A member without a place in the log is not ready, whatever its revision, nor is a learner that lags behind.
         let lags = |member| !view.configured(member) || (!votes && !view.caught_up(member));
         let waits = view.observed.reports.get(&ordinal).is_some_and(|r| lags(r.member));
-        let excused = waits && pod.trouble.is_none() && !planted!(ReadyBeforeAdmitted);
+        let excused = waits && pod.trouble.is_none() && !mutant!(ReadyBeforeAdmitted);
         if view.outdated(ordinal) == Some(false) && pod.node.is_some() && !is_settled(view, pod) && !excused {
             let why = pod.trouble.as_ref().map_or("it becomes ready and stays so", |t| &t.message);
             return wait(GateKind::MembersNotReady, format!("{name}: {why}"), ordinal);

@@ -15,7 +15,7 @@ pub(super) fn verdict(view: &View<'_>) -> Verdict {
     }
     let wanted = view.desired.settings;
     match leader.settings {
-        Some(now) if now.values != wanted && !planted!(SettingsForgotten) => Verdict::step(
+        Some(now) if now.values != wanted && !mutant!(SettingsForgotten) => Verdict::step(
             Step::ChangeSettings { via, cluster, version: now.version, settings: wanted },
             OperationType::Configure,
             None,

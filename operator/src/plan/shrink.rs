@@ -24,11 +24,11 @@ pub(super) fn verdict(view: &View<'_>) -> Verdict {
     }
     let ordinal = size - 1;
     match view.members_at(ordinal).first() {
-        Some(_) if planted!(SizeFirst) => {
+        Some(_) if mutant!(SizeFirst) => {
             Verdict::step(Step::Scale { from: size, to: ordinal }, OperationType::Shrink, ordinal)
         }
         Some(member) => remove(view, *member, ordinal, OperationType::Shrink),
-        None => match missing(view, ordinal).filter(|_| !planted!(UnknownDiskShrunk)) {
+        None => match missing(view, ordinal).filter(|_| !mutant!(UnknownDiskShrunk)) {
             Some(gate) => gate,
             None => Verdict::step(Step::Scale { from: size, to: ordinal }, OperationType::Shrink, ordinal),
         },
@@ -62,7 +62,7 @@ pub(super) fn remove(view: &View<'_>, member: MemberId, ordinal: u32, kind: Oper
         let why = format!("without {pod} the remaining voters would have no live quorum{hint}");
         return Verdict::wait(GateKind::QuorumAtRisk, why, kind, ordinal);
     }
-    if leader.member == member && !planted!(LeaderRemoved) {
+    if leader.member == member && !mutant!(LeaderRemoved) {
         return match view.successor(ordinal) {
             Some((to, member)) => {
                 Verdict::step(Step::TransferLeader { from: ordinal, to, member, cluster }, kind, ordinal)
@@ -82,7 +82,7 @@ pub(super) fn remove(view: &View<'_>, member: MemberId, ordinal: u32, kind: Oper
 
 /// Cleans up claims beyond the set whose pods are gone and whose members are removed.
 fn leftovers(view: &View<'_>) -> Verdict {
-    let Some(config) = view.config.filter(|_| !planted!(ClaimsLeft)) else { return Verdict::Idle };
+    let Some(config) = view.config.filter(|_| !mutant!(ClaimsLeft)) else { return Verdict::Idle };
     for (ordinal, claim) in view.observed.claims.iter().filter(|(o, _)| **o >= view.size()) {
         if let Some(pod) = view.observed.pods.get(ordinal) {
             // Kubernetes keeps the pod of a silent node until that returns or is given up. Its member is removed already,
@@ -110,7 +110,7 @@ fn leftovers(view: &View<'_>) -> Verdict {
         let (ordinal, uid, version) = (*ordinal, claim.uid.clone(), claim.version.clone());
         // After a recovery, the survivors' volumes have what the old log had: the new one may be in one copy yet.
         let is_former = claim.cluster.is_some_and(|cluster| Some(cluster) != view.cluster);
-        let retains = view.desired.spec.storage.when_scaled == WhenScaled::Retain && !planted!(RetainIgnored);
+        let retains = view.desired.spec.storage.when_scaled == WhenScaled::Retain && !mutant!(RetainIgnored);
         let keeps = is_former || retains;
         let step = match keeps {
             true => Step::RetireClaim { ordinal, uid, version, member },

@@ -34,7 +34,7 @@ pub(super) fn budget(view: &View<'_>, leaving: Option<MemberId>, rolling: bool) 
         let target = usize::try_from(view.desired.voters()).unwrap_or(usize::MAX);
         majority(voters.len().max(target))
     };
-    let quorum = if planted!(BudgetTooLow) { quorum.saturating_sub(1) } else { quorum };
+    let quorum = if mutant!(BudgetTooLow) { quorum.saturating_sub(1) } else { quorum };
     // Only a leader can say that a pod which was counted wrongly is back.
     let floor = view.observed.budget.filter(|_| view.leader.is_none()).and_then(|b| u32::try_from(b).ok());
     let quorum = if is_locked(view) { quorum.max(voters.len()) } else { quorum };
@@ -50,17 +50,14 @@ fn is_locked(view: &View<'_>) -> bool {
     is_formed
         && view.hidden_leader.is_none()
         && healthy < majority(voters.len())
-        && !planted!(BudgetOpenWithoutQuorum)
+        && !mutant!(BudgetOpenWithoutQuorum)
 }
 
 /// The number of pods that the budget counts only because their new labels are refused. It asks for one more for each.
 fn miscounted(view: &View<'_>, leaving: Option<MemberId>) -> usize {
     let counts = |label: &&RoleLabel| {
         let counted = view.observed.pods.get(&label.ordinal).is_some_and(|pod| pod.counted);
-        counted
-            && !label.counted
-            && view.is_refused(Write::Label(label.ordinal))
-            && !planted!(MiscountIgnored)
+        counted && !label.counted && view.is_refused(Write::Label(label.ordinal)) && !mutant!(MiscountIgnored)
     };
     labels(view, leaving).iter().filter(counts).count()
 }
@@ -92,7 +89,7 @@ fn labels(view: &View<'_>, leaving: Option<MemberId>) -> Vec<RoleLabel> {
         };
         let mut members = view.members_at(*ordinal).into_iter();
         let heard = match view.leader {
-            _ if planted!(BudgetCountsAll) || is_locked(view) => true,
+            _ if mutant!(BudgetCountsAll) || is_locked(view) => true,
             Some(_) => members.any(|m| view.serves(m)),
             None => pod.counted || (view.hidden_leader.is_some() && members.any(|m| view.live.contains(&m))),
         };
@@ -130,7 +127,7 @@ fn marks(view: &View<'_>) -> Vec<ClaimMark> {
         // A removed member keeps its mark, which names the same member as the label `retired`. Without any mark,
         // its claim would be left behind.
         let out = matches!(report.state, MemberState::Removed | MemberState::Fenced(_));
-        if out && (claim.member.is_some() || planted!(FencedUnmarked)) {
+        if out && (claim.member.is_some() || mutant!(FencedUnmarked)) {
             continue;
         }
         // A mark that names the log stays as long as the disk is the same: it may be the only trace
@@ -159,7 +156,7 @@ fn never_had_a_part(view: &View<'_>, report: &Report) -> bool {
     let follows = view.leader.is_some() && report.cluster == view.cluster;
     let unknown = report.config.as_ref().is_some_and(|c| c.get(member).is_none());
     let removed = view.was_removed(member) || report.removed.iter().any(|r| r.member == member);
-    follows && unknown && !removed && !planted!(FollowerTakenForRemoved)
+    follows && unknown && !removed && !mutant!(FollowerTakenForRemoved)
 }
 
 /// Whether an empty disk is about to become a member, because it is listed for the bootstrap.

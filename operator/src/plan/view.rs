@@ -67,7 +67,7 @@ impl<'a> View<'a> {
         let heard: BTreeSet<MemberId> = match leader {
             // The leader's connections count, because a member that answers the operator may be cut
             // off from the leader.
-            Some((_, r)) if !planted!(LiveByAnswer) => {
+            Some((_, r)) if !mutant!(LiveByAnswer) => {
                 let peers = r.peers.iter().filter(|p| p.connected).map(|p| p.member);
                 std::iter::once(r.member).chain(peers).collect()
             }
@@ -88,7 +88,7 @@ impl<'a> View<'a> {
     /// Replicas of the StatefulSet as the operator last wrote them; 0 if there is none. If someone else
     /// changes them, they are restored, never followed.
     pub fn size(&self) -> u32 {
-        let own = |_: &u32| !planted!(HandSizeFollowed);
+        let own = |_: &u32| !mutant!(HandSizeFollowed);
         self.observed.set.as_ref().map_or(0, |s| s.applied_size.filter(own).unwrap_or(s.replicas))
     }
 
@@ -113,7 +113,7 @@ impl<'a> View<'a> {
     pub fn quorum_without(&self, without: MemberId) -> bool {
         let mut rest = self.voters();
         rest.remove(&without);
-        if planted!(QuorumUnchecked) {
+        if mutant!(QuorumUnchecked) {
             return !rest.is_empty();
         }
         !rest.is_empty() && rest.iter().filter(|m| self.serves(**m)).count() >= majority(rest.len())
@@ -300,7 +300,7 @@ impl<'a> View<'a> {
                 format!("configuration {version} comes into force"),
             ));
         }
-        let waits = |r: &&Removed| !r.retired && !planted!(DeletedBeforeRetired) && self.matters(r);
+        let waits = |r: &&Removed| !r.retired && !mutant!(DeletedBeforeRetired) && self.matters(r);
         let removed = leader.removed.iter().find(waits)?;
         let who = self
             .homes
@@ -334,7 +334,7 @@ impl<'a> View<'a> {
     /// Whether the log records this member as removed and retired.
     pub fn retired(&self, member: MemberId) -> bool {
         self.leader.is_some_and(|(_, r)| {
-            let done = |gone: &&Removed| gone.retired || planted!(DeletedBeforeRetired);
+            let done = |gone: &&Removed| gone.retired || mutant!(DeletedBeforeRetired);
             r.removed.iter().filter(done).any(|gone| gone.member == member)
         })
     }
@@ -387,7 +387,7 @@ impl<'a> View<'a> {
     /// docs: operator-rules.md, rule 9.
     pub fn outdated(&self, ordinal: u32) -> Option<bool> {
         let set = self.observed.set.as_ref()?;
-        let seen = set.observed_generation == set.generation || planted!(RevisionOfTheLastSet);
+        let seen = set.observed_generation == set.generation || mutant!(RevisionOfTheLastSet);
         if !seen || set.update_revision.is_empty() {
             return None;
         }

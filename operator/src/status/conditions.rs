@@ -164,7 +164,7 @@ fn unready(view: &View<'_>, plan: &Plan, outcome: &Outcome) -> Option<(Reason, S
     if let Some(step) = &plan.step {
         return Some((doing(plan), crate::apply::describe(view.desired, step)));
     }
-    if *outcome == Outcome::Again && !planted!(ReadyAtOnce) {
+    if *outcome == Outcome::Again && !mutant!(ReadyAtOnce) {
         return Some((
             Reason::Rolling,
             "the StatefulSet was changed: its pods are looked at next".to_owned(),
@@ -182,7 +182,7 @@ fn unready(view: &View<'_>, plan: &Plan, outcome: &Outcome) -> Option<(Reason, S
     if let Some(small) = too_small(view) {
         return Some((Reason::Resizing, small));
     }
-    if !behind.is_empty() && !planted!(ReadyBehind) {
+    if !behind.is_empty() && !mutant!(ReadyBehind) {
         return Some((Reason::MembersNotReady, format!("not ready: {}", behind.join("; "))));
     }
     if voters.len() != wanted {
@@ -193,7 +193,7 @@ fn unready(view: &View<'_>, plan: &Plan, outcome: &Outcome) -> Option<(Reason, S
         .filter(|ordinal| view.outdated(*ordinal) != Some(false))
         .map(|ordinal| view.desired.name.pod(ordinal))
         .collect();
-    (!old.is_empty() && !planted!(ReadyWhileOutdated))
+    (!old.is_empty() && !mutant!(ReadyWhileOutdated))
         .then(|| (Reason::Rolling, format!("not known to be of the newest revision: {}", old.join(", "))))
 }
 
@@ -205,7 +205,7 @@ fn too_small(view: &View<'_>) -> Option<String> {
         .filter(|(_, c)| {
             !c.deleting
                 && (c.requested < wanted
-                    || (!planted!(ReadyBeforeCapacity) && (1..c.requested).contains(&c.capacity)))
+                    || (!mutant!(ReadyBeforeCapacity) && (1..c.requested).contains(&c.capacity)))
         })
         .map(|(ordinal, c)| {
             let (claim, mib) = (view.desired.name.claim(*ordinal), |bytes: u64| bytes >> 20);
@@ -266,16 +266,16 @@ fn available(status: &PaxosClusterStatus, view: &View<'_>) -> Says {
     let gate = view.no_quorum();
     // Members that have not been told who the others are have lost nothing.
     let forming = status.bootstrap.as_ref().is_some_and(|bootstrap| !bootstrap.done);
-    if forming && !planted!(NewLogLost) && (gate.is_some() || active < majority(voters.len())) {
+    if forming && !mutant!(NewLogLost) && (gate.is_some() || active < majority(voters.len())) {
         return says(false, Reason::NotBootstrapped, "the log has not been formed yet");
     }
     match (gate, view.leader) {
-        (None, Some(_)) if active < majority(voters.len()) && !planted!(AvailableWhileStarting) => says(
+        (None, Some(_)) if active < majority(voters.len()) && !mutant!(AvailableWhileStarting) => says(
             false,
             Reason::QuorumLost,
             format!("{active} of {} voters take part, the others start", voters.len()),
         ),
-        (Some(gate), _) if planted!(AvailableAlone) => says(true, Reason::QuorumAvailable, gate.message),
+        (Some(gate), _) if mutant!(AvailableAlone) => says(true, Reason::QuorumAvailable, gate.message),
         // Only the leader knows whether it takes appends: its disk may be full.
         (Some(gate), _) => match gate.kind {
             GateKind::Unreachable => says(None, Reason::LeaderUnreachable, gate.message),

@@ -164,7 +164,7 @@ fn leftover_pvcs(view: &View<'_>) -> Vec<LeftoverPvc> {
         Some(LeftoverPvc { name: view.desired.name.claim(*ordinal), reason })
     };
     beyond
-        .filter(|(_, claim)| !claim.deleting && !planted!(LeftoversUnreported))
+        .filter(|(_, claim)| !claim.deleting && !mutant!(LeftoversUnreported))
         .filter_map(leftover)
         .collect()
 }

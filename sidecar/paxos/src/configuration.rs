@@ -52,12 +52,12 @@ impl Configuration {
 
     /// Number of voters that make a quorum: a majority.
     pub fn quorum(&self) -> usize {
-        self.voters().count() / 2 + usize::from(!planted!(QuorumMinusOne))
+        self.voters().count() / 2 + usize::from(!mutant!(QuorumMinusOne))
     }
 
     /// Whether the voters among `members` are a quorum. Learners and non-members do not count.
     pub fn has_quorum(&self, members: &BTreeSet<MemberId>) -> bool {
-        let counted = |m: &ConfiguredMember| m.voter || planted!(LearnerVotes);
+        let counted = |m: &ConfiguredMember| m.voter || mutant!(LearnerVotes);
         self.members.iter().filter(|(id, m)| counted(m) && members.contains(id)).count() >= self.quorum()
     }
 }
@@ -113,7 +113,7 @@ impl ConfigurationEntry {
     /// Returns an error if the name is refused.
     pub fn validate(&self) -> Result<(), ChangeRefused> {
         match &self.change {
-            Change::AddLearner { name, .. } if !planted!(UndecodableProposed) => Ok(names::check(name)?),
+            Change::AddLearner { name, .. } if !mutant!(UndecodableProposed) => Ok(names::check(name)?),
             Change::AddLearner { .. } | Change::Promote { .. } | Change::Remove { .. } => Ok(()),
         }
     }
@@ -282,7 +282,7 @@ impl ConfigurationHistory {
     /// Returns why it would have no effect.
     pub fn judge(&self, slot: Slot, entry: &ConfigurationEntry) -> Result<Configuration, ChangeRefused> {
         let latest = self.latest();
-        if entry.expected_version != latest.version && !planted!(InvalidBaseApplied) {
+        if entry.expected_version != latest.version && !mutant!(InvalidBaseApplied) {
             return Err(ChangeRefused::VersionMoved { actual: latest.version });
         }
         if slot < latest.effective_from {
@@ -321,14 +321,14 @@ impl ConfigurationHistory {
         Ok(Configuration {
             version: latest.version + 1,
             slot,
-            effective_from: slot.plus(self.alpha - u64::from(planted!(GovernsEarly))),
+            effective_from: slot.plus(self.alpha - u64::from(mutant!(GovernsEarly))),
             members,
             operation: entry.operation,
             removed,
         })
     }
 
-    /// Only for a planted bug: drops the configurations that are not in force at `slot` from a snapshot.
+    /// Only for a mutant: drops the configurations that are not in force at `slot` from a snapshot.
     pub(crate) fn forget_pending(&mut self, slot: Slot) {
         while self.all.len() > 1 && self.latest().effective_from > slot.next() {
             self.all.pop();

@@ -15,22 +15,22 @@
 
 extern crate alloc;
 
-#[cfg(all(feature = "planted", not(debug_assertions)))]
-compile_error!("planted bugs are for tests: a release must not have them");
+#[cfg(all(feature = "mutants", not(debug_assertions)))]
+compile_error!("mutants are for tests: a release must not have them");
 
 /// Whether a bug is planted. Always false, except in the build of the mutation tests.
-#[cfg(feature = "planted")]
+#[cfg(feature = "mutants")]
 #[doc(hidden)]
 #[macro_export]
-macro_rules! planted {
+macro_rules! mutant {
     ($bug:ident) => {
-        $crate::planted::is($crate::planted::Bug::$bug)
+        $crate::mutants::is($crate::mutants::Mutant::$bug)
     };
 }
-#[cfg(not(feature = "planted"))]
+#[cfg(not(feature = "mutants"))]
 #[doc(hidden)]
 #[macro_export]
-macro_rules! planted {
+macro_rules! mutant {
     ($bug:ident) => {
         false
     };
@@ -43,10 +43,10 @@ pub mod io;
 mod levels;
 pub mod limits;
 pub mod messages;
+#[cfg(feature = "mutants")]
+pub mod mutants;
 pub mod names;
 mod node;
-#[cfg(feature = "planted")]
-pub mod planted;
 pub mod recovery;
 pub mod row;
 pub mod sessions;

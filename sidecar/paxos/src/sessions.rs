@@ -116,7 +116,7 @@ impl Rules {
     }
 
     fn keys_have_ages(&self) -> bool {
-        self.level >= 2 && !planted!(IdleKeyEvicted)
+        self.level >= 2 && !mutant!(IdleKeyEvicted)
     }
 
     fn may_forget(&self, key: &KeyRow) -> bool {
@@ -175,7 +175,7 @@ impl Sessions {
         self.open.len()
     }
 
-    /// Only for a planted bug: loses the last call of one session.
+    /// Only for a mutant: loses the last call of one session.
     pub(crate) fn lose_one(&mut self) {
         if let Some(session) = self.open.values_mut().next() {
             session.last = session.last.saturating_sub(1);

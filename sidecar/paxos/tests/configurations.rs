@@ -7,7 +7,7 @@ use synod_paxos::value::Value;
 use synod_paxos::{ClusterId, Genesis, MemberId, Slot, SystemState};
 
 fn history() -> ConfigurationHistory {
-    crate::common::planted::plant();
+    crate::common::mutants::plant();
     let members = (1..=3).map(|m| (MemberId(m), format!("log-{m}"))).collect();
     let mut genesis = Genesis::new(ClusterId([1; 16]), members);
     genesis.alpha = 8;
@@ -94,7 +94,7 @@ fn a_repeat_finds_what_its_operation_made() {
 /// After a recovery, the state of a log whose history of configurations is full can still be decoded.
 #[test]
 fn a_recovery_keeps_the_bound_of_the_history() {
-    crate::common::planted::plant();
+    crate::common::mutants::plant();
     let members = (1..=3).map(|m| (MemberId(m), format!("log-{m}"))).collect();
     let genesis = Genesis { alpha: 1, ..Genesis::new(ClusterId([1; 16]), members) };
     let mut state = SystemState::new(&genesis);

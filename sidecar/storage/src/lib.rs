@@ -19,9 +19,9 @@
 //! in segments: docs: decisions/0009; the layout in full: docs/storage.md.
 
 /// Whether a bug is planted, as in the core.
-macro_rules! planted {
+macro_rules! mutant {
     ($bug:ident) => {
-        synod_paxos::planted!($bug)
+        synod_paxos::mutant!($bug)
     };
 }
 

@@ -17,7 +17,7 @@
 //! | `rules.rs` | what must hold |
 //! | `run.rs` | one seed |
 //!
-//! `operator/src/planted.rs` defines the mutants, and `planted.txt` the seed or unit test that kills each.
+//! `operator/src/mutants.rs` defines the mutants, and `mutants.txt` the seed or unit test that kills each.
 #![forbid(unsafe_code)]
 
 pub mod api;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use clap::{Parser, Subcommand};
-use synod_operator::planted::{self, Bug};
+use synod_operator::mutants::{self, Mutant};
 use synod_opsim::run::run;
 use synod_opsim::sweep::{Seeds, sweep};
 use synod_sim::sweep::parse_time;
@@ -21,7 +21,7 @@ struct Arguments {
     command: Command,
     /// Plant this bug in the operator first.
     #[arg(long, global = true)]
-    planted: Option<String>,
+    mutant: Option<String>,
 }
 
 #[derive(Subcommand, Debug)]
@@ -64,7 +64,7 @@ struct Sweep {
 
 fn main() -> anyhow::Result<()> {
     let arguments = Arguments::parse();
-    let bug = arguments.planted.as_deref().map(bug_named).transpose()?;
+    let bug = arguments.mutant.as_deref().map(bug_named).transpose()?;
     match arguments.command {
         Command::Sweep(sweep) => sweep_seeds(&sweep, bug),
         Command::Explain { seed } => explain(seed, bug),
@@ -72,8 +72,8 @@ fn main() -> anyhow::Result<()> {
     }
 }
 
-fn bug_named(name: &str) -> anyhow::Result<Bug> {
-    Bug::named(name).with_context(|| format!("no planted bug is named {name}"))
+fn bug_named(name: &str) -> anyhow::Result<Mutant> {
+    Mutant::named(name).with_context(|| format!("no mutant is named {name}"))
 }
 
 /// Prints one line for each bug: how many seeds were tried until one revealed it, which one, and the
@@ -83,20 +83,20 @@ fn mutants(count: u64, names: &[String]) -> anyhow::Result<()> {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let seeds = Seeds { first: 1, count, end: None, threads: cores, stop: true };
     let mut missed = 0;
-    for bug in Bug::ALL.iter().filter(|bug| names.is_empty() || names.iter().any(|n| n == bug.name())) {
-        let sums = sweep(seeds, &|| planted::plant(Some(*bug)), &|_| {});
+    for bug in Mutant::ALL.iter().filter(|bug| names.is_empty() || names.iter().any(|n| n == bug.name())) {
+        let sums = sweep(seeds, &|| mutants::plant(Some(*bug)), &|_| {});
         let first = sums.failed.first_key_value();
         let shown = first.map_or_else(|| "- no seed".to_owned(), |(seed, v)| format!("{seed:>4} {}", v.rule));
         missed += u32::from(first.is_none());
         println!("{:<52} {shown} (1 of {})", bug.name(), sums.seeds);
     }
     if missed > 0 {
-        bail!("{missed} planted bugs were seen by no seed")
+        bail!("{missed} mutants were seen by no seed")
     }
     Ok(())
 }
 
-fn sweep_seeds(arguments: &Sweep, bug: Option<Bug>) -> anyhow::Result<()> {
+fn sweep_seeds(arguments: &Sweep, bug: Option<Mutant>) -> anyhow::Result<()> {
     let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
     let seeds = Seeds {
         first: arguments.first,
@@ -106,7 +106,7 @@ fn sweep_seeds(arguments: &Sweep, bug: Option<Bug>) -> anyhow::Result<()> {
         stop: !arguments.all,
     };
     let (began, done) = (Instant::now(), AtomicU64::new(0));
-    let sums = sweep(seeds, &|| planted::plant(bug), &|outcome| {
+    let sums = sweep(seeds, &|| mutants::plant(bug), &|outcome| {
         let done = done.fetch_add(1, Ordering::Relaxed) + 1;
         if done.is_multiple_of(PROGRESS_EVERY) {
             eprintln!("{:>5} s  {done} seeds", began.elapsed().as_secs());
@@ -134,8 +134,8 @@ fn sweep_seeds(arguments: &Sweep, bug: Option<Bug>) -> anyhow::Result<()> {
     }
 }
 
-fn explain(seed: u64, bug: Option<Bug>) -> anyhow::Result<()> {
-    planted::plant(bug);
+fn explain(seed: u64, bug: Option<Mutant>) -> anyhow::Result<()> {
+    mutants::plant(bug);
     let outcome = run(seed, true);
     outcome.lines.iter().for_each(|line| println!("{line}"));
     match outcome.violation {

@@ -1,4 +1,4 @@
 //! Tests that run the operator's simulator.
 
-mod planted;
+mod mutants;
 mod seeds;

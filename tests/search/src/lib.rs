@@ -35,7 +35,7 @@
 //! and the applied log is checked when it changes. So a reduction is sound if the members can still reach the
 //! same votes and the same applied log, in every combination. `tests/small.rs` checks this: with all
 //! reductions, without each one, and without any, a search checks the same set of combinations within the
-//! bound. `tests/planted.rs` finds its bugs with all of them.
+//! bound. `tests/mutants.rs` finds its bugs with all of them.
 //!
 //! | reduction | what it does | why nothing is lost by it |
 //! |---|---|---|

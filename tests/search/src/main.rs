@@ -50,8 +50,8 @@ struct Arguments {
     /// `text` or `json`
     #[arg(short, long, default_value = "text", value_parser = ["text", "json"])]
     output: String,
-    /// Plant a bug by its name, as in sidecar/paxos/src/planted.rs
-    #[cfg(feature = "planted")]
+    /// Plant a bug by its name, as in sidecar/paxos/src/mutants.rs
+    #[cfg(feature = "mutants")]
     #[arg(long)]
     plant: Option<String>,
 }
@@ -68,10 +68,10 @@ fn reductions(without: &[String]) -> Reductions {
 
 pub(crate) fn main() -> anyhow::Result<()> {
     let arguments = Arguments::parse();
-    #[cfg(feature = "planted")]
+    #[cfg(feature = "mutants")]
     if let Some(name) = &arguments.plant {
-        let bug = synod_paxos::planted::Bug::ALL.iter().find(|bug| bug.name() == name);
-        synod_paxos::planted::plant(*bug.ok_or_else(|| anyhow::anyhow!("there is no bug named {name}"))?);
+        let bug = synod_paxos::mutants::Mutant::ALL.iter().find(|bug| bug.name() == name);
+        synod_paxos::mutants::plant(*bug.ok_or_else(|| anyhow::anyhow!("there is no bug named {name}"))?);
     }
     let cases: Vec<Case> = [Case::Leaders, Case::Growth]
         .into_iter()

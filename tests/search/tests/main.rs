@@ -1,4 +1,4 @@
 //! Tests that run the exhaustive search.
 
-mod planted;
+mod mutants;
 mod small;

@@ -29,7 +29,7 @@ struct Arguments {
     command: Command,
     /// Plant this bug in the core first (only in a build made for that).
     #[arg(long, global = true)]
-    planted: Option<String>,
+    mutant: Option<String>,
 }
 
 #[derive(Subcommand, Debug)]
@@ -108,7 +108,7 @@ struct Sweep {
 
 pub(crate) fn main() -> anyhow::Result<()> {
     let arguments = Arguments::parse();
-    plant(arguments.planted.as_deref())?;
+    plant(arguments.mutant.as_deref())?;
     match arguments.command {
         Command::Sweep(sweep) => sweep_seeds(&sweep),
         Command::Seed { seed, trace, events, history } => one_seed(seed, trace, events, history),
@@ -279,19 +279,19 @@ fn measure_topologies(seeds: u64) -> anyhow::Result<()> {
     Ok(())
 }
 
-#[cfg(feature = "planted")]
+#[cfg(feature = "mutants")]
 fn plant(bug: Option<&str>) -> anyhow::Result<()> {
     let Some(name) = bug else { return Ok(()) };
-    let bug = synod_paxos::planted::Bug::ALL.iter().find(|bug| bug.name() == name);
-    let bug = bug.with_context(|| format!("no planted bug is named {name}"))?;
-    synod_paxos::planted::plant(*bug);
+    let bug = synod_paxos::mutants::Mutant::ALL.iter().find(|bug| bug.name() == name);
+    let bug = bug.with_context(|| format!("no mutant is named {name}"))?;
+    synod_paxos::mutants::plant(*bug);
     Ok(())
 }
 
-#[cfg(not(feature = "planted"))]
+#[cfg(not(feature = "mutants"))]
 fn plant(bug: Option<&str>) -> anyhow::Result<()> {
     match bug {
-        Some(_) => bail!("this program has no planted bugs: `synod-sim-planted` has them"),
+        Some(_) => bail!("this program has no mutants: `synod-sim-mutants` has them"),
         None => Ok(()),
     }
 }

@@ -1,9 +1,9 @@
-//! How each planted bug is detected: `tests/sim/planted.txt`, for the test in CI and for `make mutants`.
+//! How each mutant is detected: `tests/sim/mutants.txt`, for the test in CI and for `make mutants`.
 
 /// The table itself; lines with a `#` are comments.
-pub const TABLE: &str = include_str!("../planted.txt");
+pub const TABLE: &str = include_str!("../mutants.txt");
 
-/// How a planted bug is detected.
+/// How a mutant is detected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Shown {
     /// A seed of the simulator has a violation.
@@ -37,7 +37,7 @@ impl std::fmt::Display for Shown {
     }
 }
 
-/// Returns the lines of the table: a bug's name as in `sidecar/paxos/src/planted.rs`, and how it is detected.
+/// Returns the lines of the table: a bug's name as in `sidecar/paxos/src/mutants.rs`, and how it is detected.
 pub fn table() -> impl Iterator<Item = (&'static str, Shown)> {
     let lines = TABLE.lines().filter(|line| !line.starts_with('#'));
     lines.filter_map(|line| {

@@ -2,8 +2,8 @@
 //! and nothing else is mistaken for a commit (docs: decisions/0055). `disk_faults.rs` tests every power cut
 //! and every failing operation.
 
-#[path = "../../../sidecar/paxos/tests/common/planted.rs"]
-mod planted;
+#[path = "../../../sidecar/paxos/tests/common/mutants.rs"]
+mod mutants;
 
 use bytes::Bytes;
 use proptest::collection::vec;
@@ -42,7 +42,7 @@ fn member(disk: &Disk) -> (Opened, DurableState) {
 }
 
 fn member_at(disk: &Disk, level: u32) -> (Opened, DurableState) {
-    planted::plant();
+    mutants::plant();
     let mut opened = open_on(disk.files(), None, SMALL).unwrap();
     let mut state = opened.state.clone();
     commit(&mut opened, &mut state, &[genesis(level)]);

@@ -2,6 +2,6 @@
 #![allow(clippy::unwrap_used)]
 
 mod journal;
-mod planted;
+mod mutants;
 mod seeds;
 mod topologies;

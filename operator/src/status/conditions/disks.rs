@@ -18,7 +18,7 @@ const FREE: &str = "raise spec.storage.size, or delete what else has filled the 
 pub(super) fn stop_appends(view: &View<'_>) -> Found {
     let voters = view.voters();
     let up = || voters.iter().filter(|m| is_up(view, **m) || view.hidden_leader == Some(**m));
-    let cannot_write = |r: &Report| r.room == Room::Full || (r.disk_hangs && !planted!(HungDisksIgnored));
+    let cannot_write = |r: &Report| r.room == Room::Full || (r.disk_hangs && !mutant!(HungDisksIgnored));
     let writing =
         up().filter(|m| !view.observed.reports.values().any(|r| r.member == **m && cannot_write(r)));
     // If no member has started, none can say who votes.

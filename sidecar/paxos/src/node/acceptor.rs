@@ -35,7 +35,7 @@ impl Node {
             self.promise(now, ballot);
         }
         let chosen = self.shared.chosen_through;
-        if planted!(StaleView) {
+        if mutant!(StaleView) {
             return self.open_promise(now, from, ballot, slot, chosen);
         }
         self.shared.disk.gate(Gated::Promise { to: from, ballot, from: slot, chosen });
@@ -44,7 +44,7 @@ impl Node {
     /// Whether this disk has lost a row that a promise from slot `from` on would have to show. The candidate
     /// has all chosen values below `from`.
     pub(super) fn has_lost(&self, from: Slot) -> bool {
-        self.wanted.slots().range(from..).next().is_some() && !planted!(MissingPromised)
+        self.wanted.slots().range(from..).next().is_some() && !mutant!(MissingPromised)
     }
 
     /// Raises the promised ballot. A leadership of this member under a lower one ends in the same step.
@@ -97,7 +97,7 @@ impl Node {
         from: MemberId,
         AlreadyChosen { ballot, trim_through }: AlreadyChosen,
     ) {
-        if planted!(AlreadyChosenVotes)
+        if mutant!(AlreadyChosenVotes)
             && let Some(proposer) = &self.proposer
         {
             let slots: Vec<Slot> = proposer.in_flight.range(..=trim_through).map(|(s, _)| *s).collect();
@@ -152,14 +152,14 @@ impl Node {
             || self.rows.get(row.slot).is_some_and(|held| held.ballot == row.ballot);
         let more = if held { 0 } else { row.value.len() };
         let backlog = self.shared.disk.memory(&self.shared.bounds);
-        backlog > 0 && backlog + more > self.shared.bounds.accept_backlog && !planted!(BacklogUnbounded)
+        backlog > 0 && backlog + more > self.shared.bounds.accept_backlog && !mutant!(BacklogUnbounded)
     }
 
     /// Whether this member could apply the value. If not, it does not vote for it: once chosen, the value
     /// would halt every member.
     fn can_read(&mut self, from: MemberId, row: &Row) -> bool {
         let read = self.read_value(&row.value);
-        if read.is_ok() || planted!(UndecodableProposed) {
+        if read.is_ok() || mutant!(UndecodableProposed) {
             self.decoded.keep(row.slot, &row.value, read);
             return true;
         }
@@ -176,7 +176,7 @@ impl Node {
     /// may then propose another value, which gets no vote.
     fn accept_again(&mut self, now: Instant, from: MemberId, row: &Row) {
         let ballot = row.ballot;
-        if planted!(ChosenOverwritten) {
+        if mutant!(ChosenOverwritten) {
             self.shared.disk.write(Write::Row(Row { chosen: true, ..row.clone() }));
             return self.shared.disk.gate_accepted(from, ballot, row.slot);
         }

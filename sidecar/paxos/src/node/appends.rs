@@ -98,7 +98,7 @@ impl Appends {
     fn abandon(&mut self, request: RequestId, own: &OwnCall) {
         if let Stage::Forwarded { ballot, sequence } = own.stage
             && self.forwarded.is_some_and(|(under, _)| under == ballot)
-            && !planted!(GivenUpBlocks)
+            && !mutant!(GivenUpBlocks)
         {
             let call = own.call.encode();
             self.abandoned_bytes += call.len();
@@ -210,8 +210,8 @@ impl Appends {
         }
     }
 
-    /// Only for a planted bug: sends a call that may have been proposed to another leader.
-    #[cfg_attr(not(feature = "planted"), allow(dead_code))]
+    /// Only for a mutant: sends a call that may have been proposed to another leader.
+    #[cfg_attr(not(feature = "mutants"), allow(dead_code))]
     fn requeue_forwarded(&mut self, leader: Ballot) {
         for (request, own) in &mut self.calls {
             if matches!(own.stage, Stage::Forwarded { ballot, .. } if ballot != leader) {
@@ -253,7 +253,7 @@ impl Node {
     pub(super) fn check_format_level(&self, now: Instant, operation: &Operation) -> Option<Refusal> {
         let actual = self.shared.system.as_ref()?.settings.format_level;
         let needed = operation.level();
-        if planted!(LevelIgnored) {
+        if mutant!(LevelIgnored) {
             return None;
         }
         if needed > actual {
@@ -295,7 +295,7 @@ impl Node {
         if leader.member != self.shared.me && !self.reaches(now, leader) {
             return;
         }
-        if planted!(Reforwarded) {
+        if mutant!(Reforwarded) {
             self.appends.requeue_forwarded(leader);
         }
         let bounds = self.shared.bounds;

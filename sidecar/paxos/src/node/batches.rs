@@ -137,7 +137,7 @@ impl Node {
         let me = self.shared.me;
         for call in calls.iter().filter(|call| call.origin.member == me) {
             self.appends.note_proposed(call.origin.request, ballot);
-            if planted!(AcknowledgedEarly) {
+            if mutant!(AcknowledgedEarly) {
                 let tail = self.shared.system.as_ref().map(|s| s.last_index).unwrap_or_default();
                 let (first, last) = (tail.next(), tail.plus(call.entry_count() as u64));
                 let outcome = Ok(crate::Reply::Appended { first, last, repeat: false });
@@ -177,7 +177,7 @@ impl Node {
         }
         let proposer = self.proposer.as_mut()?;
         let mut time = self.wall.min(Time::LATEST);
-        if !planted!(EntryTimeGoesBack) {
+        if !mutant!(EntryTimeGoesBack) {
             time = time.max(system.entry_time).max(proposer.entry_time);
         }
         proposer.entry_time = time;

@@ -231,7 +231,7 @@ impl Disk {
             // Peers' counters alone do not raise this member's, or idle members would keep each other writing.
             let is_own = lagging || !self.writes.is_empty();
             self.ride_along(chosen_through, system);
-            if is_own && (counts || planted!(RecoveryCounts)) {
+            if is_own && (counts || mutant!(RecoveryCounts)) {
                 // A member that does not take part yet must show the counter with which its disk started. Its
                 // writes in the meantime must not hide that the disk was restored from an old copy.
                 self.written = self.written.next();

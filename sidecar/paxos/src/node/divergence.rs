@@ -76,7 +76,7 @@ impl Node {
     /// quorum is fenced, even if it is the leader. Without such a quorum every member stops, and none is
     /// replaced.
     pub(super) fn compare_chains(&mut self, now: Instant, point: ChainPoint) {
-        if planted!(ChainNotCompared) {
+        if mutant!(ChainNotCompared) {
             return;
         }
         let (me, timeout) = (self.shared.me, self.shared.settings().timeout);

@@ -123,7 +123,7 @@ impl Node {
         if ballot == self.promised {
             let until = now.after(self.shared.settings().timeout + self.shared.bounds.transit(bytes));
             self.election.taken = Some((ballot, until));
-            if !planted!(LongPromiseOvertaken) {
+            if !mutant!(LongPromiseOvertaken) {
                 self.wait_for_promise(now, bytes);
             }
         }
@@ -159,7 +159,7 @@ impl Node {
         let Some(Barred { since, until }) = self.election.barred else { return false };
         let heard = self.election.heard.max(since);
         let is_over = now >= until || now.since(heard) >= self.shared.settings().timeout * STOP_TIMEOUTS;
-        !is_over || planted!(StopBarsForEver)
+        !is_over || mutant!(StopBarsForEver)
     }
 
     /// Whether the leader appears able to take calls. A call that is sent to a dead leader is settled only by
@@ -169,7 +169,7 @@ impl Node {
         let is_silent = now.since(self.election.spoken) >= silence;
         // A superseded leader may still send heartbeats, but its batches are void.
         let is_able = self.shared.connected.contains(&leader.member) && !self.is_superseded(leader);
-        (is_able && !is_silent) || planted!(ForwardedToTheDead)
+        (is_able && !is_silent) || mutant!(ForwardedToTheDead)
     }
 
     /// Whether this member may campaign: it granted no lease to another that is still valid, it is a voter of
@@ -218,7 +218,7 @@ impl Node {
 
     /// Returns a ballot above this member's durable promise and all rounds seen.
     fn next_ballot(&self) -> Ballot {
-        let promised = if planted!(BallotReused) { 0 } else { self.promised.round };
+        let promised = if mutant!(BallotReused) { 0 } else { self.promised.round };
         // A member can learn a LeaderStart without ever promising its ballot.
         let started = self.shared.state().highest_ballot().round;
         Ballot { round: self.election.round.max(promised).max(started) + 1, member: self.shared.me }
@@ -245,7 +245,7 @@ impl Node {
         let handed_over = hand_over.is_some() && hand_over == self.election.leader;
         let heard = !handed_over && (self.has_heard(now) || self.leads_with_quorum(now));
         let leased = self.lease_wait(now, from, hand_over).is_some();
-        let taken = self.is_taken_from(now) && !planted!(LongPromiseInterrupted);
+        let taken = self.is_taken_from(now) && !mutant!(LongPromiseInterrupted);
         let whole = self.rows.damaged().is_empty() && !self.has_lost(first);
         let willing = !heard && !leased && !taken && ballot > self.promised && whole;
         // Do not report slots whose rows this member has lost: a candidate would wait for them before it
@@ -303,7 +303,7 @@ impl Node {
         self.proposer = Some(Proposer::new(ballot, from, hand_over, now));
         self.shared.disk.gate(Gated::OwnPromise(ballot));
         for voter in self.phase_one_voters() {
-            if planted!(PrepareBeforeSync) {
+            if mutant!(PrepareBeforeSync) {
                 self.shared.emit(voter, Prepare { ballot, from, hand_over });
             }
             self.shared.disk.gate(Gated::Send(voter, Prepare { ballot, from, hand_over }.into()));

@@ -159,7 +159,7 @@ impl Node {
         if ballot.member != from {
             return;
         }
-        if !planted!(HeartbeatCountersIgnored) {
+        if !mutant!(HeartbeatCountersIgnored) {
             self.note_gossip(from, &beat.counters);
         }
         if !self.is_active() {
@@ -205,7 +205,7 @@ impl Node {
         if let Some((sent, lease)) = sent {
             progress.answered(sent);
             if answer.granted {
-                let from = if planted!(LeaseFromReceipt) { now } else { sent };
+                let from = if mutant!(LeaseFromReceipt) { now } else { sent };
                 progress.lease_until = progress.lease_until.max(from.after(lease::counted(lease, drift)));
             }
         }

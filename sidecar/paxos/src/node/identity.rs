@@ -86,7 +86,7 @@ impl Node {
     /// Loads the stored rows above the applied slot, and applies those that are durably known to be chosen.
     pub(super) fn load_rows(&mut self, rows: BTreeMap<Slot, Row>, chosen_through: Slot) {
         let Some(cluster) = self.shared.cluster else { return };
-        if !planted!(MissingPromised) {
+        if !mutant!(MissingPromised) {
             // When the watermark was written, every slot up to it had a row.
             let missing = self.shared.chosen_through.0 + 1..=chosen_through.0;
             for slot in missing.map(Slot).filter(|slot| !rows.contains_key(slot)) {
@@ -99,7 +99,7 @@ impl Node {
                 continue;
             }
             if !row.is_intact(cluster) {
-                if !planted!(DamagedReadAsEmpty) {
+                if !mutant!(DamagedReadAsEmpty) {
                     self.rows.add_damaged(slot);
                 }
                 self.shared.notice(Notice::Damaged { slot, from: None });
@@ -118,7 +118,7 @@ impl Node {
             return;
         }
         self.life = match (&self.genesis, fenced) {
-            _ if removed && !planted!(TombstoneIgnored) => MemberState::Removed,
+            _ if removed && !mutant!(TombstoneIgnored) => MemberState::Removed,
             (_, Some(why)) => MemberState::Fenced(why),
             (None, None) if self.joined.is_some() => MemberState::Joining,
             (None, None) => MemberState::Uninitialized,
@@ -196,7 +196,7 @@ impl Node {
         // Answer a Hello whatever its counters are: it may be from a disk that was restored from an old copy.
         (is_superseded || message.is_gated() && is_challenged())
             && !matches!(message, Message::Hello(_))
-            && !planted!(IncarnationUnchecked)
+            && !mutant!(IncarnationUnchecked)
     }
 
     /// Records the sender's counters, if it has passed its handshake: until then it may be a copy of a member that
@@ -214,7 +214,7 @@ impl Node {
             Message::Welcome(welcome) => successors.note_welcome(from, counters.incarnation, welcome.nonce),
             _ => {}
         }
-        if message.proves_handshake() || planted!(UnconfirmedPeerRemembered) {
+        if message.proves_handshake() || mutant!(UnconfirmedPeerRemembered) {
             self.peers.remember(&mut self.shared, from, counters);
         }
         true
@@ -377,7 +377,7 @@ impl Node {
             Counters { incarnation: self.shared.incarnation, written: self.shared.disk.durable_written() };
         let less = remembered.incarnation > shown.incarnation || remembered.written > shown.written;
         let out = matches!(self.life, MemberState::Fenced(_) | MemberState::Halted(_) | MemberState::Removed);
-        if !less || out || planted!(IncarnationUnchecked) {
+        if !less || out || mutant!(IncarnationUnchecked) {
             return;
         }
         let cause = match self.life == MemberState::Active && remembered.incarnation > shown.incarnation {
@@ -436,7 +436,7 @@ impl Node {
                 answered.insert(self.shared.me);
                 let next = self.shared.chosen_through.next();
                 let configurations = &self.shared.state().configurations;
-                let waits = !self.handshake.has_waited && !planted!(StartDoesNotWait);
+                let waits = !self.handshake.has_waited && !mutant!(StartDoesNotWait);
                 let suffices = |c: &Configuration| match waits {
                     true => c.voters().all(|voter| answered.contains(&voter)),
                     false => c.has_quorum(&answered),

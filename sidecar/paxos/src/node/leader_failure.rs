@@ -44,7 +44,7 @@ impl Evidence {
     /// promised it anything.
     pub(super) fn note_speaker(&mut self, ballot: Ballot, has_quorum: bool) {
         self.speaker = self.speaker.max(ballot);
-        if !planted!(EvidenceOutlives) {
+        if !mutant!(EvidenceOutlives) {
             self.gone = self.gone.filter(|gone| ballot < gone.ballot && !has_quorum);
         }
     }
@@ -67,7 +67,7 @@ impl Evidence {
     /// Records that the process of `member` is gone, if that is the last heard leader.
     fn add(&mut self, shared: &mut Shared, now: Instant, member: MemberId, promised: Ballot) {
         let (leader, heartbeat) = (self.speaker, shared.settings().heartbeat);
-        let is_leader = leader.member == member || planted!(EvidenceOfAnother);
+        let is_leader = leader.member == member || mutant!(EvidenceOfAnother);
         if !is_leader || self.gone.is_some_and(|gone| gone.ballot == leader) {
             return;
         }

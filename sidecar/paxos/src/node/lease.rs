@@ -25,7 +25,7 @@ pub(super) struct Leases {
 
 impl Leases {
     pub(super) fn new(now: Instant, longest: Duration) -> Leases {
-        let restart = if planted!(RestartWaitSkipped) { now } else { now.after(longest) };
+        let restart = if mutant!(RestartWaitSkipped) { now } else { now.after(longest) };
         Leases { grants: BTreeMap::new(), restart, durable: longest, issued: longest, given_up: None }
     }
 
@@ -61,7 +61,7 @@ impl Leases {
     }
 
     fn wait(&self, now: Instant, candidate: MemberId, hand_over: Option<Ballot>) -> Option<Duration> {
-        if planted!(LeaseForgotten) {
+        if mutant!(LeaseForgotten) {
             return None;
         }
         let others = self.grants.iter().filter(|(b, _)| b.member != candidate && Some(**b) != hand_over);
@@ -71,7 +71,7 @@ impl Leases {
 
     /// The length of the lease that the leader of `ballot` asks for with a heartbeat; zero for none.
     pub(super) fn wanted(&self, shared: &Shared, ballot: Ballot) -> Duration {
-        let given_up = self.given_up == Some(ballot) && !planted!(LeaseAfterHandOver);
+        let given_up = self.given_up == Some(ballot) && !mutant!(LeaseAfterHandOver);
         let wanted = shared.state().settings.leases && !given_up;
         if wanted { shared.settings().timeout } else { Duration::ZERO }
     }
@@ -96,7 +96,7 @@ impl Node {
         candidate: MemberId,
         hand_over: Option<Ballot>,
     ) -> Option<Duration> {
-        let overridden = planted!(EvidenceOverLease) && self.election.evidence.is_held();
+        let overridden = mutant!(EvidenceOverLease) && self.election.evidence.is_held();
         self.leases.wait(now, candidate, hand_over).filter(|_| !overridden)
     }
 

@@ -163,7 +163,7 @@ impl Node {
             }
             // A member that would halt at an unreadable entry must not be needed for a quorum.
             let level = system.settings.format_level;
-            if !self.reads_level(now, *member, level) && !planted!(LevelIgnored) {
+            if !self.reads_level(now, *member, level) && !mutant!(LevelIgnored) {
                 return Err(Some(Refusal::NotEveryMember { member: *member, level }));
             }
         }
@@ -196,7 +196,7 @@ impl Node {
         self.shared.disk.note_system_changed();
         if let Ok(configuration) = &result {
             self.shared.notice(Notice::Configured(configuration.clone()));
-            if planted!(RemovedStopsEarly)
+            if mutant!(RemovedStopsEarly)
                 && configuration.removed.as_ref().is_some_and(|r| r.0 == self.shared.me)
             {
                 self.life = MemberState::Removed;
@@ -235,7 +235,7 @@ impl Node {
         // The newest ones first: the members of old ones are gone, and the status asks this for every removal.
         let since = self.shared.state().configurations.since(configuration.version);
         let held = since.iter().rev().any(|c| c.effective_from <= next && c.has_quorum(&holding));
-        self.shared.chosen_through >= needed && (held || planted!(RetiredEarly))
+        self.shared.chosen_through >= needed && (held || mutant!(RetiredEarly))
     }
 
     /// Tells connected removed members that may retire that their vote is no longer needed.
@@ -390,7 +390,7 @@ impl Node {
         let (me, next) = (self.shared.me, self.shared.chosen_through.next());
         let is_removed =
             || self.shared.system.as_ref().is_some_and(|s| !s.configurations.at(next).is_voter(me));
-        if timed_out && is_removed() && !planted!(RemovedLeaderStays) {
+        if timed_out && is_removed() && !mutant!(RemovedLeaderStays) {
             self.step_down("it is removed, and its successor did not take over");
         }
     }

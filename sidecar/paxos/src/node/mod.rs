@@ -154,7 +154,7 @@ impl Node {
             handshake: identity::Handshake::new(now),
             peers: identity::Peers::new(disk.peers),
             undecided: None,
-            promised: if planted!(PromiseForgotten) { Ballot::ZERO } else { disk.promised },
+            promised: if mutant!(PromiseForgotten) { Ballot::ZERO } else { disk.promised },
             rows: rows::Rows::default(),
             decoded: decode_cache::Decoded::default(),
             wanted: row_repair::Wanted::default(),

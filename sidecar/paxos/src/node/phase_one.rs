@@ -57,7 +57,7 @@ impl Node {
         let expected = if rows.is_empty() || bytes > bounds.small_chunk { bounds.chunk } else { bytes };
         partial.expected = expected;
         partial.rows.extend(rows);
-        if last || planted!(LastChunkOptional) {
+        if last || mutant!(LastChunkOptional) {
             let rows = proposer.partial.remove(&from).map(|p| p.rows).unwrap_or_default();
             if lacks_chosen(&rows, first.max(trim_through.next()), chosen_through) {
                 // The member has lost a value that it knows to be chosen, and a quorum may not hear of what
@@ -91,7 +91,7 @@ impl Node {
         let recovers = |p: &Proposer| matches!(p.start, Start::Preparing | Start::Recovering);
         if let Some(proposer) = self.proposer.as_mut().filter(|p| p.ballot == ballot && recovers(p))
             && undecided
-            && !planted!(UndecidedPromiseCounts)
+            && !mutant!(UndecidedPromiseCounts)
         {
             proposer.undecided.insert(from);
         }
@@ -116,8 +116,8 @@ impl Node {
         // LeaderStart settled (docs: decisions/0002).
         let recovers = match proposer.start {
             Start::Preparing => true,
-            Start::Recovering => !planted!(LaterReportsIgnored),
-            Start::Proposed(_) | Start::Serving(_) => planted!(LateReport),
+            Start::Recovering => !mutant!(LaterReportsIgnored),
+            Start::Proposed(_) | Start::Serving(_) => mutant!(LateReport),
         };
         if recovers {
             for slot in unreadable {
@@ -192,5 +192,5 @@ fn lacks_chosen(rows: &[Row], first: Slot, chosen_through: Slot) -> bool {
             next = next.next();
         }
     }
-    next <= chosen_through && !planted!(MissingPromised)
+    next <= chosen_through && !mutant!(MissingPromised)
 }

@@ -58,7 +58,7 @@ impl Node {
             let Some(proposer) = self.proposer.as_mut() else { return };
             let pipeline = proposer.pipelines.entry(member).or_default();
             if let Some(row) = &wanted {
-                if !pipeline.takes(row.value.len(), most) && !planted!(PipelineUnbounded) {
+                if !pipeline.takes(row.value.len(), most) && !mutant!(PipelineUnbounded) {
                     return;
                 }
                 pipeline.note_sent(now, slot, row.value.len());

@@ -172,7 +172,7 @@ impl Proposer {
     pub(super) fn report(&mut self, rows: impl IntoIterator<Item = Row>) {
         for row in rows {
             let better = self.reports.get(&row.slot).is_none_or(|held| {
-                !held.chosen && (row.chosen || row.ballot > held.ballot || planted!(LowestBallotAdopted))
+                !held.chosen && (row.chosen || row.ballot > held.ballot || mutant!(LowestBallotAdopted))
             });
             if better {
                 self.reports.insert(row.slot, row);
@@ -208,7 +208,7 @@ impl Node {
     /// Whether the applied log has the LeaderStart of a ballot above `ballot`.
     pub(super) fn is_superseded(&self, ballot: Ballot) -> bool {
         self.shared.system.as_ref().is_some_and(|system| system.highest_ballot() > ballot)
-            && !planted!(HigherLeaderStartIgnored)
+            && !mutant!(HigherLeaderStartIgnored)
     }
 
     fn become_leader(&mut self, now: Instant) {
@@ -240,7 +240,7 @@ impl Node {
         proposer.reports = reports_below;
         let Some(system) = &self.shared.system else { return false };
         // The alpha-window: no proposal in slot j before every slot up to j - alpha is chosen.
-        let unchecked = planted!(AlphaUnchecked) && proposer.start == Start::Recovering;
+        let unchecked = mutant!(AlphaUnchecked) && proposer.start == Start::Recovering;
         if slot.0 > chosen_through.0 + system.configurations.alpha() && !unchecked {
             return false;
         }
@@ -267,7 +267,7 @@ impl Node {
             self.propose(now, value);
             return true;
         }
-        if slot <= proposer.reported_chosen && !planted!(NoOpBelowChosen) {
+        if slot <= proposer.reported_chosen && !mutant!(NoOpBelowChosen) {
             // Others know that the slot is chosen: learn its value, never propose a no-op.
             return false;
         }
@@ -361,7 +361,7 @@ impl Node {
         for to in self.followers_of(slot) {
             self.feed(now, to);
         }
-        if planted!(SelfVoteBeforeSync) {
+        if mutant!(SelfVoteBeforeSync) {
             return self.handle_accepted(now, self.shared.me, ballot, &[slot]);
         }
         self.shared.disk.gate(Gated::OwnVote(ballot, slot));
@@ -393,7 +393,7 @@ impl Node {
     /// Phase 2b. Only votes under this ballot from voters of conf(slot) count.
     pub(super) fn handle_accepted(&mut self, now: Instant, from: MemberId, ballot: Ballot, slots: &[Slot]) {
         let me = self.shared.me;
-        let counts = |p: &&mut Proposer| p.ballot == ballot || planted!(OlderBallotVotes);
+        let counts = |p: &&mut Proposer| p.ballot == ballot || mutant!(OlderBallotVotes);
         let Some(proposer) = self.proposer.as_mut().filter(counts) else { return };
         let Some(system) = &self.shared.system else { return };
         if from != me {
@@ -425,7 +425,7 @@ impl Node {
             return;
         }
         let own = self.rows.get(row.slot);
-        if own.is_some_and(|own| own.value == row.value) || planted!(LeaderAdopts) {
+        if own.is_some_and(|own| own.value == row.value) || mutant!(LeaderAdopts) {
             proposer.land(row.slot);
         } else {
             self.step_down("another batch was chosen in a slot of ours");

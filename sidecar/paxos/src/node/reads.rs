@@ -38,10 +38,7 @@ pub(super) struct Reads {
 impl Reads {
     /// Request ids include the incarnation, so that a late answer to an earlier one matches no request.
     pub(super) fn new(incarnation: Incarnation) -> Reads {
-        Reads {
-            last_request: if planted!(NamesReused) { 0 } else { incarnation.0 << 40 },
-            ..Reads::default()
-        }
+        Reads { last_request: if mutant!(NamesReused) { 0 } else { incarnation.0 << 40 }, ..Reads::default() }
     }
 
     pub(super) fn under_lease(&self) -> u64 {
@@ -116,7 +113,7 @@ impl Reads {
 
     /// Answers the reads whose read point is applied.
     pub(super) fn answer_ready(&mut self, shared: &mut Shared) {
-        if shared.chains.differs() && !planted!(ChainNotCompared) {
+        if shared.chains.differs() && !mutant!(ChainNotCompared) {
             return;
         }
         let index = shared.system.as_ref().map(|s| s.last_index).unwrap_or_default();
@@ -187,7 +184,7 @@ impl LeaderReads {
 
 impl Proposer {
     fn queue_read(&mut self, point: Slot, reader: Reader) {
-        let first = self.sequence + u64::from(!planted!(ReadJoinsOlderRound));
+        let first = self.sequence + u64::from(!mutant!(ReadJoinsOlderRound));
         self.reads.0.push_back((first, point, reader));
     }
 
@@ -234,7 +231,7 @@ impl Node {
             return self.shared.send(leader.member, ReadPointRequest { request, ballot: leader });
         }
         let leased = self.has_lease(now) && !self.is_chain_disputed();
-        let ready = |p: &&mut Proposer| p.is_serving() || planted!(ReadBeforeStart);
+        let ready = |p: &&mut Proposer| p.is_serving() || mutant!(ReadBeforeStart);
         let Some(proposer) = self.proposer.as_mut().filter(ready) else { return };
         self.reads.ask(now, leader);
         let point = self.shared.chosen_through;
@@ -258,7 +255,7 @@ impl Node {
     ) {
         let leased = self.has_lease(now) && !self.is_chain_disputed();
         let point = self.shared.chosen_through;
-        let ready = |p: &&mut Proposer| p.ballot == ballot && (p.is_serving() || planted!(ReadBeforeStart));
+        let ready = |p: &&mut Proposer| p.ballot == ballot && (p.is_serving() || mutant!(ReadBeforeStart));
         match self.proposer.as_mut().filter(ready) {
             None => self.shared.send(from, ReadPoint { request, slot: None, chain: None }),
             Some(_) if leased => {

@@ -68,7 +68,7 @@ impl Holders<'_> {
         let system = shared.state();
         let beyond = |mark: &&Mark| is_beyond(system, mark, 1);
         let limit = system.trim_limit();
-        let uncursored = |mark: &&Mark| limit >= mark.index || planted!(TrimPastCursor);
+        let uncursored = |mark: &&Mark| limit >= mark.index || mutant!(TrimPastCursor);
         let mut marks = system.marks.iter().filter(beyond).filter(uncursored);
         marks
             .rfind(|mark| self.is_held_by_a_quorum(shared, mark.slot) && !self.is_pinned(shared, mark))
@@ -97,7 +97,7 @@ impl Holders<'_> {
     /// Whether a connected member still needs slots up to `mark` to catch up. This delays the trim, within
     /// bounds.
     fn is_pinned(&self, shared: &Shared, mark: &Mark) -> bool {
-        if planted!(TrimDuringTransfer) || is_beyond(shared.state(), mark, PATIENCE) {
+        if mutant!(TrimDuringTransfer) || is_beyond(shared.state(), mark, PATIENCE) {
             return false;
         }
         let members = shared.state().configurations.latest().members.keys();
@@ -133,7 +133,7 @@ fn is_beyond(system: &SystemState, mark: &Mark, times: u64) -> bool {
 /// (docs: decisions/0108).
 fn is_mark_due(system: &SystemState, volume: u64) -> bool {
     let many = system.marks.len() >= crate::limits::MARKS / 2;
-    if system.marks.len() >= crate::limits::MARKS || many && planted!(MarksUsedUp) {
+    if system.marks.len() >= crate::limits::MARKS || many && mutant!(MarksUsedUp) {
         return false;
     }
     let last = system.marks.last().copied().unwrap_or(system.trim);

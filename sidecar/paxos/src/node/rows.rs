@@ -110,7 +110,7 @@ impl Rows {
     /// without space may hold many more, far beyond those that it can apply.
     pub(super) fn note_chosen_through(&mut self, ballot: Ballot, through: Slot, window: u64) {
         for (_, row) in self.rows.range_mut(..=through).take(usize::try_from(window).unwrap_or(usize::MAX)) {
-            if row.ballot == ballot || planted!(InferenceAtLeast) && row.ballot <= ballot {
+            if row.ballot == ballot || mutant!(InferenceAtLeast) && row.ballot <= ballot {
                 row.chosen = true;
             }
         }
@@ -132,10 +132,10 @@ impl Rows {
 
     /// Forgets what an installed snapshot at `slot` replaced.
     pub(super) fn note_installed(&mut self, slot: Slot) {
-        if !planted!(InstallKeepsBelow) {
+        if !mutant!(InstallKeepsBelow) {
             self.rows.retain(|row, _| *row > slot);
         }
-        if planted!(InstallClearsAbove) {
+        if mutant!(InstallClearsAbove) {
             self.rows.clear();
         }
         self.damaged.retain(|row| *row > slot);

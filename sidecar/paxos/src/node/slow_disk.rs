@@ -78,7 +78,7 @@ impl Node {
         let Some(proposer) = self.proposer.as_mut().filter(|p| p.is_serving() && !handing_over) else {
             return;
         };
-        if proposer.own_disk.judge(now, timeout) != Some(true) || planted!(SlowDiskKept) {
+        if proposer.own_disk.judge(now, timeout) != Some(true) || mutant!(SlowDiskKept) {
             return;
         }
         let (ballot, mut faster) = (proposer.ballot, core::mem::take(&mut proposer.own_disk.faster));

@@ -398,13 +398,13 @@ impl Node {
         let slot = system.applied;
         // A leader must not continue if a snapshot goes past what it knows to be chosen.
         self.step_down("a snapshot shows that the log went on without this leader");
-        if planted!(SnapshotWithoutSessions) {
+        if mutant!(SnapshotWithoutSessions) {
             system.sessions = crate::sessions::Sessions::default();
         }
-        if planted!(SnapshotWithoutConfiguration) {
+        if mutant!(SnapshotWithoutConfiguration) {
             system.configurations.forget_pending(slot);
         }
-        if planted!(SessionRowLost) {
+        if mutant!(SessionRowLost) {
             system.sessions.lose_one();
         }
         let index = system.last_index;
@@ -415,7 +415,7 @@ impl Node {
         self.shared.system = Some(system);
         self.shared.record_chain();
         self.rows.note_installed(slot);
-        if planted!(InstallLowersPromised) {
+        if mutant!(InstallLowersPromised) {
             self.promised = crate::types::Ballot::ZERO;
             self.shared.disk.write(Write::Promised(self.promised));
         }

@@ -103,7 +103,7 @@ impl Node {
         // proposal that is not chosen within an election timeout also shows that this member is needed.
         let (slot, since) = space.dropped.filter(|(slot, _)| *slot > chosen).unwrap_or((row.slot, now));
         space.dropped = Some((slot.min(row.slot), since));
-        space.quorum_full || now.since(since) >= timeout && !planted!(AbsentVoterHasSpace)
+        space.quorum_full || now.since(since) >= timeout && !mutant!(AbsentVoterHasSpace)
     }
 
     /// Whether this member stores a learnt row, as far as its free space decides. A spent member closes a small gap if the
@@ -119,7 +119,7 @@ impl Node {
     /// A peer's log begins after `through`, so a trim to that mark is chosen. A spent member carries it out at once: it has
     /// no space for the entries that precede the trim in the log.
     pub(super) fn note_peer_trimmed(&mut self, through: Slot) {
-        if !self.is_spent() || planted!(SpentMemberIgnoresTrims) {
+        if !self.is_spent() || mutant!(SpentMemberIgnoresTrims) {
             return;
         }
         let mark = self.shared.state().marks.iter().find(|mark| mark.slot == through).copied();
@@ -158,7 +158,7 @@ impl Node {
             let keeps_up = responds && progress.is_some_and(|p| p.caught_up);
             *member == shared.me
                 || shared.connected.contains(member) && (is_new || keeps_up)
-                || planted!(AbsentVoterHasSpace)
+                || mutant!(AbsentVoterHasSpace)
         };
         shared.state().configurations.from(shared.chosen_through.next()).any(|configuration| {
             let mut up: BTreeSet<MemberId> =

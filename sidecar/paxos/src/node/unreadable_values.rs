@@ -12,7 +12,7 @@ impl Node {
     /// is proposed instead (`None`). A no-op follows once others' promises show that too few members can have
     /// voted for it.
     pub(super) fn adopted(&mut self, slot: Slot, value: Bytes) -> Option<Bytes> {
-        if self.read_value(&value).is_ok() || planted!(UndecodableProposed) {
+        if self.read_value(&value).is_ok() || mutant!(UndecodableProposed) {
             return Some(value);
         }
         let (chosen_through, system) = (self.shared.chosen_through, self.shared.system.as_ref()?);

@@ -67,7 +67,7 @@ impl Views {
         slot: Slot,
     ) -> bool {
         let patience = shared.settings().heartbeat * 2;
-        !planted!(PromiseStartedOver)
+        !mutant!(PromiseStartedOver)
             && self.open.values().any(|view| {
                 let fresh = now.since(view.touched) < patience + shared.bounds.transit(view.sent);
                 let (to, ballot, from) = match &view.purpose {
@@ -181,7 +181,7 @@ impl Node {
         let Some(open) = self.views.open.get(&view) else { return };
         for row in &mut rows {
             row.chosen |= row.slot
-                <= if planted!(WatermarkNotDurable) { self.shared.chosen_through } else { open.chosen };
+                <= if mutant!(WatermarkNotDurable) { self.shared.chosen_through } else { open.chosen };
             let applied = self.rows.applied(row.slot).filter(|_| row.chosen);
             if applied.is_some_and(|applied| applied != xxh3_128(&row.value)) {
                 // This member applied another value: the disk has lost the row that replaced this one.
@@ -213,7 +213,7 @@ impl Node {
             next = next.next();
         }
         let shown = if end { chosen } else { rows.last()?.slot.min(chosen) };
-        (next <= shown && !planted!(MissingPromised)).then_some(next)
+        (next <= shown && !mutant!(MissingPromised)).then_some(next)
     }
 
     /// Returns the first vote that was on disk before `ballot` was promised and that the same part of a view
@@ -230,7 +230,7 @@ impl Node {
         votes
             .find(|(slot, vote)| !shown(slot, vote))
             .map(|(slot, _)| *slot)
-            .filter(|_| !planted!(MissingPromised))
+            .filter(|_| !mutant!(MissingPromised))
     }
 
     /// Handles a row that a view should show and does not.

@@ -38,7 +38,7 @@ pub(super) struct VoterState {
 impl Node {
     /// Handles the flag on the disk at a start.
     pub(super) fn start_undecided(&mut self) {
-        if self.genesis_confirmed && !planted!(UndecidedIgnored) {
+        if self.genesis_confirmed && !mutant!(UndecidedIgnored) {
             self.undecided = Some(Undecided::Asking(BTreeMap::new()));
             self.shared.notice(Notice::Undecided);
         } else {

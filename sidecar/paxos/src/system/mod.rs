@@ -168,9 +168,9 @@ impl SystemState {
     }
 
     fn is_void(&self, ballot: Ballot) -> bool {
-        let by_highest = self.settings.format_level >= Settings::VOID_BY_HIGHEST && !planted!(VoidByNewest);
+        let by_highest = self.settings.format_level >= Settings::VOID_BY_HIGHEST && !mutant!(VoidByNewest);
         let newest = self.newest_leader().map_or(Ballot::ZERO, |(_, newest)| newest);
-        ballot < if by_highest { self.highest_ballot } else { newest } && !planted!(VoidBatchApplied)
+        ballot < if by_highest { self.highest_ballot } else { newest } && !mutant!(VoidBatchApplied)
     }
 
     fn apply_batch(
@@ -234,12 +234,12 @@ impl SystemState {
         }
         let digest = append.digest();
         let unexpected = append.expected_index.is_some_and(|expected| expected != tail);
-        if unexpected && planted!(ConditionBeforeLookup) {
+        if unexpected && mutant!(ConditionBeforeLookup) {
             return Err(CallRefused::UnexpectedIndex { tail });
         }
         self.sessions.touch(&append.identity, self.log_time);
         let found = match self.sessions.look_up(&append, digest) {
-            Ok(Lookup::Repeat(_)) if planted!(DedupWhenProposing) => Ok(Lookup::New),
+            Ok(Lookup::Repeat(_)) if mutant!(DedupWhenProposing) => Ok(Lookup::New),
             found => found,
         };
         let (outcome, repeat) = match found? {
@@ -442,7 +442,7 @@ impl SystemState {
         let Some(mark) = self.marks.iter().find(|mark| mark.slot == through).copied() else {
             return Effect::None;
         };
-        if self.trim_limit() < mark.index && !planted!(TrimPastCursor) {
+        if self.trim_limit() < mark.index && !mutant!(TrimPastCursor) {
             return Effect::None;
         }
         self.trim = mark;

@@ -81,7 +81,7 @@ impl Lab {
 
     /// Returns a bench without members.
     pub(crate) fn empty() -> Lab {
-        crate::common::planted::plant();
+        crate::common::mutants::plant();
         Lab {
             now: Instant(0),
             seats: BTreeMap::new(),

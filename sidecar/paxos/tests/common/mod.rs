@@ -1,5 +1,5 @@
 //! What the tests of the core share.
 
 pub(crate) mod lab;
-pub(crate) mod planted;
+pub(crate) mod mutants;
 pub(crate) mod show;

@@ -21,7 +21,7 @@ fn state(limits: Limits) -> SystemState {
 }
 
 fn state_at(level: u32, limits: Limits) -> SystemState {
-    crate::common::planted::plant();
+    crate::common::mutants::plant();
     let mut genesis = Genesis::new(ClusterId([1; 16]), [(MemberId(1), "log-0".to_owned())].into());
     genesis.settings.limits = limits;
     genesis.settings.format_level = level;

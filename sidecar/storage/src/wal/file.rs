@@ -147,7 +147,7 @@ impl Journal {
         let size = (self.space.len() / block_content * BLOCK) as u64;
         if self.at + size > self.length {
             let next = 1 - self.current;
-            if self.files[next].last > moved && !planted!(JournalReusedEarly) {
+            if self.files[next].last > moved && !mutant!(JournalReusedEarly) {
                 return Ok(false);
             }
             (self.current, self.at) = (next, self.layout.start());

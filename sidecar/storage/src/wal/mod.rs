@@ -52,7 +52,7 @@ pub(crate) fn length(options: &Options) -> u64 {
 
 /// Returns a random key, so that bytes written by a client cannot pass for a record.
 fn draw_key() -> Result<u64, StorageError> {
-    if planted!(OldRecordsTaken) {
+    if mutant!(OldRecordsTaken) {
         return Ok(1);
     }
     crate::random::draw()
@@ -147,7 +147,7 @@ impl Shared {
                 // The sequence number `through` is that of `last`.
                 self.commit(store, std::mem::take(&mut entries), through - 1)?;
             }
-            let at = if planted!(MovedOutOfOrder) { 0 } else { entries.len() };
+            let at = if mutant!(MovedOutOfOrder) { 0 } else { entries.len() };
             entries.insert(at, last);
         }
         if entries.is_empty() { Ok(()) } else { self.commit(store, entries, through) }
@@ -165,7 +165,7 @@ impl Shared {
             written = entry.written;
         }
         store.moved_through(through);
-        if planted!(PositionMovedEarly) {
+        if mutant!(PositionMovedEarly) {
             store.commit(store.written, &mut std::iter::empty())?;
         }
         store.commit(written, &mut entries.iter().flat_map(|entry| &entry.writes))?;

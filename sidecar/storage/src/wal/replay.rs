@@ -99,17 +99,17 @@ fn scan(files: &dyn Files, position: WalPosition) -> Result<Scan, StorageError> 
     let WalPosition { key, moved, layout } = position;
     let mut scan = Scan::default();
     let contents = [load(files, 0, position, &mut scan)?, load(files, 1, position, &mut scan)?];
-    if contents[0].bytes.len() != contents[1].bytes.len() && !planted!(WalDamageIgnored) {
+    if contents[0].bytes.len() != contents[1].bytes.len() && !mutant!(WalDamageIgnored) {
         scan.corrupt(usize::from(contents[1].bytes.len() < contents[0].bytes.len()), "it is too short");
     }
     let mut found = find_records(&contents, position);
     let mut last = moved;
-    if planted!(RecordSkipped) {
+    if mutant!(RecordSkipped) {
         found.remove(&(moved + 1));
         last += 1;
     }
     for (&sequence, located) in found.range(moved + 1..) {
-        if sequence != last + 1 && !planted!(RecordGapIgnored) {
+        if sequence != last + 1 && !mutant!(RecordGapIgnored) {
             scan.corrupt(located.file, format!("record {} is missing in front of {sequence}", last + 1));
             break;
         }
@@ -122,7 +122,7 @@ fn scan(files: &dyn Files, position: WalPosition) -> Result<Scan, StorageError> 
         }
         last = sequence;
     }
-    if planted!(WalDamageIgnored) {
+    if mutant!(WalDamageIgnored) {
         return Ok(scan);
     }
     // Commits that went directly to the database have a sequence number and no record.
@@ -171,7 +171,7 @@ fn load(
     let (content, invalid) = position.layout.decode(bytes, file);
     let has_header = position.layout == WalLayout::Plain
         || content.starts_with(&sector::header(file, length, position.key));
-    if !planted!(WalDamageIgnored) {
+    if !mutant!(WalDamageIgnored) {
         if length == 0 || !length.is_multiple_of(LENGTHS.0) {
             scan.corrupt(file, format!("it was truncated to {length} bytes"));
         } else if !has_header {

@@ -94,7 +94,7 @@ pub(crate) fn check_segment(
     written: WriteCounter,
 ) -> Result<(), StorageError> {
     match Witness::read(files) {
-        Some(witness) if witness.written > written && !planted!(WalDamageIgnored) => {
+        Some(witness) if witness.written > written && !mutant!(WalDamageIgnored) => {
             let why = format!(
                 "it ends at write {written}, but write {} was synced: it is damaged or an older copy, or a newer \
                  segment is missing",

@@ -1,7 +1,7 @@
-//! Plants each bug of `sidecar/paxos/src/planted.rs` on its own, and reports which test detects it and how
-//! soon (docs: protocol.md, "Planted bugs"; reliability.md, "Mutation").
+//! Plants each bug of `sidecar/paxos/src/mutants.rs` on its own, and reports which test detects it and how
+//! soon (docs: protocol.md, "Mutants"; reliability.md, "Mutation").
 //!
-//! The simulator runs first, then the core's own tests. All of them are built with the feature `planted`, and
+//! The simulator runs first, then the core's own tests. All of them are built with the feature `mutants`, and
 //! the bug is selected at run time.
 
 mod programs;
@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use synod_sim::shown::{self, Shown};
 
 /// The source of the list; names follow `=`.
-const LIST: &str = include_str!("../../../../sidecar/paxos/src/planted.rs");
+const LIST: &str = include_str!("../../../../sidecar/paxos/src/mutants.rs");
 const WIDTH: u16 = 80;
 
 /// Plant each bug in the consensus core and see which test catches it.
@@ -27,10 +27,10 @@ const WIDTH: u16 = 80;
 struct Options {
     /// Only these bugs; default: all.
     bugs: Vec<String>,
-    /// Do not search: each bug must be detected by what tests/sim/planted.txt names.
+    /// Do not search: each bug must be detected by what tests/sim/mutants.txt names.
     #[arg(long)]
     verify: bool,
-    /// Write what detected each bug to tests/sim/planted.txt, which --verify uses.
+    /// Write what detected each bug to tests/sim/mutants.txt, which --verify uses.
     #[arg(long, conflicts_with = "verify")]
     write: bool,
     /// Only build the programs that look for bugs.
@@ -69,7 +69,7 @@ fn chosen(wanted: &[String]) -> anyhow::Result<Vec<String>> {
     let all = names();
     for name in wanted {
         if !all.contains(name) {
-            bail!("no planted bug is named {name}; they are:\n  {}", all.join("\n  "));
+            bail!("no mutant is named {name}; they are:\n  {}", all.join("\n  "));
         }
     }
     Ok(if wanted.is_empty() { all } else { wanted.to_vec() })
@@ -85,7 +85,7 @@ fn write_table(lines: &[Line]) -> anyhow::Result<()> {
             text += &format!("{name:<58} {shown}\n");
         }
     }
-    std::fs::write(programs::workspace().join("tests/sim/planted.txt"), text)
+    std::fs::write(programs::workspace().join("tests/sim/mutants.txt"), text)
         .context("cannot write the table")
 }
 
@@ -178,13 +178,13 @@ fn main() -> anyhow::Result<()> {
     }
     match lines.iter().filter(|line| !line.caught).count() {
         0 => Ok(()),
-        missed => bail!("{missed} planted bugs were seen by no test"),
+        missed => bail!("{missed} mutants were seen by no test"),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    /// docs: protocol.md, "Planted bugs": at least forty.
+    /// docs: protocol.md, "Mutants": at least forty.
     #[test]
     fn the_list_is_read() {
         let names = super::names();

@@ -1,4 +1,4 @@
-//! The programs that look for a bug: the simulator and the core's tests, built with planted bugs.
+//! The programs that look for a bug: the simulator and the core's tests, built with mutants.
 
 use anyhow::{Context, bail};
 use serde_json::Value;
@@ -7,7 +7,7 @@ use std::process::{Command, Output, Stdio};
 use std::time::Instant;
 use synod_sim::shown::{SEEDS, Shown, shown};
 
-/// The test modules that plant the bug in `SYNOD_PLANTED`, each with its executable.
+/// The test modules that plant the bug in `SYNOD_MUTANT`, each with its executable.
 const TESTS: &[(&str, &str)] = &[
     ("protocol", "paxos"),
     ("sessions", "paxos"),
@@ -37,7 +37,7 @@ pub(crate) struct Programs {
     tests: Vec<(String, PathBuf)>,
 }
 
-/// Returns a build command with planted bugs, in a separate target directory. It names the whole workspace,
+/// Returns a build command with mutants, in a separate target directory. It names the whole workspace,
 /// so that dependencies are not rebuilt with other features.
 fn cargo(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO"));
@@ -53,7 +53,7 @@ fn cargo(arguments: &[&str]) -> Command {
 fn executables(mut command: Command) -> anyhow::Result<Vec<(String, PathBuf)>> {
     let output = command.output().context("cargo cannot be run")?;
     if !output.status.success() {
-        bail!("the programs with planted bugs do not build");
+        bail!("the programs with mutants do not build");
     }
     let said = String::from_utf8_lossy(&output.stdout);
     let messages = said.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
@@ -66,10 +66,10 @@ fn executables(mut command: Command) -> anyhow::Result<Vec<(String, PathBuf)>> {
 
 impl Programs {
     pub(crate) fn build() -> anyhow::Result<Programs> {
-        let simulator = ["build", "--bin", "synod-sim-planted", "--features", "synod-sim/planted"];
+        let simulator = ["build", "--bin", "synod-sim-mutants", "--features", "synod-sim/mutants"];
         let simulator = executables(cargo(&simulator))?.pop();
         let (_, simulator) = simulator.context("the simulator was built, and cargo does not say where")?;
-        let tests = ["test", "--no-run", "--features", "synod-sim/planted", "--test=paxos", "--test=sim"];
+        let tests = ["test", "--no-run", "--features", "synod-sim/mutants", "--test=paxos", "--test=sim"];
         let built = executables(cargo(&tests))?;
         let locate = |(module, executable): &(&str, &str)| {
             let (_, path) = built.iter().find(|(name, _)| name == executable)?;
@@ -84,7 +84,7 @@ impl Programs {
     pub(crate) fn pass_without_a_bug(&self) -> anyhow::Result<()> {
         let sound = Command::new(&self.simulator).args(["sweep", "--seeds", SOUND_SEEDS]).output()?;
         if !sound.status.success() {
-            bail!("without a planted bug: {}", String::from_utf8_lossy(&sound.stdout));
+            bail!("without a mutant: {}", String::from_utf8_lossy(&sound.stdout));
         }
         for (name, path) in &self.tests {
             if !Command::new(path)
@@ -94,7 +94,7 @@ impl Programs {
                 .status
                 .success()
             {
-                bail!("{name} fails without a planted bug");
+                bail!("{name} fails without a mutant");
             }
         }
         Ok(())
@@ -132,7 +132,7 @@ impl Programs {
                 let sound = run_test(program, None, &only)?.is_none();
                 Ok(run_test(program, Some(bug), &only)?.filter(|_| sound))
             }
-            None => bail!("tests/sim/planted.txt does not say what shows {bug}: `make mutants` finds it"),
+            None => bail!("tests/sim/mutants.txt does not say what shows {bug}: `make mutants` finds it"),
         }
     }
 
@@ -142,7 +142,7 @@ impl Programs {
 
     fn simulate(&self, bug: &str, limit: &[&str]) -> anyhow::Result<Option<Seen>> {
         let began = Instant::now();
-        let swept = self.sweep(&[&["--planted", bug][..], limit].concat())?;
+        let swept = self.sweep(&[&["--mutants", bug][..], limit].concat())?;
         let said = String::from_utf8_lossy(&swept.stdout);
         // If a run failed for another reason than a violation, no seed is printed.
         let named = said.lines().find(|line| line.starts_with("seed ")).filter(|_| !swept.status.success());
@@ -181,9 +181,9 @@ fn run_test(
     only: &[&str],
 ) -> anyhow::Result<Option<Seen>> {
     let began = Instant::now();
-    let planted = bug.map(|bug| ("SYNOD_PLANTED", bug));
+    let mutant = bug.map(|bug| ("SYNOD_MUTANT", bug));
     let run =
-        Command::new(path).arg("--include-ignored").args(only).envs(planted).current_dir(core()).output()?;
+        Command::new(path).arg("--include-ignored").args(only).envs(mutant).current_dir(core()).output()?;
     let said = String::from_utf8_lossy(&run.stdout);
     let prefix = format!("test {name}::");
     let failed = said.lines().find_map(|line| line.strip_prefix(&prefix)?.strip_suffix(" ... FAILED"));

@@ -184,7 +184,7 @@ impl Director {
         let to = self.random.pick(&others).map(|m| m.0);
         self.world.met(Fault::TransferLeader);
         // A quarter of the requests goes to the member that shall lead. The clock decides, so that no number is drawn
-        // and the seeds of planted bugs stay as they are.
+        // and the seeds of mutants stay as they are.
         let asked = to.map(MemberId).filter(|_| self.world.now.is_multiple_of(4)).unwrap_or(leader);
         self.admin(asked, Command::Transfer { to })
     }

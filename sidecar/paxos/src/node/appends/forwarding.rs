@@ -167,7 +167,7 @@ impl Node {
         if sequence > taken.through + 1 && taken.early.len() < EARLY && call.len() <= EARLY_BYTES {
             taken.early.insert(sequence, (request, call.clone()));
         }
-        if sequence != taken.through + 1 && !planted!(ForwardTakenTwice) {
+        if sequence != taken.through + 1 && !mutant!(ForwardTakenTwice) {
             return;
         }
         taken.through = sequence;

@@ -1,4 +1,4 @@
-//! The search with planted bugs in the core, of which `--plant` selects one.
+//! The search with mutants in the core, of which `--plant` selects one.
 
 #[path = "main.rs"]
 mod program;

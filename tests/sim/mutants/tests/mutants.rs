@@ -2,14 +2,14 @@
 
 use std::process::Command;
 
-/// Property: the simulator and the core's tests detect these bugs (docs: protocol.md, "Planted bugs"), and
+/// Property: the simulator and the core's tests detect these bugs (docs: protocol.md, "Mutants"), and
 /// find nothing without one.
 #[test]
 #[ignore = "suite: mutants"]
-fn planted_bugs_are_caught() {
-    let report = concat!(env!("CARGO_TARGET_TMPDIR"), "/planted.json");
+fn mutants_are_caught() {
+    let report = concat!(env!("CARGO_TARGET_TMPDIR"), "/mutants.json");
     let mut mutants = Command::new(env!("CARGO_BIN_EXE_synod-mutants"));
     let status =
         mutants.args(["--verify", "--report", report]).status().expect("the program is built for this test");
-    assert!(status.success(), "a planted bug is not caught, or the programs fail without one");
+    assert!(status.success(), "a mutant is not caught, or the programs fail without one");
 }

@@ -1,5 +1,5 @@
 //! Bugs that the mutation tests plant, one at a time, to show that the tests detect them. Compiled only with
-//! the feature `planted`. The list is that of docs: protocol.md, "Planted bugs", plus bugs that the simulator
+//! the feature `mutants`. The list is that of docs: protocol.md, "Mutants", plus bugs that the simulator
 //! once found in this code.
 
 use core::sync::atomic::{AtomicUsize, Ordering};
@@ -9,15 +9,15 @@ macro_rules! bugs {
         /// A bug that can be planted.
         #[allow(missing_docs)]
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum Bug { $($name,)* }
+        pub enum Mutant { $($name,)* }
 
-        impl Bug {
+        impl Mutant {
             /// All of them.
-            pub const ALL: &'static [Bug] = &[$(Bug::$name,)*];
+            pub const ALL: &'static [Mutant] = &[$(Mutant::$name,)*];
 
             /// The bug's name on the command line and in reports.
             pub fn name(self) -> &'static str {
-                match self { $(Bug::$name => $text,)* }
+                match self { $(Mutant::$name => $text,)* }
             }
         }
     };
@@ -113,14 +113,14 @@ bugs! {
     RemovedLeaderStays = "removed-leader-waits-for-its-successor-for-ever",
 }
 
-static PLANTED: AtomicUsize = AtomicUsize::new(usize::MAX);
+static ACTIVE: AtomicUsize = AtomicUsize::new(usize::MAX);
 
 /// Plants `bug` in this process.
-pub fn plant(bug: Bug) {
-    PLANTED.store(bug as usize, Ordering::Relaxed);
+pub fn plant(bug: Mutant) {
+    ACTIVE.store(bug as usize, Ordering::Relaxed);
 }
 
 /// Whether `bug` is planted.
-pub fn is(bug: Bug) -> bool {
-    PLANTED.load(Ordering::Relaxed) == bug as usize
+pub fn is(bug: Mutant) -> bool {
+    ACTIVE.load(Ordering::Relaxed) == bug as usize
 }

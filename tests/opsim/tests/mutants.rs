@@ -1,4 +1,4 @@
-//! Mutation tests of the operator: `planted.txt` names a seed or a unit test that kills each mutant.
+//! Mutation tests of the operator: `mutants.txt` names a seed or a unit test that kills each mutant.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use std::sync::Mutex;
 
 use serde_json::Value;
-use synod_operator::planted::{self, Bug};
+use synod_operator::mutants::{self, Mutant};
 use synod_opsim::sweep::guarded;
 
 const OPERATOR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../operator");
@@ -21,9 +21,9 @@ enum Check {
     Test(&'static str),
 }
 
-/// A row of `planted.txt`.
+/// A row of `mutants.txt`.
 struct Row {
-    mutant: Bug,
+    mutant: Mutant,
     check: Check,
     /// The rule that a seed breaks; empty for a test.
     rule: &'static str,
@@ -41,7 +41,7 @@ impl Row {
             }
             _ => return None,
         };
-        Some(Row { mutant: Bug::named(name)?, check, rule })
+        Some(Row { mutant: Mutant::named(name)?, check, rule })
     }
 }
 
@@ -55,7 +55,7 @@ impl fmt::Display for Check {
 }
 
 fn table() -> Vec<Row> {
-    let lines = include_str!("../planted.txt").lines().filter(|line| !line.starts_with('#'));
+    let lines = include_str!("../mutants.txt").lines().filter(|line| !line.starts_with('#'));
     let row = |line| Row::parse(line).unwrap_or_else(|| panic!("malformed row, or no such mutant: {line}"));
     lines.map(row).collect()
 }
@@ -78,16 +78,16 @@ fn code(folder: &Path) -> String {
 #[test]
 fn every_mutant_has_one_row_and_a_hook() {
     let (table, code) = (table(), code(&Path::new(OPERATOR).join("src")));
-    for mutant in Bug::ALL {
+    for mutant in Mutant::ALL {
         let rows = table.iter().filter(|row| row.mutant == *mutant).count();
-        assert_eq!(rows, 1, "rows of {} in planted.txt: name one seed or test that kills it", mutant.name());
-        let hook = format!("planted!({mutant:?})");
+        assert_eq!(rows, 1, "rows of {} in mutants.txt: name one seed or test that kills it", mutant.name());
+        let hook = format!("mutant!({mutant:?})");
         assert!(code.contains(&hook), "{hook} is not in the operator: add the hook or delete the mutant");
     }
     for row in &table {
         if let Check::Test(test) = row.check {
             let function = format!("fn {}()", test.rsplit("::").next().unwrap_or(test));
-            assert!(code.contains(&function), "planted.txt names {test}, which the operator does not have");
+            assert!(code.contains(&function), "mutants.txt names {test}, which the operator does not have");
         }
     }
 }
@@ -115,16 +115,16 @@ fn build_unit_tests() -> PathBuf {
 }
 
 /// Runs a check. Returns `None` if it passes, else the rule that the seed broke, or an empty one for a test.
-fn failure(unit_tests: &Path, check: Check, mutant: Option<Bug>) -> Option<&'static str> {
+fn failure(unit_tests: &Path, check: Check, mutant: Option<Mutant>) -> Option<&'static str> {
     match check {
         Check::Seed(seed) => {
-            planted::plant(mutant);
+            mutants::plant(mutant);
             guarded(seed).violation.map(|violation| violation.rule)
         }
         Check::Test(name) => {
             let mut test = Command::new(unit_tests);
-            test.args(["--exact", name]).current_dir(OPERATOR).env_remove("SYNOD_PLANTED");
-            test.envs(mutant.map(|mutant| ("SYNOD_PLANTED", mutant.name())));
+            test.args(["--exact", name]).current_dir(OPERATOR).env_remove("SYNOD_MUTANT");
+            test.envs(mutant.map(|mutant| ("SYNOD_MUTANT", mutant.name())));
             let output = test.output().expect("the unit tests start");
             let text = String::from_utf8_lossy(&output.stdout);
             // The exit status is not enough: a name that matches no test is a success, and a crash is no kill.

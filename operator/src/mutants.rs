@@ -1,5 +1,5 @@
 //! Mutants: bugs that are activated one at a time, to show that the simulator or a unit test finds each.
-//! `tests/opsim/planted.txt` says which. Compiled only with the feature `planted`, which no released program has.
+//! `tests/opsim/mutants.txt` says which. Compiled only with the feature `mutants`, which no released program has.
 //! docs: decisions/0044.
 
 use std::cell::Cell;
@@ -9,20 +9,20 @@ macro_rules! bugs {
         /// A bug that can be planted.
         #[allow(missing_docs)]
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum Bug { $($name,)* }
+        pub enum Mutant { $($name,)* }
 
-        impl Bug {
+        impl Mutant {
             /// All bugs.
-            pub const ALL: &'static [Bug] = &[$(Bug::$name,)*];
+            pub const ALL: &'static [Mutant] = &[$(Mutant::$name,)*];
 
             /// Its name on the command line and in reports.
             pub fn name(self) -> &'static str {
-                match self { $(Bug::$name => $text,)* }
+                match self { $(Mutant::$name => $text,)* }
             }
 
             /// The bug with this name.
-            pub fn named(name: &str) -> Option<Bug> {
-                Bug::ALL.iter().copied().find(|bug| bug.name() == name)
+            pub fn named(name: &str) -> Option<Mutant> {
+                Mutant::ALL.iter().copied().find(|bug| bug.name() == name)
             }
         }
     };
@@ -106,26 +106,26 @@ bugs! {
 }
 
 thread_local! {
-    static PLANTED: Cell<Option<Bug>> = Cell::new(initial());
+    static ACTIVE: Cell<Option<Mutant>> = Cell::new(initial());
 }
 
-/// The mutant with which each thread starts: none, except in this crate's unit tests, where `SYNOD_PLANTED` may name one.
-fn initial() -> Option<Bug> {
+/// The mutant with which each thread starts: none, except in this crate's unit tests, where `SYNOD_MUTANT` may name one.
+fn initial() -> Option<Mutant> {
     if !cfg!(test) {
         return None;
     }
-    let name = std::env::var("SYNOD_PLANTED").ok()?;
-    let bug = Bug::named(&name);
-    assert!(bug.is_some(), "SYNOD_PLANTED: no mutant is named {name}");
+    let name = std::env::var("SYNOD_MUTANT").ok()?;
+    let bug = Mutant::named(&name);
+    assert!(bug.is_some(), "SYNOD_MUTANT: no mutant is named {name}");
     bug
 }
 
 /// Activates `bug` for this thread; `None` activates no bug.
-pub fn plant(bug: Option<Bug>) {
-    PLANTED.set(bug);
+pub fn plant(bug: Option<Mutant>) {
+    ACTIVE.set(bug);
 }
 
 /// Whether `bug` is active in this thread.
-pub fn is(bug: Bug) -> bool {
-    PLANTED.get() == Some(bug)
+pub fn is(bug: Mutant) -> bool {
+    ACTIVE.get() == Some(bug)
 }

@@ -24,20 +24,20 @@ fn workspace() -> PathBuf {
 fn build() -> PathBuf {
     let status = Command::new(env!("CARGO"))
         // Name the whole workspace, so that dependencies are not rebuilt with other features.
-        .args(["build", "--quiet", "--locked", "--workspace", "--bin", "synod-search-planted"])
-        .args(["--features", "synod-search/planted"])
+        .args(["build", "--quiet", "--locked", "--workspace", "--bin", "synod-search-mutants"])
+        .args(["--features", "synod-search/mutants"])
         .current_dir(workspace())
         .status()
         .expect("cargo runs: it runs this test");
-    assert!(status.success(), "the search with planted bugs does not build");
-    workspace().join("target/debug/synod-search-planted")
+    assert!(status.success(), "the search with mutants does not build");
+    workspace().join("target/debug/synod-search-mutants")
 }
 
-/// Property: the search finds each of these bugs (docs: protocol.md, "Planted bugs"), and the same program
+/// Property: the search finds each of these bugs (docs: protocol.md, "Mutants"), and the same program
 /// finds nothing without one.
 #[test]
 #[ignore = "suite: mutants"]
-fn planted_bugs_are_found() {
+fn mutants_are_found() {
     let program = build();
     let search = |arguments: &[&str]| {
         let output = Command::new(&program)
@@ -49,7 +49,7 @@ fn planted_bugs_are_found() {
         (output.status.success(), said)
     };
     let (holds, said) = search(&["growth"]);
-    assert!(holds, "the build without a planted bug must hold:\n{said}");
+    assert!(holds, "the build without a mutant must hold:\n{said}");
     for (bug, arguments) in CAUGHT {
         let (holds, said) = search(&[arguments, &["--plant", bug][..]].concat());
         assert!(!holds && said.contains("BROKEN"), "{bug} is not found:\n{said}");

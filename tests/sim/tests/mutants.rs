@@ -13,19 +13,19 @@ fn workspace() -> PathBuf {
 fn build() -> PathBuf {
     let status = Command::new(env!("CARGO"))
         // Name the whole workspace, so that dependencies are not rebuilt with other features.
-        .args(["build", "--quiet", "--locked", "--workspace", "--bin", "synod-sim-planted"])
-        .args(["--features", "synod-sim/planted"])
+        .args(["build", "--quiet", "--locked", "--workspace", "--bin", "synod-sim-mutants"])
+        .args(["--features", "synod-sim/mutants"])
         .current_dir(workspace())
         .status()
         .expect("cargo runs: it runs this test");
-    assert!(status.success(), "the simulator with planted bugs does not build");
-    workspace().join("target/debug/synod-sim-planted")
+    assert!(status.success(), "the simulator with mutants does not build");
+    workspace().join("target/debug/synod-sim-mutants")
 }
 
 /// Returns the first seed that fails with `bug` in the core.
 fn failing_seed(program: &Path, bug: &str) -> Option<String> {
     let mut command = Command::new(program);
-    let output = command.args(["sweep", "--seeds", &SEEDS.to_string(), "--planted", bug]).output();
+    let output = command.args(["sweep", "--seeds", &SEEDS.to_string(), "--mutants", bug]).output();
     let output = output.expect("the program was just built");
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     said.lines()
@@ -46,7 +46,7 @@ fn a_failure_is_shrunk_to_steps_that_show_it() {
     let file = tempfile::NamedTempFile::new().expect("a file can be made");
     let run = |arguments: &[&str]| {
         let output =
-            Command::new(&program).args(["--planted", BUG]).args(arguments).arg(file.path()).output();
+            Command::new(&program).args(["--mutants", BUG]).args(arguments).arg(file.path()).output();
         let output = output.expect("the program was just built");
         (
             String::from_utf8_lossy(&output.stdout).into_owned(),

@@ -1,4 +1,4 @@
-//! The simulator with planted bugs in the core, of which `--planted` selects one.
+//! The simulator with mutants in the core, of which `--mutants` selects one.
 
 #[path = "main.rs"]
 mod program;

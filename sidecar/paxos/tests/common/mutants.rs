@@ -1,0 +1,10 @@
+//! Plants the bug that the mutation tests request for this process.
+
+/// Plants the bug in `SYNOD_MUTANT`. Does nothing in a build without mutants.
+pub(crate) fn plant() {
+    #[cfg(feature = "mutants")]
+    if let Ok(name) = std::env::var("SYNOD_MUTANT") {
+        let bug = synod_paxos::mutants::Mutant::ALL.iter().find(|bug| bug.name() == name);
+        synod_paxos::mutants::plant(*bug.expect("SYNOD_MUTANT names a bug of the list"));
+    }
+}
