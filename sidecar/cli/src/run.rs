@@ -194,7 +194,7 @@ pub(super) async fn run(options: Options) -> anyhow::Result<()> {
     tracing::info!("stopping");
     // The members of a dev cluster stop together: none is left to lead.
     if parent.is_none() {
-        member.hand_over().await;
+        member.leader_transfer().await;
     }
     member.stop().await;
     if let Some(exporting) = exporting {

@@ -201,7 +201,7 @@ async fn a_founder_that_waits_for_a_lost_one_starts_over() {
 
 /// docs: protocol.md, "Hand-over"; operator-rules.md, "Pod": the preStop hook.
 #[tokio::test(flavor = "multi_thread")]
-async fn leadership_is_handed_over() {
+async fn leadership_is_transferred() {
     let cluster = Cluster::of(3).await;
     let leader = cluster.leader().await;
     let target = (leader + 1) % 3;

@@ -103,7 +103,7 @@ async fn refusals_have_reasons() {
     assert_eq!(consumers.register("c1").await.unwrap(), 0);
 }
 
-/// docs: protocol.md, "Snapshots": the log is trimmed only as far as the slowest cursor allows.
+/// docs: protocol.md, "Snapshots": the log is trimmed only as far as the slowest consumer allows.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn the_slowest_consumer_holds_back_the_trim() {

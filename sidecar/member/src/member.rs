@@ -45,7 +45,7 @@ pub const ADMIN_SOCKET: &str = "admin.sock";
 /// File mode of the admin socket: only the sidecar's own user may open it.
 const ADMIN_MODE: u32 = 0o600;
 /// Longest time that a leadership transfer may take before a stop.
-const HAND_OVER: Duration = Duration::from_secs(10);
+const LEADER_TRANSFER: Duration = Duration::from_secs(10);
 /// Time that open calls get to finish once the process is stopping.
 const DRAIN: Duration = Duration::from_secs(5);
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
@@ -415,9 +415,9 @@ impl Member {
 
     /// Transfers leadership if this member leads, and does not stand in the next election: an
     /// announced stop then costs writers no election timeout. Takes an election timeout at most,
-    /// and never more than [`HAND_OVER`].
-    pub async fn hand_over(&self) {
-        let deadline = tokio::time::Instant::now() + HAND_OVER;
+    /// and never more than [`LEADER_TRANSFER`].
+    pub async fn leader_transfer(&self) {
+        let deadline = tokio::time::Instant::now() + LEADER_TRANSFER;
         match self.shared.handle().admin(AdminCommand::PrepareStop, deadline).await {
             Ok(_) => tracing::info!("this member does not lead"),
             Err(error) => {

@@ -204,9 +204,9 @@ pub enum Refusal {
     /// The new settings are refused.
     #[error(transparent)]
     Settings(#[from] SettingsError),
-    /// A change of a consumer's cursor is refused.
+    /// A change of a consumer's consumer is refused.
     #[error("{0}")]
-    Cursor(CallRefused),
+    Consumer(CallRefused),
     /// This member belongs to no cluster, or does not take part in it.
     #[error("{}", .0.explanation())]
     NotActive(MemberState),
@@ -284,8 +284,8 @@ impl From<CallRefused> for Refusal {
             CallRefused::Settings(why) => Refusal::Settings(why),
             CallRefused::Compacted { .. }
             | CallRefused::BeyondTail { .. }
-            | CallRefused::TooManyCursors
-            | CallRefused::NoSuchCursor { .. } => Refusal::Cursor(refused),
+            | CallRefused::TooManyConsumers
+            | CallRefused::NoSuchConsumer { .. } => Refusal::Consumer(refused),
         }
     }
 }

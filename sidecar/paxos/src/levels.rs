@@ -9,7 +9,7 @@
 //! | 1 | the first version |
 //! | 2 | stricter bounds on settings; drawn session numbers; keys that are forgotten by age only |
 //! | 3 | fenced appends |
-//! | 4 | headers beside entries, and the time at which entries were proposed; cursors that go back, and that expire |
+//! | 4 | headers beside entries, and the time at which entries were proposed; consumers that go back, and that expire |
 //! | 5 | no new kind: members have a journal in front of their database, which older versions would not read |
 //! | 6 | no new kind: stricter rules for applying entries (docs: protocol.md, "Format level 6") |
 //!
@@ -28,14 +28,14 @@ impl Operation {
             Operation::Append(_)
             | Operation::OpenSession
             | Operation::CloseSession { .. }
-            | Operation::SetCursor { .. }
-            | Operation::AdvanceCursor { .. }
-            | Operation::RemoveCursor { .. }
+            | Operation::SetConsumer { .. }
+            | Operation::AdvanceConsumer { .. }
+            | Operation::RemoveConsumer { .. }
             | Operation::ChangeSettings { .. }
             | Operation::SaveCheckpoint(_) => 1,
             Operation::OpenSessionAs { .. } => 2,
             Operation::FencedAppend { .. } => 3,
-            Operation::SeekCursor { .. } | Operation::LeaseCursor { .. } => 4,
+            Operation::SeekConsumer { .. } | Operation::LeaseConsumer { .. } => 4,
         }
     }
 
@@ -91,8 +91,8 @@ impl Message {
         match self {
             Message::Hello(_)
             | Message::Welcome(_)
-            | Message::Canvass(_)
-            | Message::CanvassReply(_)
+            | Message::PreVote(_)
+            | Message::PreVoteReply(_)
             | Message::Prepare(_)
             | Message::Promise(_)
             | Message::PromiseMore(_)
@@ -112,7 +112,7 @@ impl Message {
             | Message::ForwardReply(_)
             | Message::ReadPointRequest(_)
             | Message::ReadPoint(_)
-            | Message::HandOver(_)
+            | Message::LeaderTransfer(_)
             | Message::Retire(_) => 1,
         }
     }

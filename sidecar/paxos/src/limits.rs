@@ -25,10 +25,10 @@ pub const BATCH_FIELDS_BYTES: usize = 1_024;
 pub const SESSION_WINDOW: usize = 4_096;
 /// Maximum length of an idempotency key, in bytes; the minimum is 1.
 pub const KEY_BYTES: usize = 64;
-/// Maximum number of named cursors.
-pub const CURSORS: usize = 1_024;
-/// How long a cursor's owner may be silent before the cursor is removed automatically.
-pub const CURSOR_EXPIRY: core::ops::RangeInclusive<Duration> =
+/// Maximum number of named consumers.
+pub const CONSUMERS: usize = 1_024;
+/// How long a consumer's owner may be silent before the consumer is removed automatically.
+pub const CONSUMER_EXPIRY: core::ops::RangeInclusive<Duration> =
     Duration::from_secs(10)..=Duration::from_secs(100 * 365 * 24 * 3_600);
 /// Maximum number of application checkpoints that the log keeps track of.
 pub const CHECKPOINTS: usize = 8;

@@ -85,13 +85,13 @@ fn names_are_under_one_rule_everywhere() {
         assert_eq!(names::check(&name).is_ok(), good, "{name:?}");
         let index = Index(0);
         assert_eq!(
-            goes_through_if_accepted(Operation::SetCursor { name: name.clone(), index }),
+            goes_through_if_accepted(Operation::SetConsumer { name: name.clone(), index }),
             good,
             "{name:?}"
         );
         // A consumer that was registered before the rule can still be moved and removed.
-        goes_through_if_accepted(Operation::AdvanceCursor { name: name.clone(), index });
-        goes_through_if_accepted(Operation::RemoveCursor { name: name.clone() });
+        goes_through_if_accepted(Operation::AdvanceConsumer { name: name.clone(), index });
+        goes_through_if_accepted(Operation::RemoveConsumer { name: name.clone() });
         let change = Change::AddLearner { member: MemberId(9), name: name.clone() };
         let entry = ConfigurationEntry { expected_version: 1, operation: [1; 16], change };
         assert_eq!(entry.validate().is_ok(), good, "{name:?}");
@@ -230,14 +230,14 @@ fn any_time_goes_through_within_the_calendar() {
 }
 
 #[test]
-fn cursors_sessions_and_checkpoints_take_any_number() {
+fn consumers_sessions_and_checkpoints_take_any_number() {
     for number in around(&[]) {
         let (index, name) = (Index(number), || "c".to_owned());
-        assert!(goes_through_if_accepted(Operation::SetCursor { name: name(), index }));
-        assert!(goes_through_if_accepted(Operation::AdvanceCursor { name: name(), index }));
-        assert!(goes_through_if_accepted(Operation::SeekCursor { name: name(), index }));
-        let lease = |expiry| Operation::LeaseCursor { name: name(), index, expiry };
-        let bounds = limits::CURSOR_EXPIRY;
+        assert!(goes_through_if_accepted(Operation::SetConsumer { name: name(), index }));
+        assert!(goes_through_if_accepted(Operation::AdvanceConsumer { name: name(), index }));
+        assert!(goes_through_if_accepted(Operation::SeekConsumer { name: name(), index }));
+        let lease = |expiry| Operation::LeaseConsumer { name: name(), index, expiry };
+        let bounds = limits::CONSUMER_EXPIRY;
         let nanosecond = Duration::from_nanos(1);
         for (expiry, good) in [
             (Duration::ZERO, true),
@@ -255,7 +255,7 @@ fn cursors_sessions_and_checkpoints_take_any_number() {
         assert!(goes_through_if_accepted(Operation::SaveCheckpoint(checkpoint)));
     }
     assert!(goes_through_if_accepted(Operation::OpenSession));
-    assert!(goes_through_if_accepted(Operation::RemoveCursor { name: "c".into() }));
+    assert!(goes_through_if_accepted(Operation::RemoveConsumer { name: "c".into() }));
 }
 
 /// Sets one setting after the other to every number around its bounds.
@@ -323,7 +323,7 @@ fn a_full_batch_with_the_longest_names_goes_through() {
     let mut calls = vec![call(Operation::Append(Append::plain(vec![vec![7; limits::BATCH_BYTES].into()])))];
     calls.resize(
         limits::BATCH_ENTRIES,
-        call(Operation::SetCursor { name: name.clone(), index: Index(u64::MAX) }),
+        call(Operation::SetConsumer { name: name.clone(), index: Index(u64::MAX) }),
     );
     goes_through(&Value::Batch {
         ballot: BALLOT,
@@ -339,7 +339,7 @@ proptest! {
     #[test]
     fn any_name_that_is_accepted_goes_through(name in ".{0,260}") {
         let index = Index(0);
-        prop_assert_eq!(goes_through_if_accepted(Operation::SetCursor { name: name.clone(), index }), names::check(&name).is_ok());
+        prop_assert_eq!(goes_through_if_accepted(Operation::SetConsumer { name: name.clone(), index }), names::check(&name).is_ok());
     }
 }
 
@@ -362,12 +362,12 @@ fn full_tables_take_more_after_a_removal() {
         (0..state.configurations.alpha()).for_each(|_| apply(state, &Value::NoOp));
     }
     let state = &mut SystemState::new(&genesis());
-    let register = |n: usize| Operation::SetCursor { name: n.to_string(), index: Index(0) };
-    (0..=limits::CURSORS).for_each(|n| run(state, register(n)));
-    assert_eq!(state.cursors.len(), limits::CURSORS);
-    run(state, Operation::RemoveCursor { name: "0".into() });
-    run(state, register(limits::CURSORS));
-    assert!(state.cursors.contains_key(&limits::CURSORS.to_string()));
+    let register = |n: usize| Operation::SetConsumer { name: n.to_string(), index: Index(0) };
+    (0..=limits::CONSUMERS).for_each(|n| run(state, register(n)));
+    assert_eq!(state.consumers.len(), limits::CONSUMERS);
+    run(state, Operation::RemoveConsumer { name: "0".into() });
+    run(state, register(limits::CONSUMERS));
+    assert!(state.consumers.contains_key(&limits::CONSUMERS.to_string()));
 
     let add = |n: u64| Change::AddLearner { member: MemberId(n), name: "learner".into() };
     (4..=40).for_each(|n| change(state, add(n)));

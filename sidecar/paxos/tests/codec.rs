@@ -66,17 +66,17 @@ fn operation() -> impl Strategy<Value = Operation> {
         1 => Just(Operation::OpenSession),
         1 => any::<u64>().prop_map(|id| Operation::CloseSession { session: SessionId(id) }),
         1 => ("[a-z0-9-]{1,40}", any::<u64>())
-            .prop_map(|(name, index)| Operation::SetCursor { name, index: Index(index) }),
+            .prop_map(|(name, index)| Operation::SetConsumer { name, index: Index(index) }),
         1 => ("[a-z0-9-]{1,40}", any::<u64>())
-            .prop_map(|(name, index)| Operation::AdvanceCursor { name, index: Index(index) }),
+            .prop_map(|(name, index)| Operation::AdvanceConsumer { name, index: Index(index) }),
         1 => ("[a-z0-9-]{1,40}", any::<u64>())
-            .prop_map(|(name, index)| Operation::SeekCursor { name, index: Index(index) }),
-        1 => ("[a-z]", 0..4_u64, 0..40_u64).prop_map(|(name, index, seconds)| Operation::LeaseCursor {
+            .prop_map(|(name, index)| Operation::SeekConsumer { name, index: Index(index) }),
+        1 => ("[a-z]", 0..4_u64, 0..40_u64).prop_map(|(name, index, seconds)| Operation::LeaseConsumer {
             name,
             index: Index(index),
             expiry: Duration::from_secs(seconds),
         }),
-        1 => "[a-z0-9-]{1,40}".prop_map(|name| Operation::RemoveCursor { name }),
+        1 => "[a-z0-9-]{1,40}".prop_map(|name| Operation::RemoveConsumer { name }),
         1 => (any::<[u64; 2]>(), any::<[u8; 32]>()).prop_map(|([index, length], digest)| {
             Operation::SaveCheckpoint(Checkpoint { index: Index(index), length, digest: Digest(digest) })
         }),

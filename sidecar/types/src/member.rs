@@ -66,7 +66,7 @@ pub enum Role {
     Learner,
     /// A voter that follows a leader or waits for one.
     Follower,
-    /// Campaigns: canvasses, prepares or recovers.
+    /// Campaigns: pre-votes, prepares or recovers.
     Candidate,
     /// Leads; its LeaderStart is applied.
     Leader,

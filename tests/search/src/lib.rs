@@ -19,7 +19,7 @@
 //! | writes under way while others act, unless asked for | what waits for a write has not been said, so it may as well be said later; a crash right before each write is a step |
 //! | which life of its sender a message is of | members drop those of earlier lives; here they take them, which is more than can happen |
 //! | time | a timeout is a step that any member may take whenever it likes; only its own clock moves |
-//! | canvassing | everyone is always willing: safety must not rest on it |
+//! | pre-voting | everyone is always willing: safety must not rest on it |
 //! | leases | granted by heartbeats only; they hold promises up, and give none |
 //! | heartbeats, reads, forwarded calls | they choose nothing; `chosen_through` also travels with Accepts |
 //! | the handshake after a restart | it is answered at once; write counters are equal (restored disks: the simulator) |

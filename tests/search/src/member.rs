@@ -8,7 +8,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_paxos::configuration::Change;
-use synod_paxos::messages::{Canvass, CanvassReply, Counters, ViewId};
+use synod_paxos::messages::{Counters, PreVote, PreVoteReply, ViewId};
 use synod_paxos::status::Role;
 use synod_paxos::value::{Append, Operation};
 use synod_paxos::{
@@ -30,7 +30,7 @@ pub enum Event {
     Message(Mail),
     /// Everything that it has written becomes durable.
     Persist,
-    /// Its election timeout passes, and every member agrees to its canvass.
+    /// Its election timeout passes, and every member agrees to its pre-vote.
     Timeout,
     /// A short time passes, followed by a tick; only before the start of the search.
     Tick(Duration),
@@ -273,14 +273,14 @@ impl Member {
         self.now = self.now.after(LONG);
         self.input(Input::Tick);
         let me = self.disk.state.member;
-        let canvass = |i: &Incoming| match i.message {
-            Message::Canvass(Canvass { id, .. }) => Some((i.to, id)),
+        let pre_vote = |i: &Incoming| match i.message {
+            Message::PreVote(PreVote { id, .. }) => Some((i.to, id)),
             _ => None,
         };
-        let asked: Vec<(MemberId, u64)> = self.sent.iter().filter_map(canvass).collect();
+        let asked: Vec<(MemberId, u64)> = self.sent.iter().filter_map(pre_vote).collect();
         for (from, id) in asked {
             let counters = self.known_counters(from);
-            let message = Message::CanvassReply(CanvassReply {
+            let message = Message::PreVoteReply(PreVoteReply {
                 id,
                 willing: true,
                 promised: Ballot::ZERO,

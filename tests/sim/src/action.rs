@@ -281,8 +281,8 @@ pub enum Operation {
     },
     /// Open a session.
     OpenSession,
-    /// Move the client's cursor to the last index that it has seen.
-    SetCursor {
+    /// Move the client's consumer to the last index that it has seen.
+    SetConsumer {
         /// The new position.
         index: u64,
     },

@@ -59,10 +59,10 @@ impl Open {
                 value::Operation::OpenSessionAs { session: SessionId(number) }
             }
             Operation::OpenSession => value::Operation::OpenSession,
-            Operation::SetCursor { index } => {
+            Operation::SetConsumer { index } => {
                 // Some names have the maximum length.
                 let long = if client % 3 == 1 { limits::NAME_BYTES } else { 0 };
-                value::Operation::SetCursor { name: format!("{client:0>long$}"), index: Index(*index) }
+                value::Operation::SetConsumer { name: format!("{client:0>long$}"), index: Index(*index) }
             }
             Operation::SaveCheckpoint { index } => value::Operation::SaveCheckpoint(value::Checkpoint {
                 index: Index(*index),
@@ -111,8 +111,8 @@ pub struct Client {
     pub seen: Index,
     /// Its session, and the sequence number of the last call.
     pub session: Option<(u64, u64)>,
-    /// The known position of its cursor.
-    pub cursor: Option<Index>,
+    /// The known position of its consumer.
+    pub consumer: Option<Index>,
 }
 
 /// Returns a payload that is unique within a run.
@@ -141,7 +141,7 @@ fn is_settled(outcome: &Outcome) -> bool {
         Outcome::Appended(..)
         | Outcome::Read(_)
         | Outcome::Session(_)
-        | Outcome::Cursor(_)
+        | Outcome::Consumer(_)
         | Outcome::Checkpoint
         | Outcome::Settings(_) => true,
     }
@@ -188,9 +188,9 @@ impl World {
         self.trace.line(self.now, || {
             format!("client {client} at {at:?} {request:?}, try {}: {operation:?}", open.tries)
         });
-        if matches!(operation, Operation::SetCursor { .. }) {
-            // The cursor may move before the client gets the answer.
-            self.clients[client].cursor = None;
+        if matches!(operation, Operation::SetConsumer { .. }) {
+            // The consumer may move before the client gets the answer.
+            self.clients[client].consumer = None;
         }
         self.clients[client].open = Some(open);
         self.input(at, input)?;
@@ -266,8 +266,8 @@ impl World {
                 state.session = Some((*id, 0));
                 Index(0)
             }
-            Outcome::Cursor(index) => {
-                state.cursor = Some(*index);
+            Outcome::Consumer(index) => {
+                state.consumer = Some(*index);
                 Index(0)
             }
             Outcome::Checkpoint | Outcome::Settings(_) | Outcome::Refused(_) | Outcome::Unknown => Index(0),
@@ -298,7 +298,7 @@ impl World {
             Outcome::Read(_) if open.operation == Operation::Read => Rule::ReadAnswered,
             Outcome::Read(_) => Rule::StaleReadAnswered,
             Outcome::Session(_) => Rule::SessionOpened,
-            Outcome::Cursor(_) => Rule::CursorSet,
+            Outcome::Consumer(_) => Rule::ConsumerSet,
             Outcome::Checkpoint => Rule::CheckpointSaved,
             Outcome::Settings(_) if self.raises(&open.operation) => Rule::LevelRaised,
             Outcome::Settings(_) => Rule::SettingsChanged,
@@ -314,7 +314,7 @@ impl World {
                 _ => Rule::SessionGone,
             },
             Outcome::Refused(Refusal::QuorumFull) => Rule::AppendDiskFull,
-            Outcome::Refused(Refusal::Cursor(_)) => Rule::CursorRefused,
+            Outcome::Refused(Refusal::Consumer(_)) => Rule::ConsumerRefused,
             Outcome::Refused(_) => Rule::AppendNoLeader,
             Outcome::Unknown => Rule::AppendUnknown,
         });

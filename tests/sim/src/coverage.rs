@@ -34,8 +34,8 @@ kinds! {
     MessageKind {
         Hello = "hello",
         Welcome = "welcome",
-        Canvass = "canvass",
-        CanvassReply = "canvass_reply",
+        PreVote = "pre-vote",
+        PreVoteReply = "canvass_reply",
         Prepare = "prepare",
         Promise = "promise",
         PromiseMore = "promise_more",
@@ -51,7 +51,7 @@ kinds! {
         ForwardReply = "forward_reply",
         ReadPointRequest = "read_point_request",
         ReadPoint = "read_point",
-        HandOver = "hand_over",
+        LeaderTransfer = "hand_over",
         Retire = "retire",
         Busy = "busy",
         SnapshotRequest = "snapshot_request",
@@ -66,8 +66,8 @@ impl MessageKind {
         match message {
             Message::Hello(_) => MessageKind::Hello,
             Message::Welcome(_) => MessageKind::Welcome,
-            Message::Canvass(_) => MessageKind::Canvass,
-            Message::CanvassReply(_) => MessageKind::CanvassReply,
+            Message::PreVote(_) => MessageKind::PreVote,
+            Message::PreVoteReply(_) => MessageKind::PreVoteReply,
             Message::Prepare(_) => MessageKind::Prepare,
             Message::Promise(_) => MessageKind::Promise,
             Message::PromiseMore(_) => MessageKind::PromiseMore,
@@ -83,7 +83,7 @@ impl MessageKind {
             Message::ForwardReply(_) => MessageKind::ForwardReply,
             Message::ReadPointRequest(_) => MessageKind::ReadPointRequest,
             Message::ReadPoint(_) => MessageKind::ReadPoint,
-            Message::HandOver(_) => MessageKind::HandOver,
+            Message::LeaderTransfer(_) => MessageKind::LeaderTransfer,
             Message::Retire(_) => MessageKind::Retire,
             Message::Busy(_) => MessageKind::Busy,
             Message::SnapshotRequest(_) => MessageKind::SnapshotRequest,
@@ -192,10 +192,10 @@ kinds! {
         SessionsFull = "session_table_full",
         /// Sessions: a key may have been forgotten.
         KeyExpired = "key_expired",
-        /// Trim: a cursor was set.
-        CursorSet = "cursor_set",
-        /// Trim: a cursor's new position was refused.
-        CursorRefused = "cursor_refused",
+        /// Trim: a consumer was set.
+        ConsumerSet = "cursor_set",
+        /// Trim: a consumer's new position was refused.
+        ConsumerRefused = "cursor_refused",
         /// Trim: a checkpoint was registered.
         CheckpointSaved = "checkpoint_saved",
         /// Settings: a change took effect.
@@ -222,7 +222,7 @@ kinds! {
         /// A membership change was refused.
         ChangeRefused = "change_refused",
         /// Leadership was handed over.
-        HandedOver = "handed_over",
+        Transferred = "handed_over",
         /// A stop was prepared.
         StopPrepared = "stop_prepared",
         /// A member restarted after it lost an unsynced promise or vote, and took part again.

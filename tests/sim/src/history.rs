@@ -35,7 +35,7 @@ impl Event {
                 serde_json::json!({ "entries": entries, "expected_index": expected, "identity": identity })
             }
             Operation::ReadStale { bound } => serde_json::json!({ "bound_ns": bound }),
-            Operation::SetCursor { index } => serde_json::json!({ "index": index }),
+            Operation::SetConsumer { index } => serde_json::json!({ "index": index }),
             Operation::SaveCheckpoint { index } => serde_json::json!({ "index": index }),
             Operation::ChangeSettings { version, wanted } => {
                 serde_json::json!({ "version": version, "settings": wanted })
@@ -48,7 +48,7 @@ impl Event {
             Outcome::Session(id) => ("ok", serde_json::json!({ "session": id })),
             Outcome::Checkpoint => ("ok", serde_json::Value::Null),
             Outcome::Settings(version) => ("ok", serde_json::json!({ "version": version })),
-            Outcome::Cursor(index) => ("ok", serde_json::json!({ "index": index.0 })),
+            Outcome::Consumer(index) => ("ok", serde_json::json!({ "index": index.0 })),
             Outcome::Refused(Refusal::Identity(why)) => {
                 ("unknown", serde_json::json!({ "why": why.to_string() }))
             }
@@ -60,7 +60,7 @@ impl Event {
             Operation::Read => "read",
             Operation::ReadStale { .. } => "read_stale",
             Operation::OpenSession => "open_session",
-            Operation::SetCursor { .. } => "set_cursor",
+            Operation::SetConsumer { .. } => "set_cursor",
             Operation::SaveCheckpoint { .. } => "save_checkpoint",
             Operation::ChangeSettings { .. } => "change_settings",
         };

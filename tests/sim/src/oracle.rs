@@ -22,8 +22,8 @@ pub enum Outcome {
     Read(Index),
     /// The id of an opened session.
     Session(u64),
-    /// The position of a cursor.
-    Cursor(Index),
+    /// The position of a consumer.
+    Consumer(Index),
     /// The checkpoint is registered.
     Checkpoint,
     /// The version of the settings in force.
@@ -179,7 +179,7 @@ impl Oracle {
                     return violation("reads of bounded staleness", evidence);
                 }
             }
-            (Operation::SetCursor { index }, Outcome::Cursor(stands)) if stands >= &Index(*index) => {}
+            (Operation::SetConsumer { index }, Outcome::Consumer(stands)) if stands >= &Index(*index) => {}
             (Operation::OpenSession, Outcome::Session(_))
             | (Operation::SaveCheckpoint { .. }, Outcome::Checkpoint) => {}
             (Operation::ChangeSettings { version, .. }, Outcome::Settings(made)) if *made == version + 1 => {}
@@ -187,7 +187,7 @@ impl Oracle {
                 Operation::Read
                 | Operation::ReadStale { .. }
                 | Operation::OpenSession
-                | Operation::SetCursor { .. }
+                | Operation::SetConsumer { .. }
                 | Operation::SaveCheckpoint { .. }
                 | Operation::ChangeSettings { .. },
                 Outcome::Refused(_),

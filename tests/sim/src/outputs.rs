@@ -141,11 +141,12 @@ impl World {
                     let evidence = format!("trimmed to {index:?}, saved is {newest:?}");
                     return violation("checkpoints hold back the trim", evidence);
                 }
-                let passed = self.clients.iter().filter_map(|c| c.cursor).find(|cursor| *cursor < index);
-                if let Some(cursor) = passed {
+                let passed =
+                    self.clients.iter().filter_map(|c| c.consumer).find(|consumer| *consumer < index);
+                if let Some(consumer) = passed {
                     return violation(
-                        "cursors hold back the trim",
-                        format!("{cursor:?}, trimmed to {index:?}"),
+                        "consumers hold back the trim",
+                        format!("{consumer:?}, trimmed to {index:?}"),
                     );
                 }
             }
@@ -153,7 +154,7 @@ impl World {
                 let outcome = match outcome {
                     Ok(Reply::Appended { first, last, .. }) => Outcome::Appended(first, last),
                     Ok(Reply::SessionOpened(session)) => Outcome::Session(session.0),
-                    Ok(Reply::CursorSet(index) | Reply::CursorNew(index)) => Outcome::Cursor(index),
+                    Ok(Reply::ConsumerSet(index) | Reply::ConsumerNew(index)) => Outcome::Consumer(index),
                     Ok(Reply::CheckpointSaved | Reply::CheckpointReplaced) => Outcome::Checkpoint,
                     Ok(Reply::SettingsChanged(settings)) => Outcome::Settings(settings.version),
                     Ok(_) => Outcome::Unknown,

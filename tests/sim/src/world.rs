@@ -471,7 +471,7 @@ impl World {
     fn count_admin(&mut self, outcome: &Result<AdminOutcome, Refusal>) {
         match outcome {
             Ok(AdminOutcome::Changed { .. }) => self.coverage.rule(Rule::ChangeConfirmed),
-            Ok(AdminOutcome::Transferred(_)) => self.coverage.rule(Rule::HandedOver),
+            Ok(AdminOutcome::Transferred(_)) => self.coverage.rule(Rule::Transferred),
             Ok(AdminOutcome::StopPrepared) => self.coverage.rule(Rule::StopPrepared),
             Err(Refusal::Change(_) | Refusal::NotCaughtUp { .. }) => self.coverage.rule(Rule::ChangeRefused),
             Ok(AdminOutcome::Initialized(_) | AdminOutcome::Joined) | Err(_) => {}

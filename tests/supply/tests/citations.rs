@@ -275,7 +275,7 @@ fn every_link_between_documents_leads_somewhere() {
 
 #[test]
 fn what_leads_nowhere_is_found() {
-    let page = "# A page\n\n## Leader\n\n1. **Canvass.** One.\n2. Two.\n\n## Sessions: exactly once\n\n## Faults\n\n| 4 | a flip |\n| 6 | a write |\n";
+    let page = "# A page\n\n## Leader\n\n1. **Pre-vote.** One.\n2. Two.\n\n## Sessions: exactly once\n\n## Faults\n\n| 4 | a flip |\n| 6 | a write |\n";
     let found = |comment: &str| -> Vec<String> {
         let citations = citations(comment);
         assert_eq!(citations.len(), 1, "{citations:?}");
@@ -283,7 +283,7 @@ fn what_leads_nowhere_is_found() {
     };
     let none: Vec<String> = Vec::new();
     assert_eq!(found("/// (docs: a.md, \"Leader\" rules 1\n/// and 2, \"Sessions\")."), none);
-    assert_eq!(found("// docs: a.md, \"Canvass\": \"nothing\" more"), none);
+    assert_eq!(found("// docs: a.md, \"Pre-vote\": \"nothing\" more"), none);
     assert_eq!(found("// docs/a.md, \"Leader\", 3"), ["docs/a.md, \"Leader\" has no 3"]);
     assert_eq!(found("//! docs: a.md, \"Sess\""), ["docs/a.md has no section \"Sess\""]);
     assert_eq!(found("// docs: a.md, faults 4 to 6."), ["docs/a.md, \"Faults\" has no 5"]);

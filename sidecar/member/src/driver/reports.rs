@@ -85,9 +85,9 @@ impl Facts {
 #[derive(Clone, Debug, Default)]
 pub struct Application {
     /// Named positions that the log is not trimmed past.
-    pub cursors: BTreeMap<String, Index>,
-    /// Expiry of each cursor that expires: it is removed after this time without an update.
-    pub cursor_expiry: BTreeMap<String, Duration>,
+    pub consumers: BTreeMap<String, Index>,
+    /// Expiry of each consumer that expires: it is removed after this time without an update.
+    pub consumer_expiry: BTreeMap<String, Duration>,
     /// The newest checkpoints, ascending by index.
     pub checkpoints: Vec<Checkpoint>,
     /// The newest configuration; `None` if this member belongs to no cluster.

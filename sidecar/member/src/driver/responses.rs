@@ -73,9 +73,9 @@ impl Driver {
             return Application { first_index, last_index, ..Application::default() };
         };
         Application {
-            cursors: system.cursors.clone(),
-            cursor_expiry: system
-                .cursor_expiry
+            consumers: system.consumers.clone(),
+            consumer_expiry: system
+                .consumer_expiry
                 .iter()
                 .map(|(name, (expiry, _))| (name.clone(), *expiry))
                 .collect(),

@@ -280,9 +280,9 @@ pub(super) fn appended(reply: Reply) -> Option<v1::AppendResponse> {
         }
         Reply::SessionOpened(_)
         | Reply::SessionClosed
-        | Reply::CursorSet(_)
-        | Reply::CursorNew(_)
-        | Reply::CursorRemoved
+        | Reply::ConsumerSet(_)
+        | Reply::ConsumerNew(_)
+        | Reply::ConsumerRemoved
         | Reply::CheckpointSaved
         | Reply::CheckpointReplaced
         | Reply::SettingsChanged(_) => None,

@@ -127,12 +127,12 @@ pub fn refusal(refusal: &Refusal) -> Failure {
         Refusal::Identity(error) => identity(error),
         Refusal::Settings(SettingsError::VersionMoved { .. }) => plain(Reason::VersionMoved),
         Refusal::Settings(_) => plain(Reason::InvalidSettings),
-        Refusal::Cursor(CallRefused::Compacted { first }) => compacted(*first, None),
-        Refusal::Cursor(CallRefused::BeyondTail { tail }) => {
+        Refusal::Consumer(CallRefused::Compacted { first }) => compacted(*first, None),
+        Refusal::Consumer(CallRefused::BeyondTail { tail }) => {
             Failure { tail: Some(tail.0), ..plain(Reason::BeyondTail) }
         }
-        Refusal::Cursor(CallRefused::NoSuchCursor { .. }) => plain(Reason::UnknownConsumer),
-        Refusal::Cursor(_) => plain(Reason::TooManyConsumers),
+        Refusal::Consumer(CallRefused::NoSuchConsumer { .. }) => plain(Reason::UnknownConsumer),
+        Refusal::Consumer(_) => plain(Reason::TooManyConsumers),
         Refusal::NotActive(state) => not_active(state, state.explanation()),
         Refusal::Change(error) => change(error),
         Refusal::NotCaughtUp { .. } => plain(Reason::NotCaughtUp),

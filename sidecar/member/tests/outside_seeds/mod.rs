@@ -92,12 +92,12 @@ fn operations() -> Vec<Operation> {
         append(Identity::Key { key, minted_at: Some(Index(1)) }, Some(Index(0))),
         Operation::OpenSession,
         Operation::CloseSession { session: SessionId(1) },
-        Operation::SetCursor { name: "reader".into(), index: Index(2) },
-        Operation::RemoveCursor { name: "reader".into() },
+        Operation::SetConsumer { name: "reader".into(), index: Index(2) },
+        Operation::RemoveConsumer { name: "reader".into() },
         Operation::ChangeSettings { expected_version: 1, settings: Settings::default() },
-        Operation::AdvanceCursor { name: "reader".into(), index: Index(3) },
-        Operation::LeaseCursor { name: "leased".into(), index: Index(1), expiry: Duration::from_secs(60) },
-        Operation::SeekCursor { name: "reader".into(), index: Index(1) },
+        Operation::AdvanceConsumer { name: "reader".into(), index: Index(3) },
+        Operation::LeaseConsumer { name: "leased".into(), index: Index(1), expiry: Duration::from_secs(60) },
+        Operation::SeekConsumer { name: "reader".into(), index: Index(1) },
         Operation::FencedAppend { fence: Slot(2), append: headed.clone() },
         Operation::Append(headed),
     ]
@@ -217,7 +217,7 @@ fn rare_messages(state: &Bytes) -> Vec<Seed> {
             "diverged",
             Wire::Diverged(peer::Diverged { at: Some(point), agreed: vec![1, 2], history: Vec::new() }),
         ),
-        ("handover", Wire::HandOver(peer::HandOver { ballot })),
+        ("handover", Wire::LeaderTransfer(peer::LeaderTransfer { ballot })),
         ("retire", Wire::Retire(peer::Retire { version: 2, slot: 7 })),
     ]
     .map(|(name, message)| {

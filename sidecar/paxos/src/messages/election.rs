@@ -1,4 +1,4 @@
-//! Canvass and phase 1.
+//! Pre-vote and phase 1.
 
 use crate::row::Row;
 use crate::types::{Ballot, Slot};
@@ -11,7 +11,7 @@ pub struct ViewId(pub u64);
 
 /// Asks whether the receiver would promise a ballot (pre-vote).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Canvass {
+pub struct PreVote {
     /// Echoed in the answer.
     pub id: u64,
     /// The ballot that the sender would raise.
@@ -19,13 +19,13 @@ pub struct Canvass {
     /// The first slot that it would prepare.
     pub from: Slot,
     /// The ballot of the leader that handed over to the sender, if one did.
-    pub hand_over: Option<Ballot>,
+    pub leader_transfer: Option<Ballot>,
 }
 
-/// The answer to [`Canvass`].
+/// The answer to [`PreVote`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CanvassReply {
-    /// The id of the [`Canvass`].
+pub struct PreVoteReply {
+    /// The id of the [`PreVote`].
     pub id: u64,
     /// Whether the sender would promise the ballot now.
     pub willing: bool,
@@ -44,7 +44,7 @@ pub struct Prepare {
     pub from: Slot,
     /// The ballot of the leader that handed over to the sender, if one did. Having heard that leader then does
     /// not prevent a promise.
-    pub hand_over: Option<Ballot>,
+    pub leader_transfer: Option<Ballot>,
 }
 
 /// Phase 1b: one chunk of the rows accepted from slot `from` on, read from one storage view.

@@ -4,7 +4,7 @@ use crate::types::{Ballot, Slot};
 
 /// The leader asks the receiver to take over leadership; or, sent to the leader, the sender asks to take it over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HandOver {
+pub struct LeaderTransfer {
     /// The leader's ballot.
     pub ballot: Ballot,
 }

@@ -11,11 +11,11 @@ mod replication;
 mod snapshots;
 
 pub use catch_up::{LearnRequest, Learned};
-pub use election::{Busy, Canvass, CanvassReply, Nack, Prepare, Promise, PromiseMore, ViewId};
+pub use election::{Busy, Nack, PreVote, PreVoteReply, Prepare, Promise, PromiseMore, ViewId};
 pub use envelope::{Incoming, Outgoing};
 pub use forwarding::{Forward, ForwardOutcome, ForwardReply};
 pub use handshake::{Counters, Hello, Welcome};
-pub use membership::{HandOver, Retire};
+pub use membership::{LeaderTransfer, Retire};
 pub use reads::{ReadPoint, ReadPointRequest};
 pub use replication::{Accept, Accepted, AlreadyChosen, ChainPoint, Diverged, Heartbeat, HeartbeatReply};
 pub use snapshots::{SnapshotChunk, SnapshotRequest};
@@ -71,8 +71,8 @@ macro_rules! messages {
 }
 
 messages! {
-    Control: Hello, Welcome, Canvass, CanvassReply, Prepare, PromiseMore, Nack, Busy, AlreadyChosen, Heartbeat,
-        HeartbeatReply, Diverged, LearnRequest, SnapshotRequest, ReadPointRequest, ReadPoint, HandOver, Retire;
+    Control: Hello, Welcome, PreVote, PreVoteReply, Prepare, PromiseMore, Nack, Busy, AlreadyChosen, Heartbeat,
+        HeartbeatReply, Diverged, LearnRequest, SnapshotRequest, ReadPointRequest, ReadPoint, LeaderTransfer, Retire;
     Data: Accept, Accepted, Forward, ForwardReply;
     Bulk: Promise, Learned, SnapshotChunk;
 }
@@ -95,8 +95,8 @@ impl Message {
     pub fn proves_handshake(&self) -> bool {
         matches!(
             self,
-            Message::Canvass(_)
-                | Message::CanvassReply(_)
+            Message::PreVote(_)
+                | Message::PreVoteReply(_)
                 | Message::Prepare(_)
                 | Message::Promise(_)
                 | Message::Nack(_)

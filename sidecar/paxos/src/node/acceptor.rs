@@ -15,7 +15,7 @@ impl Node {
         &mut self,
         now: Instant,
         from: MemberId,
-        Prepare { ballot, from: slot, hand_over }: Prepare,
+        Prepare { ballot, from: slot, leader_transfer }: Prepare,
     ) {
         if !self.is_active() || ballot.member != from {
             return;
@@ -28,7 +28,7 @@ impl Node {
             // A damaged or missing row must not be read as empty: do not promise until it is healed.
             return;
         }
-        if let Some(wait) = self.lease_wait(now, from, hand_over) {
+        if let Some(wait) = self.lease_wait(now, from, leader_transfer) {
             return self.shared.send(from, Busy { ballot, wait });
         }
         if ballot > self.promised {

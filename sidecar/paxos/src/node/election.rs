@@ -1,18 +1,18 @@
-//! Elections: hearing a leader, canvass, prepare, stepping down (docs: protocol.md, "Leader" rules 1, 2 and
+//! Elections: hearing a leader, pre-vote, prepare, stepping down (docs: protocol.md, "Leader" rules 1, 2 and
 //! 7, "Election under partial connectivity").
 
 use super::Node;
 use super::leader_failure::Evidence;
 use super::proposer::Proposer;
 use crate::io::{Notice, Output};
-use crate::messages::{Canvass, CanvassReply, Nack, Prepare};
+use crate::messages::{Nack, PreVote, PreVoteReply, Prepare};
 use crate::storage::Gated;
 use crate::types::{Ballot, Incarnation, Instant, MemberId};
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-/// What this member knows about leaders, and its own canvass.
+/// What this member knows about leaders, and its own pre-vote.
 #[derive(Debug)]
 pub(super) struct Election {
     /// The ballot of the leader that it follows: that of the last Accept or heartbeat at a ballot >=
@@ -27,8 +27,8 @@ pub(super) struct Election {
     pub(super) deadline: Instant,
     /// The highest round seen in any message.
     round: u64,
-    canvass: Option<Count>,
-    last_canvass: u64,
+    pre_vote: Option<Count>,
+    last_pre_vote: u64,
     /// Set while an announced stop prevents campaigns.
     barred: Option<Barred>,
     /// Time of the last message from the leader that it follows.
@@ -53,7 +53,7 @@ const STOP_TIMEOUTS: u32 = 4;
 /// Number of silent heartbeat intervals after which calls are held instead of being sent to the leader.
 const SILENT_HEARTBEATS: u32 = 3;
 
-/// This member's canvass, and who is willing to promise.
+/// This member's pre-vote, and who is willing to promise.
 #[derive(Debug)]
 struct Count {
     id: u64,
@@ -68,8 +68,8 @@ impl Election {
             taken: None,
             deadline: now,
             round: 0,
-            canvass: None,
-            last_canvass: incarnation.0 << 40,
+            pre_vote: None,
+            last_pre_vote: incarnation.0 << 40,
             barred: None,
             spoken: now,
             evidence: Evidence::none(),
@@ -104,7 +104,7 @@ impl Node {
         }
         if has_quorum {
             self.election.heard = now;
-            self.election.canvass = None;
+            self.election.pre_vote = None;
             self.reset_election_timer(now);
         }
     }
@@ -174,11 +174,11 @@ impl Node {
 
     /// Whether this member may campaign: it granted no lease to another that is still valid, it is a voter of
     /// conf(chosen_through + 1), and everything chosen is applied.
-    pub(super) fn may_campaign(&self, now: Instant, hand_over: Option<Ballot>) -> bool {
+    pub(super) fn may_campaign(&self, now: Instant, leader_transfer: Option<Ballot>) -> bool {
         self.is_active()
             && !self.is_barred(now)
             && self.rows.damaged().is_empty()
-            && self.lease_wait(now, self.shared.me, hand_over).is_none()
+            && self.lease_wait(now, self.shared.me, leader_transfer).is_none()
             && self.shared.system.as_ref().is_some_and(|s| {
                 s.applied == self.shared.chosen_through
                     && s.configurations.at(self.shared.chosen_through.next()).is_voter(self.shared.me)
@@ -200,20 +200,20 @@ impl Node {
             return;
         }
         self.forget_leader();
-        self.canvass(now);
+        self.pre_vote(now);
     }
 
     /// Asks whether the quorums that phase 1 needs would promise.
-    pub(super) fn canvass(&mut self, now: Instant) {
-        self.election.last_canvass += 1;
-        let id = self.election.last_canvass;
-        self.election.canvass = Some(Count { id, willing: BTreeSet::from([self.shared.me]) });
+    pub(super) fn pre_vote(&mut self, now: Instant) {
+        self.election.last_pre_vote += 1;
+        let id = self.election.last_pre_vote;
+        self.election.pre_vote = Some(Count { id, willing: BTreeSet::from([self.shared.me]) });
         let ballot = self.next_ballot();
         let from = self.shared.chosen_through.next();
         for voter in self.phase_one_voters() {
-            self.shared.send(voter, Canvass { id, ballot, from, hand_over: None });
+            self.shared.send(voter, PreVote { id, ballot, from, leader_transfer: None });
         }
-        self.count_canvass(now);
+        self.count_pre_vote(now);
     }
 
     /// Returns a ballot above this member's durable promise and all rounds seen.
@@ -233,18 +233,18 @@ impl Node {
     }
 
     /// Answers whether this member would promise `ballot` now. It changes no promise.
-    pub(super) fn handle_canvass(
+    pub(super) fn handle_pre_vote(
         &mut self,
         now: Instant,
         from: MemberId,
-        Canvass { id, ballot, from: first, hand_over }: Canvass,
+        PreVote { id, ballot, from: first, leader_transfer }: PreVote,
     ) {
         if !self.is_active() {
             return;
         }
-        let handed_over = hand_over.is_some() && hand_over == self.election.leader;
-        let heard = !handed_over && (self.has_heard(now) || self.leads_with_quorum(now));
-        let leased = self.lease_wait(now, from, hand_over).is_some();
+        let transferred = leader_transfer.is_some() && leader_transfer == self.election.leader;
+        let heard = !transferred && (self.has_heard(now) || self.leads_with_quorum(now));
+        let leased = self.lease_wait(now, from, leader_transfer).is_some();
         let taken = self.is_taken_from(now) && !mutant!(LongPromiseInterrupted);
         let whole = self.rows.damaged().is_empty() && !self.has_lost(first);
         let willing = !heard && !leased && !taken && ballot > self.promised && whole;
@@ -255,44 +255,44 @@ impl Node {
         if willing && first > self.shared.chosen_through {
             self.election.evidence.give_way(&mut self.shared, now);
         }
-        self.shared.send(from, CanvassReply { id, willing, promised, chosen_through });
+        self.shared.send(from, PreVoteReply { id, willing, promised, chosen_through });
     }
 
-    pub(super) fn handle_canvass_reply(
+    pub(super) fn handle_pre_vote_reply(
         &mut self,
         now: Instant,
         from: MemberId,
-        CanvassReply { id, willing, promised, chosen_through }: CanvassReply,
+        PreVoteReply { id, willing, promised, chosen_through }: PreVoteReply,
     ) {
         self.election.note_round(promised.round);
         self.catch_up.note_chosen(from, chosen_through);
         let behind = chosen_through > self.shared.chosen_through;
-        let Some(canvass) = self.election.canvass.as_mut().filter(|c| c.id == id) else { return };
+        let Some(pre_vote) = self.election.pre_vote.as_mut().filter(|c| c.id == id) else { return };
         if behind {
-            // Learn the chosen values first, then canvass again.
-            self.election.canvass = None;
+            // Learn the chosen values first, then pre-vote again.
+            self.election.pre_vote = None;
             self.catch_up.request(&mut self.shared, now, self.election.leader, Some(from));
             let pause = self.shared.settings().heartbeat;
             self.election.deadline = now.after(pause + self.shared.random.up_to(pause));
         } else if willing {
-            canvass.willing.insert(from);
-            self.count_canvass(now);
+            pre_vote.willing.insert(from);
+            self.count_pre_vote(now);
         }
     }
 
-    fn count_canvass(&mut self, now: Instant) {
-        let Some(canvass) = &self.election.canvass else { return };
+    fn count_pre_vote(&mut self, now: Instant) {
+        let Some(pre_vote) = &self.election.pre_vote else { return };
         let next = self.shared.chosen_through.next();
-        if self.shared.state().configurations.from(next).all(|c| c.has_quorum(&canvass.willing)) {
+        if self.shared.state().configurations.from(next).all(|c| c.has_quorum(&pre_vote.willing)) {
             self.campaign(now, None);
         }
     }
 
     /// Starts an election with a new ballot. `Prepare` is sent only after this member's own promise is
     /// durable.
-    pub(super) fn campaign(&mut self, now: Instant, hand_over: Option<Ballot>) {
-        self.election.canvass = None;
-        if !self.may_campaign(now, hand_over) {
+    pub(super) fn campaign(&mut self, now: Instant, leader_transfer: Option<Ballot>) {
+        self.election.pre_vote = None;
+        if !self.may_campaign(now, leader_transfer) {
             return;
         }
         let ballot = self.next_ballot();
@@ -300,13 +300,13 @@ impl Node {
         self.promise(now, ballot);
         self.shared.notice(Notice::Campaigning(ballot));
         let from = self.shared.chosen_through.next();
-        self.proposer = Some(Proposer::new(ballot, from, hand_over, now));
+        self.proposer = Some(Proposer::new(ballot, from, leader_transfer, now));
         self.shared.disk.gate(Gated::OwnPromise(ballot));
         for voter in self.phase_one_voters() {
             if mutant!(PrepareBeforeSync) {
-                self.shared.emit(voter, Prepare { ballot, from, hand_over });
+                self.shared.emit(voter, Prepare { ballot, from, leader_transfer });
             }
-            self.shared.disk.gate(Gated::Send(voter, Prepare { ballot, from, hand_over }.into()));
+            self.shared.disk.gate(Gated::Send(voter, Prepare { ballot, from, leader_transfer }.into()));
         }
     }
 

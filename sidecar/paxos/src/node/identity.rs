@@ -456,7 +456,7 @@ impl Node {
     /// Whether to ignore a message because its sender was removed. Removed members may not campaign once the
     /// configuration without them is in force. As acceptors they are heard until they retire.
     pub(super) fn is_refused_sender(&self, from: MemberId, message: &Message) -> bool {
-        let campaigns = matches!(message, Message::Canvass(_) | Message::Prepare(_));
+        let campaigns = matches!(message, Message::PreVote(_) | Message::Prepare(_));
         let configurations = &self.shared.state().configurations;
         campaigns
             && configurations.removed_in(from).is_some()

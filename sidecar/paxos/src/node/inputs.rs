@@ -83,7 +83,7 @@ impl Node {
         if self.is_refused_sender(from, &message) {
             return self.send_chosen_position(from);
         }
-        if matches!(message, Message::Canvass { .. } | Message::Heartbeat { .. }) {
+        if matches!(message, Message::PreVote { .. } | Message::Heartbeat { .. }) {
             self.hear_voter(from);
         }
         self.route(now, from, message);
@@ -96,8 +96,8 @@ impl Node {
             Message::Hello(_) | Message::Welcome(_) => {}
             // The timer repeats the request until the lease has expired.
             Message::Busy(_) => {}
-            Message::Canvass(canvass) => self.handle_canvass(now, from, canvass),
-            Message::CanvassReply(reply) => self.handle_canvass_reply(now, from, reply),
+            Message::PreVote(pre_vote) => self.handle_pre_vote(now, from, pre_vote),
+            Message::PreVoteReply(reply) => self.handle_pre_vote_reply(now, from, reply),
             Message::Prepare(prepare) => self.handle_prepare(now, from, prepare),
             Message::Promise(promise) => self.handle_promise(now, from, promise),
             Message::PromiseMore(more) => self.handle_promise_more(now, from, more),
@@ -121,7 +121,9 @@ impl Node {
                 let point = self.verify_read_point(point);
                 self.reads.handle_read_point(&mut self.shared, point);
             }
-            Message::HandOver(hand_over) => self.handle_hand_over(now, from, hand_over),
+            Message::LeaderTransfer(leader_transfer) => {
+                self.handle_leader_transfer(now, from, leader_transfer)
+            }
             Message::Retire(retire) => self.handle_retire(retire),
         }
     }

@@ -1,7 +1,7 @@
-//! Evidence that the leader's process is gone: a reason to canvass at once instead of after an election
+//! Evidence that the leader's process is gone: a reason to pre-vote at once instead of after an election
 //! timeout (docs: protocol.md, "Evidence of a dead leader").
 //!
-//! It only moves a canvass forward. Leases, promises and the election timer work as without it.
+//! It only moves a pre-vote forward. Leases, promises and the election timer work as without it.
 
 use super::Node;
 use super::shared::Shared;
@@ -20,17 +20,17 @@ pub(super) struct Evidence {
 struct Gone {
     /// The leader's ballot.
     ballot: Ballot,
-    /// When this member canvasses next because of the evidence; `None` leaves that to the election timer.
+    /// When this member pre-votes next because of the evidence; `None` leaves that to the election timer.
     due: Option<Instant>,
-    /// The pause after that canvass.
+    /// The pause after that pre-vote.
     pause: Duration,
 }
 
-/// Divisor of the heartbeat interval that gives the longest random delay of a first canvass. All peers of a
-/// killed process notice within milliseconds, and with the delay the first usually canvasses before the
+/// Divisor of the heartbeat interval that gives the longest random delay of a first pre-vote. All peers of a
+/// killed process notice within milliseconds, and with the delay the first usually pre-votes before the
 /// others begin.
 const STAGGER: u32 = 8;
-/// Divisor of the heartbeat interval that gives the pause after a first canvass without a quorum. The pause
+/// Divisor of the heartbeat interval that gives the pause after a first pre-vote without a quorum. The pause
 /// doubles each time, up to an election timeout.
 const FIRST_PAUSE: u32 = 4;
 
@@ -59,7 +59,7 @@ impl Evidence {
         self.gone.is_some()
     }
 
-    /// When a canvass is due because of evidence.
+    /// When a pre-vote is due because of evidence.
     pub(super) fn due(&self) -> Option<Instant> {
         self.gone.and_then(|gone| gone.due)
     }
@@ -76,7 +76,7 @@ impl Evidence {
         self.gone = Some(Gone { ballot: leader, due, pause: heartbeat / FIRST_PAUSE });
     }
 
-    /// Schedules the canvass after one that is due now. If the dead leader has a lease, it is repeated once
+    /// Schedules the pre-vote after one that is due now. If the dead leader has a lease, it is repeated once
     /// that has expired.
     fn repeat(&mut self, shared: &mut Shared, now: Instant, lease: Option<Duration>) {
         let Some(gone) = &mut self.gone else { return };
@@ -90,7 +90,7 @@ impl Evidence {
         }
     }
 
-    /// Postpones this member's canvass by a heartbeat interval, because it is willing to promise to another
+    /// Postpones this member's pre-vote by a heartbeat interval, because it is willing to promise to another
     /// candidate.
     pub(super) fn give_way(&mut self, shared: &mut Shared, now: Instant) {
         let heartbeat = shared.settings().heartbeat;
@@ -99,7 +99,7 @@ impl Evidence {
         }
     }
 
-    /// Leaves the next canvass to the election timer, because this member has promised a candidate.
+    /// Leaves the next pre-vote to the election timer, because this member has promised a candidate.
     pub(super) fn rest(&mut self) {
         self.gone = self.gone.map(|gone| Gone { due: None, ..gone });
     }
@@ -116,11 +116,11 @@ impl Node {
     }
 
     /// Canvasses because of evidence, if this member may campaign now.
-    pub(super) fn canvass_on_evidence(&mut self, now: Instant) {
+    pub(super) fn pre_vote_on_evidence(&mut self, now: Instant) {
         let lease = self.lease_wait(now, self.shared.me, None);
         self.election.evidence.repeat(&mut self.shared, now, lease);
         if self.proposer.is_none() && self.may_campaign(now, None) {
-            self.canvass(now);
+            self.pre_vote(now);
         }
     }
 }

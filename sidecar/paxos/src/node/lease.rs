@@ -60,18 +60,19 @@ impl Leases {
         self.durable = self.durable.max(span);
     }
 
-    fn wait(&self, now: Instant, candidate: MemberId, hand_over: Option<Ballot>) -> Option<Duration> {
+    fn wait(&self, now: Instant, candidate: MemberId, leader_transfer: Option<Ballot>) -> Option<Duration> {
         if mutant!(LeaseForgotten) {
             return None;
         }
-        let others = self.grants.iter().filter(|(b, _)| b.member != candidate && Some(**b) != hand_over);
+        let others =
+            self.grants.iter().filter(|(b, _)| b.member != candidate && Some(**b) != leader_transfer);
         let until = others.map(|(_, until)| *until).max().unwrap_or_default().max(self.restart);
         (until > now).then(|| until.since(now))
     }
 
     /// The length of the lease that the leader of `ballot` asks for with a heartbeat; zero for none.
     pub(super) fn wanted(&self, shared: &Shared, ballot: Ballot) -> Duration {
-        let given_up = self.given_up == Some(ballot) && !mutant!(LeaseAfterHandOver);
+        let given_up = self.given_up == Some(ballot) && !mutant!(LeaseAfterLeaderTransfer);
         let wanted = shared.state().settings.leases && !given_up;
         if wanted { shared.settings().timeout } else { Duration::ZERO }
     }
@@ -94,10 +95,10 @@ impl Node {
         &self,
         now: Instant,
         candidate: MemberId,
-        hand_over: Option<Ballot>,
+        leader_transfer: Option<Ballot>,
     ) -> Option<Duration> {
         let overridden = mutant!(EvidenceOverLease) && self.election.evidence.is_held();
-        self.leases.wait(now, candidate, hand_over).filter(|_| !overridden)
+        self.leases.wait(now, candidate, leader_transfer).filter(|_| !overridden)
     }
 
     /// Whether a quorum of conf(chosen_through + 1) promises to no other member now. Each grant counts from

@@ -5,7 +5,7 @@ use super::Node;
 use super::shared::Shared;
 use crate::configuration::{Change, ChangeRefused, Configuration, ConfigurationEntry, OperationId};
 use crate::io::{AdminOutcome, Notice, Output, Refusal};
-use crate::messages::{HandOver, Retire};
+use crate::messages::{LeaderTransfer, Retire};
 use crate::status::MemberState;
 use crate::types::{Ballot, ClusterId, Instant, MemberId, RequestId, Slot};
 use alloc::collections::BTreeSet;
@@ -35,7 +35,7 @@ struct Transfer {
 /// The hand-over and the requests that wait for it.
 #[derive(Debug, Default)]
 pub(super) struct Membership {
-    hand_over: Option<Transfer>,
+    leader_transfer: Option<Transfer>,
     /// The waiting requests, and whether each announced a stop.
     transfer: Vec<(RequestId, bool)>,
     /// Requests that this member lead, which its leader must agree to, and the time until which they wait.
@@ -44,10 +44,10 @@ pub(super) struct Membership {
 
 impl Membership {
     /// Begins a hand-over, unless the same one is in progress. The target has an election timeout for it.
-    fn hand_over(&mut self, shared: &Shared, now: Instant, ballot: Ballot, to: MemberId) {
-        if self.hand_over.as_ref().is_none_or(|h| h.ballot != ballot || h.to != to) {
+    fn leader_transfer(&mut self, shared: &Shared, now: Instant, ballot: Ballot, to: MemberId) {
+        if self.leader_transfer.as_ref().is_none_or(|h| h.ballot != ballot || h.to != to) {
             let deadline = now.after(shared.settings().timeout);
-            self.hand_over = Some(Transfer { ballot, to, deadline, told: false, announced: false });
+            self.leader_transfer = Some(Transfer { ballot, to, deadline, told: false, announced: false });
         }
     }
 
@@ -56,14 +56,14 @@ impl Membership {
         if self.wanted.as_ref().is_some_and(|(until, _)| now >= *until) {
             self.answer_wanted(shared, &Err(Refusal::NotTransferred));
         }
-        let Some(hand_over) = self.hand_over.as_mut() else { return false };
-        hand_over.told = false;
-        hand_over.announced = false;
-        if now >= hand_over.deadline {
-            self.hand_over = None;
+        let Some(leader_transfer) = self.leader_transfer.as_mut() else { return false };
+        leader_transfer.told = false;
+        leader_transfer.announced = false;
+        if now >= leader_transfer.deadline {
+            self.leader_transfer = None;
             self.answer_transfer(shared, |_| Err(Refusal::NotTransferred));
         }
-        self.hand_over.is_none()
+        self.leader_transfer.is_none()
     }
 
     /// Answers every request for the hand-over; `outcome` gets whether the asker is stopping.
@@ -94,7 +94,7 @@ impl Membership {
         if leader == shared.me {
             return self.answer_wanted(shared, &Ok(AdminOutcome::Transferred(leader)));
         }
-        self.hand_over = None;
+        self.leader_transfer = None;
         self.answer_transfer(shared, |stopping| {
             Ok(if stopping { AdminOutcome::StopPrepared } else { AdminOutcome::Transferred(leader) })
         });
@@ -280,7 +280,7 @@ impl Node {
             let outcome = Ok(AdminOutcome::Transferred(self.shared.me));
             return self.shared.output(Output::AdminReply { request, outcome });
         }
-        self.begin_hand_over(now, to, Some((request, false)));
+        self.begin_leader_transfer(now, to, Some((request, false)));
     }
 
     /// Refuses what only the leader can do.
@@ -300,7 +300,7 @@ impl Node {
         let (patience, requests) = self.membership.wanted.get_or_insert_with(|| (until, Vec::new()));
         *patience = until;
         requests.push(request);
-        self.shared.send(leader.member, HandOver { ballot: leader });
+        self.shared.send(leader.member, LeaderTransfer { ballot: leader });
     }
 
     /// Handles an announced stop: this member does not campaign for a while, and hands leadership over if it
@@ -308,13 +308,13 @@ impl Node {
     pub(super) fn prepare_stop(&mut self, now: Instant, request: RequestId) {
         self.announce_stop(now);
         if self.proposer.as_ref().is_some_and(|p| p.is_leading()) {
-            return self.begin_hand_over(now, None, Some((request, true)));
+            return self.begin_leader_transfer(now, None, Some((request, true)));
         }
         self.step_down("stopping");
         self.shared.output(Output::AdminReply { request, outcome: Ok(AdminOutcome::StopPrepared) });
     }
 
-    pub(super) fn begin_hand_over(
+    pub(super) fn begin_leader_transfer(
         &mut self,
         now: Instant,
         to: Option<MemberId>,
@@ -333,7 +333,7 @@ impl Node {
         self.membership.transfer.extend(asker);
         // For the rest of this ballot, the leader must not rely on leases that its successor may override.
         self.leases.give_up(ballot);
-        self.membership.hand_over(&self.shared, now, ballot, to);
+        self.membership.leader_transfer(&self.shared, now, ballot, to);
     }
 
     fn can_take_over(&self, member: MemberId) -> bool {
@@ -356,29 +356,31 @@ impl Node {
     }
 
     /// Whether a hand-over is in progress; meanwhile this member proposes nothing new.
-    pub(super) fn is_handing_over(&self) -> bool {
+    pub(super) fn is_transferring(&self) -> bool {
         let ballot = self.proposer.as_ref().map(|p| p.ballot);
-        self.membership.hand_over.as_ref().is_some_and(|h| Some(h.ballot) == ballot)
+        self.membership.leader_transfer.as_ref().is_some_and(|h| Some(h.ballot) == ballot)
     }
 
     /// Asks the target to take over, once everything proposed is chosen and the target knows it.
-    pub(super) fn drive_hand_over(&mut self, now: Instant) {
+    pub(super) fn drive_leader_transfer(&mut self, now: Instant) {
         let chosen_through = self.shared.chosen_through;
         let Some(proposer) = self.proposer.as_ref().filter(|p| p.is_leading()) else { return };
         let ballot = proposer.ballot;
-        let Some(hand_over) = self.membership.hand_over.as_mut().filter(|h| h.ballot == ballot) else {
+        let Some(leader_transfer) = self.membership.leader_transfer.as_mut().filter(|h| h.ballot == ballot)
+        else {
             return;
         };
         if proposer.next_slot != chosen_through.next() && !proposer.in_flight.is_empty() {
             return;
         }
-        let knows = proposer.progress.get(&hand_over.to).is_some_and(|p| p.chosen_through >= chosen_through);
-        if knows && !hand_over.told {
-            hand_over.told = true;
-            let to = hand_over.to;
-            self.shared.send(to, HandOver { ballot });
-        } else if !knows && !hand_over.announced {
-            hand_over.announced = true;
+        let knows =
+            proposer.progress.get(&leader_transfer.to).is_some_and(|p| p.chosen_through >= chosen_through);
+        if knows && !leader_transfer.told {
+            leader_transfer.told = true;
+            let to = leader_transfer.to;
+            self.shared.send(to, LeaderTransfer { ballot });
+        } else if !knows && !leader_transfer.announced {
+            leader_transfer.announced = true;
             self.send_heartbeats(now);
         }
     }
@@ -397,19 +399,24 @@ impl Node {
 
     /// Hands leadership over, because this leader is not a voter of the next slot's configuration and has
     /// finished its own slots.
-    pub(super) fn hand_over_when_removed(&mut self, now: Instant) {
-        if !self.is_handing_over() {
-            self.begin_hand_over(now, None, None);
+    pub(super) fn leader_transfer_when_removed(&mut self, now: Instant) {
+        if !self.is_transferring() {
+            self.begin_leader_transfer(now, None, None);
         }
     }
 
-    /// The leader asks this member to take over: it campaigns at once, without a canvass. Or this member leads,
+    /// The leader asks this member to take over: it campaigns at once, without a pre-vote. Or this member leads,
     /// and another one asks for the leadership.
-    pub(super) fn handle_hand_over(&mut self, now: Instant, from: MemberId, HandOver { ballot }: HandOver) {
+    pub(super) fn handle_leader_transfer(
+        &mut self,
+        now: Instant,
+        from: MemberId,
+        LeaderTransfer { ballot }: LeaderTransfer,
+    ) {
         if let Some(proposer) = self.proposer.as_ref().filter(|p| p.is_leading() && p.ballot == ballot) {
             // Nothing is proposed during a hand-over, so a member that is far behind gets none.
             if proposer.progress.get(&from).is_some_and(|p| p.caught_up) {
-                self.begin_hand_over(now, Some(from), None);
+                self.begin_leader_transfer(now, Some(from), None);
             }
             return;
         }

@@ -13,7 +13,7 @@
 //! | `acceptor` | promises and votes |
 //! | `rows` | the votes and learnt values above the chosen prefix |
 //! | `views` | reading promises and chosen values from the disk |
-//! | `election` | hearing, canvass, prepare, stepping down |
+//! | `election` | hearing, pre-vote, prepare, stepping down |
 //! | `evidence` | a leader whose process is gone |
 //! | `phase_one` | collecting promises, asking again |
 //! | `proposer` | recovery, LeaderStart, the steady state |
@@ -282,7 +282,7 @@ impl Node {
         if now >= self.election.deadline {
             self.handle_election_timeout(now);
         } else if self.election.evidence.due().is_some_and(|due| now >= due) {
-            self.canvass_on_evidence(now);
+            self.pre_vote_on_evidence(now);
         }
         self.serve_waiting(now);
     }

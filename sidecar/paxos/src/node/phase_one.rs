@@ -148,8 +148,8 @@ impl Node {
         if asks && self.disk_has_own_promise() {
             let from = if proposer.is_leading() { from } else { proposer.from };
             // This candidate's own promise is on disk, so the Prepare waits only for the order of writes.
-            let hand_over = self.proposer.as_ref().and_then(|p| p.hand_over);
-            self.shared.disk.gate(Gated::Send(member, Prepare { ballot, from, hand_over }.into()));
+            let leader_transfer = self.proposer.as_ref().and_then(|p| p.leader_transfer);
+            self.shared.disk.gate(Gated::Send(member, Prepare { ballot, from, leader_transfer }.into()));
         }
     }
 

@@ -46,7 +46,7 @@ pub(super) struct Proposer {
     pub(super) ballot: Ballot,
     pub(super) from: Slot,
     /// The ballot of the leader that handed over to this member, if one did.
-    pub(super) hand_over: Option<Ballot>,
+    pub(super) leader_transfer: Option<Ballot>,
     pub(super) since: Instant,
     pub(super) start: Start,
     pub(super) partial: BTreeMap<MemberId, PartialPromise>,
@@ -92,11 +92,11 @@ pub(super) struct Proposer {
 }
 
 impl Proposer {
-    pub(super) fn new(ballot: Ballot, from: Slot, hand_over: Option<Ballot>, now: Instant) -> Proposer {
+    pub(super) fn new(ballot: Ballot, from: Slot, leader_transfer: Option<Ballot>, now: Instant) -> Proposer {
         Proposer {
             ballot,
             from,
-            hand_over,
+            leader_transfer,
             since: now,
             start: Start::Preparing,
             partial: BTreeMap::new(),
@@ -188,7 +188,7 @@ impl Node {
         self.step_down_if_superseded(now);
         self.become_leader(now);
         self.dispatch_queued(now);
-        self.drive_hand_over(now);
+        self.drive_leader_transfer(now);
         while self.drive_next_slot(now) {
             // Recovery learns and applies slots within this loop.
             self.step_down_if_superseded(now);
@@ -247,7 +247,7 @@ impl Node {
         if !system.configurations.at(slot).is_voter(self.shared.me) {
             // A removed leader finishes what it may propose, then hands over. It does not wait for promises
             // here: members that know of its removal give none.
-            self.hand_over_when_removed(now);
+            self.leader_transfer_when_removed(now);
             return false;
         }
         // Phase 1 for a slot needs a quorum of the slot's own configuration.
@@ -306,11 +306,11 @@ impl Node {
     }
 
     fn drive_serving_slot(&mut self, now: Instant, slot: Slot) -> bool {
-        let handing_over = self.is_handing_over();
+        let transferring = self.is_transferring();
         let Some(system) = &self.shared.system else { return false };
         let filling = system.configurations.latest().effective_from > slot;
         let Some(proposer) = self.proposer.as_mut() else { return false };
-        if handing_over && !filling {
+        if transferring && !filling {
             return false;
         }
         if let Some(change) = proposer.pending_change.as_mut().filter(|c| c.slot.is_none()) {
@@ -326,7 +326,7 @@ impl Node {
             }
             return true;
         }
-        if !handing_over && let Some(value) = proposer.housekeeping.take() {
+        if !transferring && let Some(value) = proposer.housekeeping.take() {
             let own_snapshot = self.snapshots.durable_through();
             if (Holders { progress: &proposer.progress, own_snapshot }).still_allow(&self.shared, &value) {
                 proposer.housekeeping.note_proposed(slot);
@@ -335,14 +335,14 @@ impl Node {
             return true;
         }
         let room = proposer.in_flight_bytes < self.shared.bounds.proposed;
-        if !proposer.queue.is_empty() && self.shared.disk.is_idle() && room && !handing_over {
+        if !proposer.queue.is_empty() && self.shared.disk.is_idle() && room && !transferring {
             if let Some(value) = self.form_batch(now, slot) {
                 self.propose(now, value);
             }
             // One batch per write of this member's own disk: the next batch collects calls meanwhile.
             return false;
         }
-        if filling && (proposer.queue.is_empty() || handing_over) {
+        if filling && (proposer.queue.is_empty() || transferring) {
             self.propose(now, Value::NoOp.encode());
             return true;
         }

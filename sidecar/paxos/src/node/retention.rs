@@ -62,14 +62,14 @@ pub(super) struct Holders<'a> {
 }
 
 impl Holders<'_> {
-    /// The latest mark to which the log may be trimmed, considering retention, the slowest cursor, durable
+    /// The latest mark to which the log may be trimmed, considering retention, the slowest consumer, durable
     /// snapshots on a quorum, and members that are catching up.
     fn due_trim(&self, shared: &Shared) -> Option<Mark> {
         let system = shared.state();
         let beyond = |mark: &&Mark| is_beyond(system, mark, 1);
         let limit = system.trim_limit();
-        let uncursored = |mark: &&Mark| limit >= mark.index || mutant!(TrimPastCursor);
-        let mut marks = system.marks.iter().filter(beyond).filter(uncursored);
+        let consumed = |mark: &&Mark| limit >= mark.index || mutant!(TrimPastConsumer);
+        let mut marks = system.marks.iter().filter(beyond).filter(consumed);
         marks
             .rfind(|mark| self.is_held_by_a_quorum(shared, mark.slot) && !self.is_pinned(shared, mark))
             .copied()
@@ -154,20 +154,20 @@ impl Proposer {
     /// The time by which the next batch advances log time: that since the last one. A leader that saw no earlier leader's
     /// batch applied adds nothing, since no clock measured the time before it.
     ///
-    /// Where a cursor may expire, a log that is led has a batch for each part of the expiry. More time than that was an outage,
-    /// in which the cursor's owner could not move it (docs: decisions/0041).
+    /// Where a consumer may expire, a log that is led has a batch for each part of the expiry. More time than that was an outage,
+    /// in which the consumer's owner could not move it (docs: decisions/0041).
     pub(super) fn advance(&mut self, now: Instant, system: &SystemState) -> Duration {
         let passed = self.stamped.replace(now).map_or(Duration::ZERO, |stamped| now.since(stamped));
-        let expiry = system.cursor_expiry.values().map(|(expiry, _)| *expiry).min();
+        let expiry = system.consumer_expiry.values().map(|(expiry, _)| *expiry).min();
         expiry.map_or(passed, |expiry| passed.min(2 * (expiry / AGE_PARTS).max(LEAST_PAUSE)))
     }
 
     /// Returns an empty batch if one is due. Log time advances only with batches, so an idle log needs one
-    /// now and then if entries are retained by age, as long as there are any to delete, or if a cursor
+    /// now and then if entries are retained by age, as long as there are any to delete, or if a consumer
     /// expires.
     fn due_stamp(&mut self, now: Instant, system: &SystemState) -> Option<Value> {
         let age = system.settings.retention.age.filter(|_| system.last_index != system.trim.index);
-        let expiry = system.cursor_expiry.values().map(|(expiry, _)| *expiry).min();
+        let expiry = system.consumer_expiry.values().map(|(expiry, _)| *expiry).min();
         let span = age.into_iter().chain(expiry).min()?;
         let pause = (span / AGE_PARTS).max(LEAST_PAUSE);
         if !self.queue.is_empty() || self.stamped.is_some_and(|stamped| now.since(stamped) < pause) {

@@ -74,8 +74,8 @@ impl Node {
     /// faster, so leadership does not return to a slow disk, and has space for appends.
     pub(super) fn leave_slow_disk(&mut self, now: Instant) {
         let timeout = self.shared.settings().timeout;
-        let handing_over = self.is_handing_over();
-        let Some(proposer) = self.proposer.as_mut().filter(|p| p.is_serving() && !handing_over) else {
+        let transferring = self.is_transferring();
+        let Some(proposer) = self.proposer.as_mut().filter(|p| p.is_serving() && !transferring) else {
             return;
         };
         if proposer.own_disk.judge(now, timeout) != Some(true) || mutant!(SlowDiskKept) {
@@ -88,7 +88,7 @@ impl Node {
                 proposer.own_disk.asked.insert(to);
             }
             self.shared.notice(Notice::DiskSlow { ballot, to });
-            self.begin_hand_over(now, Some(to), None);
+            self.begin_leader_transfer(now, Some(to), None);
         }
     }
 }

@@ -174,7 +174,7 @@ impl Node {
         let Some(proposer) = self.proposer.as_ref().filter(|p| p.is_serving()) else { return };
         let space = &self.shared.space;
         let interval = self.shared.settings().timeout * TRANSFER_INTERVAL;
-        if self.is_handing_over() || space.transfer.is_some_and(|(at, _)| now.since(at) < interval) {
+        if self.is_transferring() || space.transfer.is_some_and(|(at, _)| now.since(at) < interval) {
             return;
         }
         let can_lead = |member: MemberId| {
@@ -185,6 +185,6 @@ impl Node {
         let Some(to) = other.or_else(|| self.best_successor(can_lead)) else { return };
         self.shared.space.transfer = Some((now, to));
         self.shared.notice(Notice::Space(SpaceEvent::Transfer(to)));
-        self.begin_hand_over(now, Some(to), None);
+        self.begin_leader_transfer(now, Some(to), None);
     }
 }

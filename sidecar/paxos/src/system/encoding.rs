@@ -43,14 +43,14 @@ impl SystemState {
             w.u64(ballot.member.0);
         }
         w.u32(self.recoveries);
-        w.length(self.cursors.len());
-        for (name, index) in &self.cursors {
+        w.length(self.consumers.len());
+        for (name, index) in &self.consumers {
             w.bytes(name.as_bytes());
             w.u64(index.0);
         }
         if self.settings.format_level >= Settings::TIMES {
-            w.length(self.cursor_expiry.len());
-            for (name, (expiry, heard)) in &self.cursor_expiry {
+            w.length(self.consumer_expiry.len());
+            for (name, (expiry, heard)) in &self.consumer_expiry {
                 w.bytes(name.as_bytes());
                 w.u64(nanos(*expiry));
                 w.u64(nanos(*heard));
@@ -92,17 +92,17 @@ impl SystemState {
             leaders.push((slot, Ballot { round: r.u64()?, member: MemberId(r.u64()?) }));
         }
         let recoveries = r.u32()?;
-        let mut cursors = BTreeMap::new();
-        for _ in 0..r.length("cursors", limits::CURSORS, 12)? {
-            let name = r.text("cursor", limits::NAME_BYTES)?;
-            cursors.insert(name, Index(r.u64()?));
+        let mut consumers = BTreeMap::new();
+        for _ in 0..r.length("consumers", limits::CONSUMERS, 12)? {
+            let name = r.text("consumer", limits::NAME_BYTES)?;
+            consumers.insert(name, Index(r.u64()?));
         }
-        let mut cursor_expiry = BTreeMap::new();
-        let expiring = if timed { r.length("cursors that expire", limits::CURSORS, 20)? } else { 0 };
+        let mut consumer_expiry = BTreeMap::new();
+        let expiring = if timed { r.length("consumers that expire", limits::CONSUMERS, 20)? } else { 0 };
         for _ in 0..expiring {
-            let name = r.text("cursor", limits::NAME_BYTES)?;
+            let name = r.text("consumer", limits::NAME_BYTES)?;
             let (expiry, heard) = (Duration::from_nanos(r.u64()?), Duration::from_nanos(r.u64()?));
-            cursor_expiry.insert(name, (expiry, heard));
+            consumer_expiry.insert(name, (expiry, heard));
         }
         let mut checkpoints = Vec::new();
         for _ in 0..r.length("checkpoints", limits::CHECKPOINTS, 48)? {
@@ -127,8 +127,8 @@ impl SystemState {
             leaders,
             recoveries,
             sessions,
-            cursors,
-            cursor_expiry,
+            consumers,
+            consumer_expiry,
             checkpoints,
             marks,
             trim,

@@ -71,9 +71,9 @@ pub struct SystemState {
     /// The table of sessions and keys, which makes appends exactly once.
     pub sessions: Sessions,
     /// Named positions past which the log is not trimmed.
-    pub cursors: BTreeMap<String, Index>,
-    /// Expiry of the cursors that have one, and the log time at which their owner was last heard from.
-    pub cursor_expiry: BTreeMap<String, (Duration, Duration)>,
+    pub consumers: BTreeMap<String, Index>,
+    /// Expiry of the consumers that have one, and the log time at which their owner was last heard from.
+    pub consumer_expiry: BTreeMap<String, (Duration, Duration)>,
     /// The application's newest checkpoints, ascending by index.
     pub checkpoints: Vec<Checkpoint>,
     /// Marks to which the log may be trimmed: ascending, above `trim`.
@@ -102,8 +102,8 @@ impl SystemState {
             highest_ballot: Ballot::ZERO,
             recoveries: 0,
             sessions: Sessions::default(),
-            cursors: BTreeMap::new(),
-            cursor_expiry: BTreeMap::new(),
+            consumers: BTreeMap::new(),
+            consumer_expiry: BTreeMap::new(),
             checkpoints: Vec::new(),
             marks: Vec::new(),
             trim: Mark::default(),
@@ -187,7 +187,7 @@ impl SystemState {
         // Keep log time within the range that is stored, so that a state and its snapshot never differ.
         self.log_time = Duration::from_nanos(crate::settings::nanos(self.log_time.saturating_add(advance)));
         self.sessions.expire(self.log_time, &self.settings.limits);
-        self.expire_cursors();
+        self.expire_consumers();
         let first = self.last_index.next();
         let (mut entries, mut skipped, mut answers) =
             (Vec::new(), Vec::new(), Vec::with_capacity(calls.len()));
@@ -313,27 +313,27 @@ impl SystemState {
                 self.sessions.close(session);
                 Ok(Reply::SessionClosed)
             }
-            Operation::SetCursor { name, index } => self.set_cursor(name, index),
-            Operation::AdvanceCursor { name, .. } | Operation::SeekCursor { name, .. }
-                if !self.cursors.contains_key(&name) =>
+            Operation::SetConsumer { name, index } => self.set_consumer(name, index),
+            Operation::AdvanceConsumer { name, .. } | Operation::SeekConsumer { name, .. }
+                if !self.consumers.contains_key(&name) =>
             {
-                Err(CallRefused::NoSuchCursor { name })
+                Err(CallRefused::NoSuchConsumer { name })
             }
-            Operation::AdvanceCursor { name, index } => self.set_cursor(name, index),
-            Operation::SeekCursor { name, index } => self.seek_cursor(&name, index),
-            Operation::LeaseCursor { name, index, expiry } => {
-                let reply = self.set_cursor(name.clone(), index)?;
+            Operation::AdvanceConsumer { name, index } => self.set_consumer(name, index),
+            Operation::SeekConsumer { name, index } => self.seek_consumer(&name, index),
+            Operation::LeaseConsumer { name, index, expiry } => {
+                let reply = self.set_consumer(name.clone(), index)?;
                 // Levels without expiry do not store one.
                 match expiry.is_zero() || self.settings.format_level < Settings::TIMES {
-                    true => self.cursor_expiry.remove(&name),
-                    false => self.cursor_expiry.insert(name, (expiry, self.log_time)),
+                    true => self.consumer_expiry.remove(&name),
+                    false => self.consumer_expiry.insert(name, (expiry, self.log_time)),
                 };
                 Ok(reply)
             }
-            Operation::RemoveCursor { name } => {
-                self.cursors.remove(&name);
-                self.cursor_expiry.remove(&name);
-                Ok(Reply::CursorRemoved)
+            Operation::RemoveConsumer { name } => {
+                self.consumers.remove(&name);
+                self.consumer_expiry.remove(&name);
+                Ok(Reply::ConsumerRemoved)
             }
             Operation::SaveCheckpoint(checkpoint) => self.save_checkpoint(checkpoint),
             Operation::ChangeSettings { expected_version, settings } => {
@@ -351,53 +351,53 @@ impl SystemState {
         Rules { limits: self.settings.limits, level: self.settings.format_level, now: self.log_time }
     }
 
-    fn set_cursor(&mut self, name: String, index: Index) -> Result<Reply, CallRefused> {
+    fn set_consumer(&mut self, name: String, index: Index) -> Result<Reply, CallRefused> {
         if index > self.last_index {
             return Err(CallRefused::BeyondTail { tail: self.last_index });
         }
-        self.touch_cursor(&name);
-        if let Some(held) = self.cursors.get_mut(&name) {
+        self.touch_consumer(&name);
+        if let Some(held) = self.consumers.get_mut(&name) {
             *held = index.max(*held);
-            return Ok(Reply::CursorSet(*held));
+            return Ok(Reply::ConsumerSet(*held));
         }
         if index < self.trim.index {
             return Err(CallRefused::Compacted { first: self.trim.index.next() });
         }
-        if self.cursors.len() >= limits::CURSORS {
-            return Err(CallRefused::TooManyCursors);
+        if self.consumers.len() >= limits::CONSUMERS {
+            return Err(CallRefused::TooManyConsumers);
         }
-        self.cursors.insert(name, index);
-        Ok(Reply::CursorNew(index))
+        self.consumers.insert(name, index);
+        Ok(Reply::ConsumerNew(index))
     }
 
-    /// Moves a cursor forward or back, to any index that the log has.
-    fn seek_cursor(&mut self, name: &str, index: Index) -> Result<Reply, CallRefused> {
+    /// Moves a consumer forward or back, to any index that the log has.
+    fn seek_consumer(&mut self, name: &str, index: Index) -> Result<Reply, CallRefused> {
         if index > self.last_index {
             return Err(CallRefused::BeyondTail { tail: self.last_index });
         }
         if index < self.trim.index {
             return Err(CallRefused::Compacted { first: self.trim.index.next() });
         }
-        self.touch_cursor(name);
-        if let Some(held) = self.cursors.get_mut(name) {
+        self.touch_consumer(name);
+        if let Some(held) = self.consumers.get_mut(name) {
             *held = index;
         }
-        Ok(Reply::CursorSet(index))
+        Ok(Reply::ConsumerSet(index))
     }
 
-    /// Records that the cursor's owner was heard from.
-    fn touch_cursor(&mut self, name: &str) {
-        if let Some((_, heard)) = self.cursor_expiry.get_mut(name) {
+    /// Records that the consumer's owner was heard from.
+    fn touch_consumer(&mut self, name: &str) {
+        if let Some((_, heard)) = self.consumer_expiry.get_mut(name) {
             *heard = self.log_time;
         }
     }
 
-    /// Removes the cursors whose owner was silent for too long, so that they no longer prevent a trim.
-    fn expire_cursors(&mut self) {
+    /// Removes the consumers whose owner was silent for too long, so that they no longer prevent a trim.
+    fn expire_consumers(&mut self) {
         let now = self.log_time;
         let expired = |(expiry, heard): &(Duration, Duration)| now.saturating_sub(*heard) >= *expiry;
-        for (name, _) in self.cursor_expiry.extract_if(.., |_, since| expired(since)) {
-            self.cursors.remove(&name);
+        for (name, _) in self.consumer_expiry.extract_if(.., |_, since| expired(since)) {
+            self.consumers.remove(&name);
         }
     }
 
@@ -420,11 +420,11 @@ impl SystemState {
         Ok(if differs { Reply::CheckpointReplaced } else { Reply::CheckpointSaved })
     }
 
-    /// The index past which nothing is trimmed: that of the slowest cursor or of the newest checkpoint,
+    /// The index past which nothing is trimmed: that of the slowest consumer or of the newest checkpoint,
     /// whichever is lower.
     pub fn trim_limit(&self) -> Index {
-        let cursor = self.cursors.values().min().copied().unwrap_or(Index(u64::MAX));
-        self.checkpoints.last().map_or(cursor, |newest| newest.index.min(cursor))
+        let consumer = self.consumers.values().min().copied().unwrap_or(Index(u64::MAX));
+        self.checkpoints.last().map_or(consumer, |newest| newest.index.min(consumer))
     }
 
     fn apply_mark(&mut self, slot: Slot) -> Effect {
@@ -436,13 +436,13 @@ impl SystemState {
         Effect::Mark
     }
 
-    /// Trims the log, only to a mark and never past a cursor or the newest checkpoint, whatever the proposer
+    /// Trims the log, only to a mark and never past a consumer or the newest checkpoint, whatever the proposer
     /// assumed.
     fn apply_trim(&mut self, through: Slot) -> Effect {
         let Some(mark) = self.marks.iter().find(|mark| mark.slot == through).copied() else {
             return Effect::None;
         };
-        if self.trim_limit() < mark.index && !mutant!(TrimPastCursor) {
+        if self.trim_limit() < mark.index && !mutant!(TrimPastConsumer) {
             return Effect::None;
         }
         self.trim = mark;
@@ -468,7 +468,7 @@ impl SystemState {
     /// Returns an error if the call is out of bounds or exceeds the limits in force.
     pub fn check_call(&self, call: &Call) -> Result<(), CallError> {
         match &call.operation {
-            Operation::SetCursor { name, .. } if self.cursors.contains_key(name) => Ok(()),
+            Operation::SetConsumer { name, .. } if self.consumers.contains_key(name) => Ok(()),
             Operation::Append(append) | Operation::FencedAppend { append, .. } => {
                 call.validate()?;
                 check_limits(append, &self.settings).map(|_| ())

@@ -27,12 +27,12 @@ pub enum Reply {
     SessionOpened(SessionId),
     /// The session is closed.
     SessionClosed,
-    /// A registered cursor is at this index.
-    CursorSet(Index),
-    /// A new cursor is registered at this index.
-    CursorNew(Index),
-    /// The cursor is removed.
-    CursorRemoved,
+    /// A registered consumer is at this index.
+    ConsumerSet(Index),
+    /// A new consumer is registered at this index.
+    ConsumerNew(Index),
+    /// The consumer is removed.
+    ConsumerRemoved,
     /// The new settings, which are in force.
     SettingsChanged(Settings),
     /// The checkpoint is registered.
@@ -65,24 +65,24 @@ pub enum CallRefused {
     /// The settings change is refused.
     #[error(transparent)]
     Settings(#[from] SettingsError),
-    /// The index of a cursor or checkpoint is already trimmed.
+    /// The index of a consumer or checkpoint is already trimmed.
     #[error("the log begins at index {first} now: what lies before it is gone")]
     Compacted {
         /// The first index in the log.
         first: Index,
     },
-    /// The index of a cursor or checkpoint, or a key's `minted_at`, is after the end of the log.
+    /// The index of a consumer or checkpoint, or a key's `minted_at`, is after the end of the log.
     #[error("the log ends at index {tail}: nothing can stand behind it")]
     BeyondTail {
         /// The last index.
         tail: Index,
     },
-    /// The maximum number of cursors is registered.
-    #[error("there are {} cursors already: remove one first", limits::CURSORS)]
-    TooManyCursors,
-    /// The cursor to move is not registered.
+    /// The maximum number of consumers is registered.
+    #[error("there are {} consumers already: remove one first", limits::CONSUMERS)]
+    TooManyConsumers,
+    /// The consumer to move is not registered.
     #[error("no consumer is registered as {name:?}: register it first")]
-    NoSuchCursor {
+    NoSuchConsumer {
         /// Its name.
         name: String,
     },
@@ -144,12 +144,15 @@ pub(super) fn note_outcome(result: &Result<Reply, CallRefused>, w: &mut Writer) 
             w.u8(1);
             w.u64(session.0);
         }
-        Ok(Reply::CursorSet(index) | Reply::CursorNew(index)) => {
+        Ok(Reply::ConsumerSet(index) | Reply::ConsumerNew(index)) => {
             w.u8(2);
             w.u64(index.0);
         }
         Ok(
-            Reply::SessionClosed | Reply::CursorRemoved | Reply::CheckpointSaved | Reply::CheckpointReplaced,
+            Reply::SessionClosed
+            | Reply::ConsumerRemoved
+            | Reply::CheckpointSaved
+            | Reply::CheckpointReplaced,
         ) => w.u8(3),
         Ok(Reply::SettingsChanged(settings)) => {
             w.u8(4);
@@ -181,8 +184,8 @@ pub(super) fn note_outcome(result: &Result<Reply, CallRefused>, w: &mut Writer) 
             | CallRefused::Settings(_)
             | CallRefused::Compacted { .. }
             | CallRefused::BeyondTail { .. }
-            | CallRefused::TooManyCursors
-            | CallRefused::NoSuchCursor { .. },
+            | CallRefused::TooManyConsumers
+            | CallRefused::NoSuchConsumer { .. },
         ) => w.u8(7),
     }
 }

@@ -59,39 +59,39 @@ pub enum Operation {
         /// The session to close.
         session: SessionId,
     },
-    /// Registers a cursor or moves it forward; it never moves back. The log is not trimmed past it.
-    SetCursor {
+    /// Registers a consumer or moves it forward; it never moves back. The log is not trimmed past it.
+    SetConsumer {
         /// Its name, 1 to [`limits::NAME_BYTES`] bytes.
         name: String,
         /// The last index that its owner has processed.
         index: Index,
     },
-    /// Moves a registered cursor forward. A removed cursor stays removed.
-    AdvanceCursor {
+    /// Moves a registered consumer forward. A removed consumer stays removed.
+    AdvanceConsumer {
         /// Its name.
         name: String,
         /// The last index that its owner has processed.
         index: Index,
     },
-    /// Moves a registered cursor to any index in the log, also back; since level 4.
-    SeekCursor {
+    /// Moves a registered consumer to any index in the log, also back; since level 4.
+    SeekConsumer {
         /// Its name.
         name: String,
         /// The last index that its owner now counts as processed.
         index: Index,
     },
-    /// Like [`Operation::SetCursor`], and removes the cursor when its owner was silent for `expiry` of log
+    /// Like [`Operation::SetConsumer`], and removes the consumer when its owner was silent for `expiry` of log
     /// time. Since level 4.
-    LeaseCursor {
+    LeaseConsumer {
         /// Its name.
         name: String,
         /// The last index that its owner has processed.
         index: Index,
-        /// A duration within [`limits::CURSOR_EXPIRY`]; zero: the cursor no longer expires.
+        /// A duration within [`limits::CONSUMER_EXPIRY`]; zero: the consumer no longer expires.
         expiry: Duration,
     },
-    /// Removes a cursor.
-    RemoveCursor {
+    /// Removes a consumer.
+    RemoveConsumer {
         /// Its name.
         name: String,
     },
@@ -161,11 +161,11 @@ impl Operation {
             Operation::OpenSession
             | Operation::OpenSessionAs { .. }
             | Operation::CloseSession { .. }
-            | Operation::SetCursor { .. }
-            | Operation::AdvanceCursor { .. }
-            | Operation::SeekCursor { .. }
-            | Operation::LeaseCursor { .. }
-            | Operation::RemoveCursor { .. }
+            | Operation::SetConsumer { .. }
+            | Operation::AdvanceConsumer { .. }
+            | Operation::SeekConsumer { .. }
+            | Operation::LeaseConsumer { .. }
+            | Operation::RemoveConsumer { .. }
             | Operation::ChangeSettings { .. }
             | Operation::SaveCheckpoint(_) => None,
         }
@@ -250,11 +250,11 @@ impl Call {
     /// Approximate size of the call in a batch, in bytes.
     pub(super) fn encoded_bytes(&self) -> usize {
         let name = match &self.operation {
-            Operation::SetCursor { name, .. }
-            | Operation::AdvanceCursor { name, .. }
-            | Operation::SeekCursor { name, .. }
-            | Operation::LeaseCursor { name, .. }
-            | Operation::RemoveCursor { name } => name.len(),
+            Operation::SetConsumer { name, .. }
+            | Operation::AdvanceConsumer { name, .. }
+            | Operation::SeekConsumer { name, .. }
+            | Operation::LeaseConsumer { name, .. }
+            | Operation::RemoveConsumer { name } => name.len(),
             _ => 0,
         };
         192 + name + self.payload_bytes() + 8 * self.entry_count()
@@ -267,10 +267,10 @@ impl Call {
     /// Returns the first limit that is exceeded, or that there is no entry.
     pub fn validate(&self) -> Result<(), CallError> {
         match &self.operation {
-            Operation::SetCursor { name, .. } => names::check(name)?,
-            Operation::LeaseCursor { name, expiry, .. } => {
+            Operation::SetConsumer { name, .. } => names::check(name)?,
+            Operation::LeaseConsumer { name, expiry, .. } => {
                 names::check(name)?;
-                if !expiry.is_zero() && !limits::CURSOR_EXPIRY.contains(expiry) {
+                if !expiry.is_zero() && !limits::CONSUMER_EXPIRY.contains(expiry) {
                     return Err(CallError::Expiry);
                 }
             }
@@ -280,9 +280,9 @@ impl Call {
             | Operation::OpenSession
             | Operation::OpenSessionAs { .. }
             | Operation::CloseSession { .. }
-            | Operation::AdvanceCursor { .. }
-            | Operation::SeekCursor { .. }
-            | Operation::RemoveCursor { .. }
+            | Operation::AdvanceConsumer { .. }
+            | Operation::SeekConsumer { .. }
+            | Operation::RemoveConsumer { .. }
             | Operation::SaveCheckpoint(_) => {}
         }
         self.check_readable()
@@ -293,11 +293,11 @@ impl Call {
     fn check_readable(&self) -> Result<(), CallError> {
         match &self.operation {
             Operation::Append(append) | Operation::FencedAppend { append, .. } => append.validate(),
-            Operation::SetCursor { name, .. }
-            | Operation::AdvanceCursor { name, .. }
-            | Operation::SeekCursor { name, .. }
-            | Operation::LeaseCursor { name, .. }
-            | Operation::RemoveCursor { name } => match name.len() {
+            Operation::SetConsumer { name, .. }
+            | Operation::AdvanceConsumer { name, .. }
+            | Operation::SeekConsumer { name, .. }
+            | Operation::LeaseConsumer { name, .. }
+            | Operation::RemoveConsumer { name } => match name.len() {
                 0 => Err(NameError::Empty.into()),
                 1..=limits::NAME_BYTES => Ok(()),
                 bytes => Err(NameError::TooLong { bytes }.into()),
@@ -357,7 +357,7 @@ pub enum CallError {
     /// The headers exceed a limit.
     #[error(transparent)]
     Header(#[from] HeaderError),
-    /// The expiry of a cursor is out of bounds.
+    /// The expiry of a consumer is out of bounds.
     #[error("a consumer expires after 10 s to 100 years in which nothing is heard of it")]
     Expiry,
     /// The settings are out of bounds.

@@ -8,9 +8,9 @@
 use synod_paxos::configuration::Change;
 use synod_paxos::io::Applied;
 use synod_paxos::messages::{
-    Accept, Accepted, Busy, Canvass, CanvassReply, Forward, ForwardOutcome, ForwardReply, HandOver,
-    Heartbeat, HeartbeatReply, Hello, LearnRequest, Learned, Nack, Prepare, Promise, PromiseMore, ReadPoint,
-    ReadPointRequest, Retire, SnapshotChunk, SnapshotRequest, Welcome,
+    Accept, Accepted, Busy, Forward, ForwardOutcome, ForwardReply, Heartbeat, HeartbeatReply, Hello,
+    LeaderTransfer, LearnRequest, Learned, Nack, PreVote, PreVoteReply, Prepare, Promise, PromiseMore,
+    ReadPoint, ReadPointRequest, Retire, SnapshotChunk, SnapshotRequest, Welcome,
 };
 use synod_paxos::value::{Call, Entry, Operation, Value};
 use synod_paxos::{Ballot, Incoming, Message, Notice, Output, Reply, Row, Write};
@@ -38,13 +38,13 @@ fn message(message: &Message) -> String {
             let (boots, writes) = (remembered.incarnation.0, remembered.written.0);
             format!("remembers boot {boots} write {writes}, chosen {chosen_through:?}{genesis}")
         }
-        Message::Canvass(Canvass { ballot, from, .. }) => format!("{ballot:?} from {from:?}"),
-        Message::CanvassReply(CanvassReply { willing, promised, chosen_through, .. }) => {
+        Message::PreVote(PreVote { ballot, from, .. }) => format!("{ballot:?} from {from:?}"),
+        Message::PreVoteReply(PreVoteReply { willing, promised, chosen_through, .. }) => {
             let word = if *willing { "willing" } else { "unwilling" };
             format!("{word}, promised {promised:?}, chosen {chosen_through:?}")
         }
-        Message::Prepare(Prepare { ballot, from, hand_over, .. }) => {
-            let why = hand_over.map(|b| format!(" handed over by {b:?}")).unwrap_or_default();
+        Message::Prepare(Prepare { ballot, from, leader_transfer, .. }) => {
+            let why = leader_transfer.map(|b| format!(" handed over by {b:?}")).unwrap_or_default();
             format!("{ballot:?} from {from:?}{why}")
         }
         Message::Promise(Promise { ballot, chunk, last, trim_through, chosen_through, rows, .. }) => {
@@ -81,7 +81,7 @@ fn message(message: &Message) -> String {
         Message::ReadPointRequest(ReadPointRequest { ballot, .. }) => format!("under {ballot:?}"),
         Message::ReadPoint(ReadPoint { slot: Some(slot), .. }) => format!("at {slot:?}"),
         Message::ReadPoint(ReadPoint { slot: None, .. }) => "refused".into(),
-        Message::HandOver(HandOver { ballot, .. }) => format!("{ballot:?}"),
+        Message::LeaderTransfer(LeaderTransfer { ballot, .. }) => format!("{ballot:?}"),
         Message::Retire(Retire { version, slot, .. }) => format!("version {version} by {slot:?}"),
         Message::Busy(Busy { ballot, wait, .. }) => format!("{ballot:?} for {} ms", wait.as_millis()),
         Message::SnapshotRequest(SnapshotRequest { slot, offset, .. }) => {

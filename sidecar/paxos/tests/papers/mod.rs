@@ -35,7 +35,7 @@ fn tell(lab: &mut Lab, from: u64, to: u64, message: impl Into<Message>) {
 }
 
 fn prepare(ballot: Ballot, from: u64) -> Message {
-    Message::Prepare(Prepare { ballot, from: Slot(from), hand_over: None })
+    Message::Prepare(Prepare { ballot, from: Slot(from), leader_transfer: None })
 }
 
 fn accept(ballot: Ballot, slot: u64, value: &Value) -> Message {

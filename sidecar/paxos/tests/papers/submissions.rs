@@ -107,9 +107,9 @@ fn an_accept_keeps_others_from_submitting() {
     lab.log.clear();
     lab.pass(Duration::from_millis(900));
     lab.mail.clear();
-    assert_eq!(count(&lab, "Canvass"), 0, "nobody campaigns");
+    assert_eq!(count(&lab, "PreVote"), 0, "nobody campaigns");
     lab.pass(Duration::from_millis(2_000));
-    assert!(count(&lab, "Canvass") > 0, "until it has heard nothing for long");
+    assert!(count(&lab, "PreVote") > 0, "until it has heard nothing for long");
 }
 
 /// "Skipping Prepare is safe because the number has been promised": an Accept with a number below the

@@ -2,7 +2,7 @@
 
 use crate::common::lab::{Lab, ballot, m, tell};
 use std::time::Duration;
-use synod_paxos::messages::{Canvass, CanvassReply, Heartbeat};
+use synod_paxos::messages::{Heartbeat, PreVote, PreVoteReply};
 use synod_paxos::status::Role;
 use synod_paxos::{Input, Message};
 
@@ -40,18 +40,18 @@ fn refuse(lab: &mut Lab, at: u64, peer: u64) {
     lab.input(at, Input::PeerGone { member: m(peer), incarnation });
 }
 
-fn canvasses(lab: &Lab) -> usize {
-    lab.mail_of(|message| matches!(message, Message::Canvass(_)))
+fn pre_votes(lab: &Lab) -> usize {
+    lab.mail_of(|message| matches!(message, Message::PreVote(_)))
 }
 
-/// Lets `span` pass, a millisecond at a time, without member 1. Returns how many canvasses members 2 and 3
+/// Lets `span` pass, a millisecond at a time, without member 1. Returns how many pre-votes members 2 and 3
 /// sent each other.
 fn pass_without_the_leader(lab: &mut Lab, span: Duration) -> usize {
     let mut asked = 0;
     for _ in 0..span.as_millis() {
         lab.pass(MILLISECOND);
         lab.mail.retain(|incoming| incoming.to != m(1));
-        asked += canvasses(lab);
+        asked += pre_votes(lab);
         lab.settle_without(1);
     }
     asked
@@ -60,17 +60,17 @@ fn pass_without_the_leader(lab: &mut Lab, span: Duration) -> usize {
 /// Whether member 2 would promise to member 3.
 fn is_willing(lab: &mut Lab) -> bool {
     let from = lab.status(2).chosen_through.next();
-    tell(lab, 3, 2, Canvass { id: 7, ballot: ballot(90, 3), from, hand_over: None });
+    tell(lab, 3, 2, PreVote { id: 7, ballot: ballot(90, 3), from, leader_transfer: None });
     let mut replies = lab.mail.iter().filter_map(|incoming| match incoming.message {
-        Message::CanvassReply(CanvassReply { id: 7, willing, .. }) => Some(willing),
+        Message::PreVoteReply(PreVoteReply { id: 7, willing, .. }) => Some(willing),
         _ => None,
     });
-    let willing = replies.next().expect("a canvass is answered");
+    let willing = replies.next().expect("a pre-vote is answered");
     lab.mail.clear();
     willing
 }
 
-/// "may canvass at once": replacing a killed process takes a fraction of a heartbeat interval, not an
+/// "may pre-vote at once": replacing a killed process takes a fraction of a heartbeat interval, not an
 /// election timeout.
 #[test]
 fn a_killed_leader_is_followed_at_once() {
@@ -83,7 +83,7 @@ fn a_killed_leader_is_followed_at_once() {
     assert_eq!(leads(&mut lab), 1);
 }
 
-/// "a canvass is a question": a single member that is refused while the leader lives asks a few times, and
+/// "a pre-vote is a question": a single member that is refused while the leader lives asks a few times, and
 /// changes nothing.
 #[test]
 fn one_member_that_is_refused_disturbs_nobody() {
@@ -96,11 +96,11 @@ fn one_member_that_is_refused_disturbs_nobody() {
             lab.pass(MILLISECOND);
             // The leader reaches only member 3.
             lab.mail.retain(|incoming| (incoming.from, incoming.to) != (m(1), m(2)));
-            asked += canvasses(&lab);
+            asked += pre_votes(&lab);
             lab.settle();
         }
     }
-    assert!((1..=20).contains(&asked), "{asked} canvasses in three seconds");
+    assert!((1..=20).contains(&asked), "{asked} pre-votes in three seconds");
     assert_eq!((lab.status(1).promised, lab.status(1).leader), (promised, leader));
     assert_eq!(lab.status(1).role, Role::Leader);
 }
@@ -187,8 +187,8 @@ fn a_listener_that_flaps_puts_no_election_off() {
         if lab.seat(2).node.next_deadline().is_some_and(|due| due <= lab.now) {
             lab.input(2, Input::Tick);
         }
-        asked += canvasses(&lab);
+        asked += pre_votes(&lab);
         lab.mail.clear();
     }
-    assert!(asked > 0, "no canvass in two election timeouts");
+    assert!(asked > 0, "no pre-vote in two election timeouts");
 }

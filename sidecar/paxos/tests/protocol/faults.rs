@@ -30,7 +30,7 @@ fn a_message_for_a_former_owner_of_the_address_is_dropped() {
     for (cluster, to, is_taken) in [(CLUSTER, 1, true), (ClusterId([1; 16]), 1, false), (CLUSTER, 3, false)] {
         let mut lab = Lab::new(3, |_, _| {});
         let counters = Counters { incarnation: Incarnation(1), ..Counters::default() };
-        let message = Prepare { ballot: ballot(5, 2), from: Slot(1), hand_over: None }.into();
+        let message = Prepare { ballot: ballot(5, 2), from: Slot(1), leader_transfer: None }.into();
         lab.input(1, Input::Message(Incoming { cluster, from: m(2), counters, to: m(to), message }));
         assert_eq!(lab.status(1).promised == ballot(5, 2), is_taken, "{cluster:?}, member {to}");
     }

@@ -35,10 +35,10 @@ fn an_announced_stop_does_not_bar_campaigns_for_ever() {
     lab.admin(2, AdminCommand::PrepareStop);
     lab.admin(3, AdminCommand::PrepareStop);
     lab.crash(1);
-    let canvasses = |lab: &Lab| lab.mail_of(|message| matches!(message, Message::Canvass(_)));
+    let pre_votes = |lab: &Lab| lab.mail_of(|message| matches!(message, Message::PreVote(_)));
     for _ in 0..3 {
         lab.pass(SECOND);
-        assert_eq!(canvasses(&lab), 0, "others go first");
+        assert_eq!(pre_votes(&lab), 0, "others go first");
     }
     let leads = |lab: &mut Lab| [2, 3].into_iter().any(|n| lab.status(n).role == Role::Leader);
     for _ in 0..200 {

@@ -34,11 +34,12 @@ fn beat(lab: &mut Lab) {
     lab.settle();
 }
 
-/// Sends a Prepare of member `from` to member 2, without a canvass before it.
+/// Sends a Prepare of member `from` to member 2, without a pre-vote before it.
 fn prepare(lab: &mut Lab, from: u64, round: u64) {
     let counters = Counters { incarnation: Incarnation(1), ..Counters::default() };
     let next = lab.status(2).chosen_through.next();
-    let message = Message::Prepare(Prepare { ballot: ballot(round, from), from: next, hand_over: None });
+    let message =
+        Message::Prepare(Prepare { ballot: ballot(round, from), from: next, leader_transfer: None });
     let cluster = crate::common::lab::CLUSTER;
     lab.input(2, Input::Message(Incoming { cluster, from: m(from), counters, to: m(2), message }));
 }
@@ -193,7 +194,7 @@ fn a_member_whose_disk_hangs_grants_nothing() {
 /// "Hand-over: stop proposing, give up leases for the rest of this ballot"; the target's Prepare overrides the
 /// grants of that ballot, and of no other.
 #[test]
-fn a_hand_over_ends_the_lease_before_the_successor_is_asked() {
+fn a_leader_transfer_ends_the_lease_before_the_successor_is_asked() {
     let mut lab = leased();
     lab.admin(
         1,

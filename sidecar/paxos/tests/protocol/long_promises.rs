@@ -4,7 +4,7 @@
 use super::batch;
 use crate::common::lab::{Lab, accepted, ballot, m};
 use std::time::Duration;
-use synod_paxos::messages::CanvassReply;
+use synod_paxos::messages::PreVoteReply;
 use synod_paxos::status::Role;
 use synod_paxos::{Incoming, Input, Message};
 
@@ -56,9 +56,9 @@ fn a_long_promise_is_not_interrupted_for_another_candidate() {
             assert!(lab.deliver(between(1, 2)), "the next chunk is asked for");
         }
         lab.input(3, Input::Tick);
-        assert!(lab.deliver(|i| i.to == m(2) && matches!(i.message, Message::Canvass(_))));
+        assert!(lab.deliver(|i| i.to == m(2) && matches!(i.message, Message::PreVote(_))));
         let last = lab.mail.iter().rev().find_map(|i| match i.message {
-            Message::CanvassReply(CanvassReply { willing, .. }) if i.from == m(2) && i.to == m(3) => {
+            Message::PreVoteReply(PreVoteReply { willing, .. }) if i.from == m(2) && i.to == m(3) => {
                 Some(willing)
             }
             _ => None,

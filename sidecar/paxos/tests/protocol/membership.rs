@@ -149,7 +149,7 @@ fn a_removed_member_does_not_let_a_request_to_lead_wait() {
         lab.pass(Duration::from_millis(20));
     }
     lab.admin(3, AdminCommand::TransferLeader { cluster: CLUSTER, to: Some(m(3)) });
-    lab.mail.retain(|mail| !matches!(mail.message, Message::HandOver(_)));
+    lab.mail.retain(|mail| !matches!(mail.message, Message::LeaderTransfer(_)));
     assert_eq!(transferred(&mut lab, 3), []);
     for _ in 0..10 {
         lab.pass(Duration::from_millis(100));
@@ -159,7 +159,7 @@ fn a_removed_member_does_not_let_a_request_to_lead_wait() {
     assert_eq!(transferred(&mut lab, 3), [Err(Refusal::NotActive(MemberState::Removed))]);
 }
 
-/// "Hand-over": "A member that is asked to lead itself sends `HandOver{b}` to the leader of `b`, which then hands
+/// "Hand-over": "A member that is asked to lead itself sends `LeaderTransfer{b}` to the leader of `b`, which then hands
 /// over to it."
 #[test]
 fn a_follower_that_shall_lead_asks_its_leader_for_it() {

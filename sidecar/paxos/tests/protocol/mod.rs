@@ -63,7 +63,7 @@ fn texts(lab: &mut Lab, n: u64) -> Vec<String> {
 fn prepare_waits_for_the_candidates_own_disk() {
     let mut lab = Lab::new(3, |_, _| {});
     lab.campaign(1);
-    while lab.deliver(|i| matches!(i.message, Message::Canvass(_) | Message::CanvassReply(_))) {}
+    while lab.deliver(|i| matches!(i.message, Message::PreVote(_) | Message::PreVoteReply(_))) {}
     assert!(!lab.seat(1).writes.is_empty(), "the promise is on its way to the disk");
     assert_eq!(lab.mail_of(|m| matches!(m, Message::Prepare(_))), 0);
     lab.sync(1);
@@ -76,7 +76,7 @@ fn prepare_waits_for_the_candidates_own_disk() {
 fn promise_and_accepted_wait_for_the_acceptors_disk() {
     let mut lab = Lab::new(3, |_, _| {});
     lab.campaign(1);
-    while lab.deliver(|i| matches!(i.message, Message::Canvass(_) | Message::CanvassReply(_))) {}
+    while lab.deliver(|i| matches!(i.message, Message::PreVote(_) | Message::PreVoteReply(_))) {}
     lab.sync(1);
     assert!(lab.deliver(|i| i.to == m(2) && matches!(i.message, Message::Prepare(_))));
     assert_eq!(lab.mail_of(|m| matches!(m, Message::Promise(_))), 0);

@@ -29,7 +29,7 @@ fn promise(ballot: synod_paxos::Ballot, trim: u64, chosen: u64, rows: Vec<Row>) 
 fn candidate() -> Lab {
     let mut lab = Lab::new(3, |_, _| {});
     lab.campaign(1);
-    while lab.deliver(|i| matches!(i.message, Message::Canvass(_) | Message::CanvassReply(_))) {}
+    while lab.deliver(|i| matches!(i.message, Message::PreVote(_) | Message::PreVoteReply(_))) {}
     lab.sync(1);
     assert_eq!(lab.status(1).role, Role::Candidate);
     lab.mail.clear();
@@ -119,7 +119,7 @@ fn a_member_behind_the_chosen_prefix_learns_before_it_campaigns() {
         }
     }
     assert!(!behind);
-    assert_eq!(lab.status(1).chosen_through, Slot(3), "learnt by the canvass's answer");
+    assert_eq!(lab.status(1).chosen_through, Slot(3), "learnt by the pre-vote's answer");
     assert_eq!(lab.status(1).role, Role::Follower);
 }
 

@@ -104,7 +104,7 @@ fn append_for(lab: &mut Lab, leader: u64, span: Duration, slow: &[u64]) -> u64 {
 /// The same; no request to take over reaches the member `deaf`.
 fn append_without(lab: &mut Lab, leader: u64, span: Duration, slow: &[u64], deaf: Option<u64>) -> u64 {
     let arrives =
-        |mail: &Incoming| deaf != Some(mail.to.0) || !matches!(mail.message, Message::HandOver { .. });
+        |mail: &Incoming| deaf != Some(mail.to.0) || !matches!(mail.message, Message::LeaderTransfer { .. });
     let (end, step) = (lab.now.after(span), Duration::from_millis(50));
     let members = lab.running();
     let mut leader = leader;

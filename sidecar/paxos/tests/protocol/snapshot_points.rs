@@ -19,13 +19,13 @@ fn submit(lab: &mut Lab, request: u64, operation: Operation) {
 fn removing_a_forgotten_consumer_frees_the_log() {
     let mut lab = trimming();
     lab.input(1, Input::Volume(Volume { room: Room::Plenty, free: 1 << 20, size: 1 << 20 }));
-    submit(&mut lab, 0, Operation::SetCursor { name: "forgotten".into(), index: Index(0) });
+    submit(&mut lab, 0, Operation::SetConsumer { name: "forgotten".into(), index: Index(0) });
     fill(&mut lab, 1..100, None);
     assert_eq!(lab.status(1).marks, limits::MARKS / 2);
     let large = Bytes::from(vec![7; 2 << 10]);
     (100..200).for_each(|n| submit(&mut lab, n, Operation::Append(Append::plain(vec![large.clone()]))));
     assert_eq!(lab.status(1).first_index, Index(1));
-    submit(&mut lab, 200, Operation::RemoveCursor { name: "forgotten".into() });
+    submit(&mut lab, 200, Operation::RemoveConsumer { name: "forgotten".into() });
     (0..5).for_each(|_| beat(&mut lab, None));
     for n in 1..=3 {
         let status = lab.status(n);
@@ -56,6 +56,7 @@ fn small_volume_has_snapshot_points() {
 #[test]
 fn slots_without_entries_get_snapshot_points() {
     let mut lab = on_volumes_of(64 << 10);
-    (0..100).for_each(|n| submit(&mut lab, n, Operation::SetCursor { name: "idle".into(), index: Index(0) }));
+    (0..100)
+        .for_each(|n| submit(&mut lab, n, Operation::SetConsumer { name: "idle".into(), index: Index(0) }));
     assert!(lab.status(1).marks > 0);
 }

@@ -70,26 +70,26 @@ fn the_log_is_trimmed_to_marks_that_a_quorum_has_on_disk() {
     assert!(snapshots.iter().all(|snapshot| *snapshot == snapshots[0]), "the same bytes on every member");
 }
 
-/// "past only what ... the slowest registered cursor ... allow".
+/// "past only what ... the slowest registered consumer ... allow".
 #[test]
-fn a_cursor_holds_the_trim_back() {
+fn a_consumer_holds_the_trim_back() {
     let mut lab = trimming();
     fill(&mut lab, 1..6, None);
-    let cursor = |index| Operation::SetCursor { name: "reader".into(), index: Index(index) };
+    let consumer = |index| Operation::SetConsumer { name: "reader".into(), index: Index(index) };
     let standing = lab.status(1).first_index;
-    lab.input(1, Input::Call { request: RequestId(90), operation: cursor(standing.0) });
+    lab.input(1, Input::Call { request: RequestId(90), operation: consumer(standing.0) });
     lab.settle();
     fill(&mut lab, 100..140, None);
     assert!(lab.status(1).first_index <= standing.next(), "{:?}", lab.status(1).first_index);
     let end = lab.status(1).last_index;
-    lab.input(1, Input::Call { request: RequestId(91), operation: cursor(end.0) });
+    lab.input(1, Input::Call { request: RequestId(91), operation: consumer(end.0) });
     lab.settle();
     fill(&mut lab, 140..150, None);
     assert!(lab.status(1).first_index > standing.plus(20));
-    // A trim past the cursor has no effect, even if a leader proposes it.
+    // A trim past the consumer has no effect, even if a leader proposes it.
     let system = lab.seat(1).node.system().unwrap().clone();
     let mut state = system.clone();
-    state.cursors.insert("slow".into(), Index(0));
+    state.consumers.insert("slow".into(), Index(0));
     let through = state.marks.last().map(|mark| mark.slot).unwrap();
     let slot = state.applied.next();
     state.apply(slot, &Value::Trim { through }.encode()).unwrap();
@@ -132,7 +132,7 @@ fn a_log_without_a_retention_has_marks_to_trim_to() {
 /// docs: socket.md, "Consumers": a late advance does not restore a removed consumer, which would prevent
 /// trims forever, since no owner would move it.
 #[test]
-fn a_cursor_that_was_removed_is_not_moved_on() {
+fn a_consumer_that_was_removed_is_not_moved_on() {
     let mut lab = trimming();
     fill(&mut lab, 1..4, None);
     let name = || "reader".to_owned();
@@ -144,14 +144,14 @@ fn a_cursor_that_was_removed_is_not_moved_on() {
             _ => None,
         })
     };
-    let set = |reply: Option<Result<Reply, Refusal>>| matches!(reply, Some(Ok(Reply::CursorSet(Index(2)))));
-    call(90, Operation::SetCursor { name: name(), index: Index(1) });
-    assert!(set(call(91, Operation::AdvanceCursor { name: name(), index: Index(2) })));
-    call(92, Operation::RemoveCursor { name: name() });
-    let late = call(93, Operation::AdvanceCursor { name: name(), index: Index(3) });
-    let unknown = synod_paxos::system::CallRefused::NoSuchCursor { name: name() };
-    assert_eq!(late, Some(Err(Refusal::Cursor(unknown))));
-    assert!(lab.seat(1).node.system().unwrap().cursors.is_empty());
+    let set = |reply: Option<Result<Reply, Refusal>>| matches!(reply, Some(Ok(Reply::ConsumerSet(Index(2)))));
+    call(90, Operation::SetConsumer { name: name(), index: Index(1) });
+    assert!(set(call(91, Operation::AdvanceConsumer { name: name(), index: Index(2) })));
+    call(92, Operation::RemoveConsumer { name: name() });
+    let late = call(93, Operation::AdvanceConsumer { name: name(), index: Index(3) });
+    let unknown = synod_paxos::system::CallRefused::NoSuchConsumer { name: name() };
+    assert_eq!(late, Some(Err(Refusal::Consumer(unknown))));
+    assert!(lab.seat(1).node.system().unwrap().consumers.is_empty());
 }
 
 /// "The application may save a checkpoint ... for an index it has applied; above that it is refused". The log
@@ -304,7 +304,7 @@ fn an_install_keeps_what_was_promised_and_accepted_above() {
     assert_eq!(late.seat(3).disk.written, written);
 }
 
-/// "A snapshot at s: slot, index, every configuration governing s+1 ... s+alpha, sessions, log time, cursors,
+/// "A snapshot at s: slot, index, every configuration governing s+1 ... s+alpha, sessions, log time, consumers,
 /// trim point, chain(s), format level": the installed state is exactly the original one (reliability.md,
 /// fault 34).
 #[test]
@@ -321,7 +321,7 @@ fn an_installed_state_is_the_whole_state() {
         let append = Append { identity, ..Append::plain(vec!["in a session".into()]) };
         call(&mut lab, 80 + sequence, Operation::Append(append));
     }
-    call(&mut lab, 90, Operation::SetCursor { name: "reader".into(), index: Index(2) });
+    call(&mut lab, 90, Operation::SetConsumer { name: "reader".into(), index: Index(2) });
     let mut state = lab.seat(1).node.system().unwrap().clone();
     // Chosen, but not in force for another alpha slots.
     let change = Change::AddLearner { member: m(9), name: "log-9".into() };
@@ -399,13 +399,14 @@ fn a_connected_member_that_lags_holds_the_trim_back_within_bounds() {
     assert!(leader.trim_through > lagging.chosen_through);
 }
 
-/// Delivers all messages except `HandOver` and those to or from member 3. Returns how many trims were
+/// Delivers all messages except `LeaderTransfer` and those to or from member 3. Returns how many trims were
 /// proposed.
 fn settle_two(lab: &mut Lab) -> usize {
     let mut trims = 0;
     loop {
         lab.running().into_iter().for_each(|n| lab.sync(n));
-        lab.mail.retain(|i| ![i.from, i.to].contains(&m(3)) && !matches!(i.message, Message::HandOver(_)));
+        lab.mail
+            .retain(|i| ![i.from, i.to].contains(&m(3)) && !matches!(i.message, Message::LeaderTransfer(_)));
         trims += lab.mail_of(|message| match message {
             Message::Accept(Accept { value, .. }) => {
                 matches!(Value::decode(value.clone()), Ok(Value::Trim { .. }))
@@ -456,8 +457,8 @@ fn a_trim_that_waited_is_judged_again() {
 fn snapshots_are_on_the_disk_and_not_in_memory() {
     let mut lab = trimming();
     fill(&mut lab, 1..10, None);
-    let cursor = Operation::SetCursor { name: "forgotten".into(), index: lab.status(1).first_index };
-    lab.input(1, Input::Call { request: RequestId(90), operation: cursor });
+    let consumer = Operation::SetConsumer { name: "forgotten".into(), index: lab.status(1).first_index };
+    lab.input(1, Input::Call { request: RequestId(90), operation: consumer });
     lab.settle();
     fill(&mut lab, 100..200, None);
     for n in 1..=3 {

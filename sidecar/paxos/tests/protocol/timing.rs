@@ -132,17 +132,17 @@ fn a_quiet_log_is_trimmed_by_age() {
 
 /// An inactive consumer expires although nothing is appended; then the log stays idle.
 #[test]
-fn a_cursor_expires_in_a_quiet_log() {
+fn a_consumer_expires_in_a_quiet_log() {
     let expiry = Duration::from_secs(16);
     let mut lab = Lab::new(3, |_, _| {});
     lab.campaign(1);
     lab.settle();
-    let operation = Operation::LeaseCursor { name: "reader".into(), index: Index(0), expiry };
+    let operation = Operation::LeaseConsumer { name: "reader".into(), index: Index(0), expiry };
     lab.input(2, Input::Call { request: RequestId(1), operation });
     lab.settle();
     let stands = |lab: &mut Lab, n: u64| {
         let system = lab.seat(n).node.system().expect("it belongs to a cluster");
-        system.cursors.contains_key("reader")
+        system.consumers.contains_key("reader")
     };
     lab.quiet(expiry - Duration::from_millis(200));
     assert!(stands(&mut lab, 1));
@@ -157,12 +157,12 @@ fn a_cursor_expires_in_a_quiet_log() {
 
 /// No consumer is forgotten for an outage of the log, in which it cannot say that it lives (docs: decisions/0041).
 #[test]
-fn a_cursor_outlives_an_outage() {
+fn a_consumer_outlives_an_outage() {
     let expiry = Duration::from_secs(16);
     let mut lab = Lab::new(3, |_, _| {});
     lab.campaign(1);
     lab.settle();
-    let operation = Operation::LeaseCursor { name: "reader".into(), index: Index(0), expiry };
+    let operation = Operation::LeaseConsumer { name: "reader".into(), index: Index(0), expiry };
     lab.input(1, Input::Call { request: RequestId(1), operation });
     lab.settle();
     lab.quiet(Duration::from_secs(1));
@@ -178,6 +178,6 @@ fn a_cursor_outlives_an_outage() {
     assert!(lab.status(1).chosen_through > slot, "the log goes on");
     for n in 1..=3 {
         let system = lab.seat(n).node.system().expect("it belongs to a cluster");
-        assert!(system.cursors.contains_key("reader"), "member {n}");
+        assert!(system.consumers.contains_key("reader"), "member {n}");
     }
 }

@@ -77,7 +77,7 @@ fn a_consumers_name_is_under_the_same_rule() {
     lab.campaign(1);
     lab.settle();
     let mut set = |request: u64, name: &str| {
-        let operation = Operation::SetCursor { name: name.into(), index: Index(0) };
+        let operation = Operation::SetConsumer { name: name.into(), index: Index(0) };
         lab.input(1, Input::Call { request: RequestId(request), operation });
         lab.settle();
         let mut outputs = lab.seat(1).other.iter();
@@ -90,7 +90,7 @@ fn a_consumers_name_is_under_the_same_rule() {
     assert_eq!(set(1, ""), refused(NameError::Empty));
     assert_eq!(set(2, "a\tb"), refused(NameError::Control { name: "a\tb".into() }));
     assert_eq!(set(3, &"x".repeat(254)), refused(NameError::TooLong { bytes: 254 }));
-    assert_eq!(set(4, &"x".repeat(253)), Some(Ok(Reply::CursorNew(Index(0)))));
+    assert_eq!(set(4, &"x".repeat(253)), Some(Ok(Reply::ConsumerNew(Index(0)))));
 }
 
 /// An acceptor does not vote for a value that it could not apply, and reports it once.

@@ -28,7 +28,7 @@ use crate::common::show;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_paxos::configuration::Change;
-use synod_paxos::messages::HandOver;
+use synod_paxos::messages::LeaderTransfer;
 use synod_paxos::value::{Append, Call, Fields, Operation, Origin, Value};
 use synod_paxos::{
     AdminCommand, Ballot, Consistency, DurableState, Incarnation, Incoming, Index, Input, RequestId, Slot,
@@ -327,7 +327,7 @@ fn a_filter_picks_by_side_and_kind() {
         from: m(1),
         counters: Default::default(),
         to: m(2),
-        message: synod_paxos::Message::HandOver(HandOver { ballot: ballot(1, 1) }),
+        message: synod_paxos::Message::LeaderTransfer(LeaderTransfer { ballot: ballot(1, 1) }),
     };
     for (words, picked) in [
         (&["*>*"][..], true),

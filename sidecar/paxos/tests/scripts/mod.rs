@@ -68,7 +68,7 @@ scripts! {
     fenced_by_the_slower
     fenced_disk
     forwarded_across_leaders
-    hand_over
+    leader_transfer
     leader_knows_more
     lease
     lost_messages

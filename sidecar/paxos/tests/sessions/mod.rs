@@ -1,6 +1,6 @@
 //! docs: protocol.md, "Sessions: exactly once": decided at apply, from replicated state.
 
-mod cursors;
+mod consumers;
 mod model;
 
 use bytes::Bytes;

@@ -109,7 +109,7 @@ impl Director {
                 self.space_action(id, SpaceAction::Measure)?;
             }
         }
-        let is_missing = self.leader_state().is_some_and(|system| !system.cursors.contains_key(FORGOTTEN));
+        let is_missing = self.leader_state().is_some_and(|system| !system.consumers.contains_key(FORGOTTEN));
         if options.forgotten_consumer && is_missing && !self.settling {
             self.request(|request| SpaceAction::AddConsumer { request, name: FORGOTTEN.into() })?;
         }
@@ -202,7 +202,7 @@ impl Director {
     /// Requires that a request which adds no entry is chosen: a new consumer `name`.
     fn require_progress(&mut self, name: &str) -> Result<(), Violation> {
         self.require("a quorum can repair its log, whichever disks are full", |director| {
-            if director.leader_state().is_some_and(|system| system.cursors.contains_key(name)) {
+            if director.leader_state().is_some_and(|system| system.consumers.contains_key(name)) {
                 return Ok(true);
             }
             director
@@ -249,7 +249,7 @@ impl Director {
         self.pass(self.swarm.patience.1)?;
         self.require("a quorum can repair its log, whichever disks are full", |director| {
             let Some(system) = director.leader_state() else { return Ok(false) };
-            let names: Vec<String> = system.cursors.keys().cloned().collect();
+            let names: Vec<String> = system.consumers.keys().cloned().collect();
             let is_low = system.settings.retention.entries == Some(1);
             let is_done = names.is_empty() && is_low;
             for name in names {

@@ -77,7 +77,7 @@ impl Director {
         }
         let seen = self.world.seen(client);
         if self.swarm.retention.is_some() && self.random.chance(60) {
-            return Operation::SetCursor { index: seen };
+            return Operation::SetConsumer { index: seen };
         }
         if self.random.chance(self.swarm.checkpoints) {
             return Operation::SaveCheckpoint { index: seen };

@@ -3,7 +3,7 @@
 use crate::oracle::{Violation, violation};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use synod_paxos::messages::{Accept, CanvassReply, Heartbeat, HeartbeatReply};
+use synod_paxos::messages::{Accept, Heartbeat, HeartbeatReply, PreVoteReply};
 use synod_paxos::{Ballot, Instant, MemberId, Message};
 
 /// The last leader that a member heard.
@@ -72,7 +72,7 @@ impl Hearing {
                     self.heard.insert(from, Heard { ballot: *ballot, at: now, gone: false });
                 }
             }
-            Message::CanvassReply(CanvassReply { willing: true, .. }) => {
+            Message::PreVoteReply(PreVoteReply { willing: true, .. }) => {
                 let heard =
                     self.heard.get(&from).filter(|heard| !heard.gone && now.since(heard.at) < timeout);
                 if let Some(heard) = heard {

@@ -3,7 +3,7 @@
 
 use crate::oracle::{Violation, violation};
 use std::collections::BTreeMap;
-use synod_paxos::messages::{Canvass, ReadPointRequest};
+use synod_paxos::messages::{PreVote, ReadPointRequest};
 use synod_paxos::{Incarnation, MemberId, Message};
 
 /// The ids that one member has used for one kind of request.
@@ -27,7 +27,7 @@ impl Names {
     pub fn sent(&mut self, member: MemberId, life: Incarnation, message: &Message) -> Result<(), Violation> {
         let (reads, name) = match message {
             Message::ReadPointRequest(ReadPointRequest { request, .. }) => (true, request.0),
-            Message::Canvass(Canvass { id, .. }) => (false, *id),
+            Message::PreVote(PreVote { id, .. }) => (false, *id),
             _ => return Ok(()),
         };
         let given = self.0.entry((member, reads)).or_insert(Given { life, newest: name, earlier: None });

@@ -138,10 +138,10 @@ impl World {
                 self.volumes.disks.entry(id).or_default().grown = true;
                 return Ok(true);
             }
-            SpaceAction::AddConsumer { request, name } => (request, Operation::SetCursor { name, index }),
+            SpaceAction::AddConsumer { request, name } => (request, Operation::SetConsumer { name, index }),
             SpaceAction::RemoveConsumer { request, name } => {
-                self.clients.iter_mut().for_each(|client| client.cursor = None);
-                (request, Operation::RemoveCursor { name })
+                self.clients.iter_mut().for_each(|client| client.consumer = None);
+                (request, Operation::RemoveConsumer { name })
             }
             SpaceAction::RetainOne { request } => {
                 let Some(mut settings) = settings else { return Ok(false) };

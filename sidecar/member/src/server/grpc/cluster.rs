@@ -164,7 +164,7 @@ impl Cluster for ClusterService {
             header_value_bytes: limits::HEADER_VALUE_BYTES as u64,
             key_bytes: limits::KEY_BYTES as u64,
             name_bytes: limits::NAME_BYTES as u64,
-            consumers: limits::CURSORS as u64,
+            consumers: limits::CONSUMERS as u64,
             checkpoints: limits::CHECKPOINTS as u64,
         };
         Ok(Response::new(ServerInfoResponse {

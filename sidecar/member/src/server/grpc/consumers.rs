@@ -47,9 +47,9 @@ impl ConsumersService {
     /// Sets a position. Returns the resulting one, and whether the call registered the consumer.
     async fn set(&self, operation: Operation, deadline: Instant) -> Result<(u64, bool), Refused> {
         match self.shared.handle().call_and_wait(operation, Some(deadline)).await {
-            Ok(Reply::CursorSet(index)) => Ok((index.0, false)),
-            Ok(Reply::CursorNew(index)) => Ok((index.0, true)),
-            Ok(other) => unreachable!("the core answered a cursor with {other:?}"),
+            Ok(Reply::ConsumerSet(index)) => Ok((index.0, false)),
+            Ok(Reply::ConsumerNew(index)) => Ok((index.0, true)),
+            Ok(other) => unreachable!("the core answered a consumer with {other:?}"),
             Err(error) => Err(Refused(error)),
         }
     }
@@ -75,7 +75,7 @@ impl Refused {
     /// The first index of the log, if the operation was refused because the log begins later than expected.
     fn begins_at(&self) -> Option<Index> {
         match &self.0 {
-            Unanswered::Refused(Refusal::Cursor(CallRefused::Compacted { first })) => Some(*first),
+            Unanswered::Refused(Refusal::Consumer(CallRefused::Compacted { first })) => Some(*first),
             _ => None,
         }
     }
@@ -97,8 +97,8 @@ impl Consumers for ConsumersService {
         loop {
             let (name, index) = (name.clone(), wanted);
             let operation = match expiry {
-                None => Operation::SetCursor { name, index },
-                Some(expiry) => Operation::LeaseCursor { name, index, expiry },
+                None => Operation::SetConsumer { name, index },
+                Some(expiry) => Operation::LeaseConsumer { name, index, expiry },
             };
             match self.set(operation, deadline).await {
                 Ok((index, created)) => {
@@ -120,7 +120,7 @@ impl Consumers for ConsumersService {
     ) -> Result<Response<AdvanceConsumerResponse>, Status> {
         let deadline = deadline::of(request.metadata());
         let AdvanceConsumerRequest { name, index } = request.into_inner();
-        let advanced = self.set(Operation::AdvanceCursor { name, index: Index(index) }, deadline).await;
+        let advanced = self.set(Operation::AdvanceConsumer { name, index: Index(index) }, deadline).await;
         let (index, _) = advanced.map_err(|refused| refused.status())?;
         Ok(Response::new(AdvanceConsumerResponse { index, lag: self.lag(index) }))
     }
@@ -133,7 +133,7 @@ impl Consumers for ConsumersService {
         let SeekConsumerRequest { name, index } = request.into_inner();
         // A position that moves back can only hold back trimming, which would free space.
         self.guard.may_append().map_err(|failure| failure::status(*failure))?;
-        let put = self.set(Operation::SeekCursor { name, index: Index(index) }, deadline).await;
+        let put = self.set(Operation::SeekConsumer { name, index: Index(index) }, deadline).await;
         let (index, _) = put.map_err(|refused| refused.status())?;
         Ok(Response::new(SeekConsumerResponse { index, lag: self.lag(index) }))
     }
@@ -145,7 +145,7 @@ impl Consumers for ConsumersService {
         let deadline = deadline::of(request.metadata());
         let name = request.into_inner().name;
         let handle = self.shared.handle();
-        let removed = handle.call_and_wait(Operation::RemoveCursor { name }, Some(deadline)).await;
+        let removed = handle.call_and_wait(Operation::RemoveConsumer { name }, Some(deadline)).await;
         removed.map_err(|error| Refused(error).status())?;
         Ok(Response::new(RemoveConsumerResponse {}))
     }
@@ -159,7 +159,7 @@ impl Consumers for ConsumersService {
         let _permit = self.guard.reader().map_err(|failure| failure::status(*failure))?;
         let (handle, _) = consistency::point(&self.shared, consistency, deadline).await?;
         let positions = self.positions(&handle).await?;
-        let consumers = positions.cursors.iter().map(|(name, index)| consumer(&positions, name, *index));
+        let consumers = positions.consumers.iter().map(|(name, index)| consumer(&positions, name, *index));
         Ok(Response::new(ListConsumersResponse {
             consumers: consumers.collect(),
             first_index: positions.first_index.0,
@@ -176,7 +176,7 @@ impl Consumers for ConsumersService {
         let _permit = self.guard.reader().map_err(|failure| failure::status(*failure))?;
         let (handle, _) = consistency::point(&self.shared, consistency, deadline).await?;
         let positions = self.positions(&handle).await?;
-        let Some(index) = positions.cursors.get(&name).copied() else {
+        let Some(index) = positions.consumers.get(&name).copied() else {
             let message = format!("no consumer is registered as {name:?}: register it first");
             return Err(failure::status(failure::refused(Reason::UnknownConsumer, message)));
         };
@@ -189,7 +189,7 @@ impl Consumers for ConsumersService {
 }
 
 fn consumer(positions: &Application, name: &str, index: Index) -> Consumer {
-    let expiry = positions.cursor_expiry.get(name).map(|expiry| synod_proto::duration(*expiry));
+    let expiry = positions.consumer_expiry.get(name).map(|expiry| synod_proto::duration(*expiry));
     let lag = positions.last_index.0.saturating_sub(index.0);
     Consumer { name: name.to_owned(), index: index.0, lag, expiry }
 }

@@ -311,9 +311,9 @@ fn looked_at(running: &Running, report: &Report) -> Registry {
 /// from being trimmed.
 fn consumers(registry: &mut Registry, application: &Application) {
     let count = Gauge::<i64>::default();
-    count.set(i64::try_from(application.cursors.len()).unwrap_or(i64::MAX));
+    count.set(i64::try_from(application.consumers.len()).unwrap_or(i64::MAX));
     registry.register("consumers", "Registered consumers", count);
-    let mut all: Vec<_> = application.cursors.iter().collect();
+    let mut all: Vec<_> = application.consumers.iter().collect();
     all.sort_by_key(|(_, index)| **index);
     let lags = Family::<[(&str, String); 1], Gauge>::default();
     for (name, index) in all.into_iter().take(CONSUMERS_SHOWN) {

@@ -175,7 +175,7 @@ fn time_of(wire: &Timestamp) -> Result<Time, Status> {
 async fn position_of(handle: &Handle, name: &str) -> Result<Index, Status> {
     let known = handle.application().await;
     let known = known.map_err(|error| failure::status(failure::unanswered(&error)))?;
-    known.cursors.get(name).copied().ok_or_else(|| {
+    known.consumers.get(name).copied().ok_or_else(|| {
         let message = format!("no consumer '{name}' is registered: register it first");
         failure::status(failure::refused(Reason::UnknownConsumer, message))
     })

@@ -1,38 +1,38 @@
-//! Canvass and phase 1.
+//! Pre-vote and phase 1.
 
 use super::common::{ballot, ballot_out, maybe_ballot, nanos, row_out, rows, slot};
 use super::{Malformed, OnWire};
 use std::time::Duration;
-use synod_paxos::messages::{Busy, Canvass, CanvassReply, Nack, Prepare, Promise, PromiseMore, ViewId};
+use synod_paxos::messages::{Busy, Nack, PreVote, PreVoteReply, Prepare, Promise, PromiseMore, ViewId};
 use synod_proto::peer::v1 as peer;
 
-impl OnWire for Canvass {
-    type Wire = peer::Canvass;
+impl OnWire for PreVote {
+    type Wire = peer::PreVote;
 
-    fn to_wire(&self) -> peer::Canvass {
-        peer::Canvass {
+    fn to_wire(&self) -> peer::PreVote {
+        peer::PreVote {
             id: self.id,
             ballot: Some(ballot_out(self.ballot)),
             from: self.from.0,
-            hand_over: self.hand_over.map(ballot_out),
+            leader_transfer: self.leader_transfer.map(ballot_out),
         }
     }
 
-    fn from_wire(m: peer::Canvass) -> Result<Canvass, Malformed> {
-        Ok(Canvass {
+    fn from_wire(m: peer::PreVote) -> Result<PreVote, Malformed> {
+        Ok(PreVote {
             id: m.id,
             ballot: ballot(m.ballot)?,
             from: slot(m.from)?,
-            hand_over: maybe_ballot(m.hand_over)?,
+            leader_transfer: maybe_ballot(m.leader_transfer)?,
         })
     }
 }
 
-impl OnWire for CanvassReply {
-    type Wire = peer::CanvassReply;
+impl OnWire for PreVoteReply {
+    type Wire = peer::PreVoteReply;
 
-    fn to_wire(&self) -> peer::CanvassReply {
-        peer::CanvassReply {
+    fn to_wire(&self) -> peer::PreVoteReply {
+        peer::PreVoteReply {
             id: self.id,
             willing: self.willing,
             promised: Some(ballot_out(self.promised)),
@@ -40,8 +40,8 @@ impl OnWire for CanvassReply {
         }
     }
 
-    fn from_wire(m: peer::CanvassReply) -> Result<CanvassReply, Malformed> {
-        Ok(CanvassReply {
+    fn from_wire(m: peer::PreVoteReply) -> Result<PreVoteReply, Malformed> {
+        Ok(PreVoteReply {
             id: m.id,
             willing: m.willing,
             promised: ballot(m.promised)?,
@@ -57,12 +57,16 @@ impl OnWire for Prepare {
         peer::Prepare {
             ballot: Some(ballot_out(self.ballot)),
             from: self.from.0,
-            hand_over: self.hand_over.map(ballot_out),
+            leader_transfer: self.leader_transfer.map(ballot_out),
         }
     }
 
     fn from_wire(m: peer::Prepare) -> Result<Prepare, Malformed> {
-        Ok(Prepare { ballot: ballot(m.ballot)?, from: slot(m.from)?, hand_over: maybe_ballot(m.hand_over)? })
+        Ok(Prepare {
+            ballot: ballot(m.ballot)?,
+            from: slot(m.from)?,
+            leader_transfer: maybe_ballot(m.leader_transfer)?,
+        })
     }
 }
 

@@ -3,7 +3,7 @@
 use super::common::{ballot, ballot_out, chain, chain_out, count, slot};
 use super::{Malformed, OnWire};
 use synod_paxos::messages::{
-    Forward, ForwardOutcome, ForwardReply, HandOver, ReadPoint, ReadPointRequest, Retire,
+    Forward, ForwardOutcome, ForwardReply, LeaderTransfer, ReadPoint, ReadPointRequest, Retire,
 };
 use synod_paxos::{Incarnation, Index, RequestId, SessionId};
 use synod_proto::peer::v1 as peer;
@@ -85,15 +85,15 @@ impl OnWire for ReadPoint {
     }
 }
 
-impl OnWire for HandOver {
-    type Wire = peer::HandOver;
+impl OnWire for LeaderTransfer {
+    type Wire = peer::LeaderTransfer;
 
-    fn to_wire(&self) -> peer::HandOver {
-        peer::HandOver { ballot: Some(ballot_out(self.ballot)) }
+    fn to_wire(&self) -> peer::LeaderTransfer {
+        peer::LeaderTransfer { ballot: Some(ballot_out(self.ballot)) }
     }
 
-    fn from_wire(m: peer::HandOver) -> Result<HandOver, Malformed> {
-        Ok(HandOver { ballot: ballot(m.ballot)? })
+    fn from_wire(m: peer::LeaderTransfer) -> Result<LeaderTransfer, Malformed> {
+        Ok(LeaderTransfer { ballot: ballot(m.ballot)? })
     }
 }
 

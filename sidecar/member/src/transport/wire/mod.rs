@@ -57,9 +57,9 @@ macro_rules! kinds {
 }
 
 kinds! {
-    Hello, Welcome, Canvass, CanvassReply, Prepare, Promise, PromiseMore, Nack, Busy, Accept, Accepted,
+    Hello, Welcome, PreVote, PreVoteReply, Prepare, Promise, PromiseMore, Nack, Busy, Accept, Accepted,
     AlreadyChosen, Heartbeat, HeartbeatReply, Diverged, LearnRequest, Learned, SnapshotRequest, SnapshotChunk,
-    Forward, ForwardReply, ReadPointRequest, ReadPoint, HandOver, Retire,
+    Forward, ForwardReply, ReadPointRequest, ReadPoint, LeaderTransfer, Retire,
 }
 
 /// Encodes a message that may be sent.

@@ -13,15 +13,15 @@ use core::time::Duration;
 const APPEND: u8 = 0;
 const OPEN_SESSION: u8 = 1;
 const CLOSE_SESSION: u8 = 2;
-const SET_CURSOR: u8 = 3;
-const REMOVE_CURSOR: u8 = 4;
+const SET_CONSUMER: u8 = 3;
+const REMOVE_CONSUMER: u8 = 4;
 const CHANGE_SETTINGS: u8 = 5;
 const SAVE_CHECKPOINT: u8 = 6;
-const ADVANCE_CURSOR: u8 = 7;
+const ADVANCE_CONSUMER: u8 = 7;
 const OPEN_SESSION_AS: u8 = 8;
 const FENCED_APPEND: u8 = 9;
-const SEEK_CURSOR: u8 = 10;
-const LEASE_CURSOR: u8 = 11;
+const SEEK_CONSUMER: u8 = 10;
+const LEASE_CONSUMER: u8 = 11;
 
 const EXPECTED_INDEX: u8 = 1;
 const WITH_SESSION: u8 = 2;
@@ -147,29 +147,29 @@ impl Call {
                 w.u8(CLOSE_SESSION);
                 w.u64(session.0);
             }
-            Operation::SetCursor { name, index } => {
-                w.u8(SET_CURSOR);
+            Operation::SetConsumer { name, index } => {
+                w.u8(SET_CONSUMER);
                 w.bytes(name.as_bytes());
                 w.u64(index.0);
             }
-            Operation::AdvanceCursor { name, index } => {
-                w.u8(ADVANCE_CURSOR);
+            Operation::AdvanceConsumer { name, index } => {
+                w.u8(ADVANCE_CONSUMER);
                 w.bytes(name.as_bytes());
                 w.u64(index.0);
             }
-            Operation::SeekCursor { name, index } => {
-                w.u8(SEEK_CURSOR);
+            Operation::SeekConsumer { name, index } => {
+                w.u8(SEEK_CONSUMER);
                 w.bytes(name.as_bytes());
                 w.u64(index.0);
             }
-            Operation::LeaseCursor { name, index, expiry } => {
-                w.u8(LEASE_CURSOR);
+            Operation::LeaseConsumer { name, index, expiry } => {
+                w.u8(LEASE_CONSUMER);
                 w.bytes(name.as_bytes());
                 w.u64(index.0);
                 w.u64(nanos(*expiry));
             }
-            Operation::RemoveCursor { name } => {
-                w.u8(REMOVE_CURSOR);
+            Operation::RemoveConsumer { name } => {
+                w.u8(REMOVE_CONSUMER);
                 w.bytes(name.as_bytes());
             }
             Operation::ChangeSettings { expected_version, settings } => {
@@ -196,24 +196,24 @@ impl Call {
             OPEN_SESSION => Operation::OpenSession,
             OPEN_SESSION_AS => Operation::OpenSessionAs { session: SessionId(r.u64()?) },
             CLOSE_SESSION => Operation::CloseSession { session: SessionId(r.u64()?) },
-            SET_CURSOR => {
-                let name = r.text("cursor", limits::NAME_BYTES)?;
-                Operation::SetCursor { name, index: Index(r.u64()?) }
+            SET_CONSUMER => {
+                let name = r.text("consumer", limits::NAME_BYTES)?;
+                Operation::SetConsumer { name, index: Index(r.u64()?) }
             }
-            ADVANCE_CURSOR => {
-                let name = r.text("cursor", limits::NAME_BYTES)?;
-                Operation::AdvanceCursor { name, index: Index(r.u64()?) }
+            ADVANCE_CONSUMER => {
+                let name = r.text("consumer", limits::NAME_BYTES)?;
+                Operation::AdvanceConsumer { name, index: Index(r.u64()?) }
             }
-            SEEK_CURSOR => {
-                let name = r.text("cursor", limits::NAME_BYTES)?;
-                Operation::SeekCursor { name, index: Index(r.u64()?) }
+            SEEK_CONSUMER => {
+                let name = r.text("consumer", limits::NAME_BYTES)?;
+                Operation::SeekConsumer { name, index: Index(r.u64()?) }
             }
-            LEASE_CURSOR => {
-                let name = r.text("cursor", limits::NAME_BYTES)?;
+            LEASE_CONSUMER => {
+                let name = r.text("consumer", limits::NAME_BYTES)?;
                 let (index, expiry) = (Index(r.u64()?), Duration::from_nanos(r.u64()?));
-                Operation::LeaseCursor { name, index, expiry }
+                Operation::LeaseConsumer { name, index, expiry }
             }
-            REMOVE_CURSOR => Operation::RemoveCursor { name: r.text("cursor", limits::NAME_BYTES)? },
+            REMOVE_CONSUMER => Operation::RemoveConsumer { name: r.text("consumer", limits::NAME_BYTES)? },
             CHANGE_SETTINGS => {
                 Operation::ChangeSettings { expected_version: r.u64()?, settings: settings::read(r)? }
             }

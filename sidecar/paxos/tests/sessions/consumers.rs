@@ -1,4 +1,4 @@
-//! Cursors, which hold back a trim.
+//! Consumers, which hold back a trim.
 
 use super::{append, apply, call, state};
 use std::time::Duration;
@@ -10,69 +10,69 @@ use synod_paxos::{Index, Slot, SystemState};
 /// docs: socket.md, "Consumers": a consumer that was inactive for its expiry is removed, and no longer
 /// prevents a trim.
 #[test]
-fn a_cursor_expires_unless_its_owner_is_heard_of() {
+fn a_consumer_expires_unless_its_owner_is_heard_of() {
     let mut state = state(Limits::default());
     for text in ["a", "b", "c"] {
         call(&mut state, append(Identity::None, None, text)).0.unwrap();
     }
     let name = || "reader".to_owned();
-    let lease = |seconds| Operation::LeaseCursor {
+    let lease = |seconds| Operation::LeaseConsumer {
         name: name(),
         index: Index(1),
         expiry: Duration::from_secs(seconds),
     };
     let pass = |state: &mut SystemState, seconds| {
         apply(state, Duration::from_secs(seconds), append(Identity::None, None, "later")).0.unwrap();
-        state.cursors.contains_key("reader")
+        state.consumers.contains_key("reader")
     };
-    assert_eq!(call(&mut state, lease(60)).0, Ok(Reply::CursorNew(Index(1))));
+    assert_eq!(call(&mut state, lease(60)).0, Ok(Reply::ConsumerNew(Index(1))));
     assert!(pass(&mut state, 59));
     // Each of these counts as activity of the owner.
     for heard in [
-        Operation::AdvanceCursor { name: name(), index: Index(2) },
-        Operation::SeekCursor { name: name(), index: Index(1) },
-        Operation::SetCursor { name: name(), index: Index(0) },
+        Operation::AdvanceConsumer { name: name(), index: Index(2) },
+        Operation::SeekConsumer { name: name(), index: Index(1) },
+        Operation::SetConsumer { name: name(), index: Index(0) },
         lease(60),
     ] {
-        assert_eq!(call(&mut state, heard).0.map(|reply| matches!(reply, Reply::CursorSet(_))), Ok(true));
+        assert_eq!(call(&mut state, heard).0.map(|reply| matches!(reply, Reply::ConsumerSet(_))), Ok(true));
         assert!(pass(&mut state, 59));
         state = SystemState::decode(state.encode()).unwrap();
     }
     assert_eq!(state.trim_limit(), Index(1));
     assert!(!pass(&mut state, 1));
-    assert!(state.cursor_expiry.is_empty());
+    assert!(state.consumer_expiry.is_empty());
     assert_eq!(state.trim_limit(), Index(u64::MAX));
-    // A cursor without an expiry stays, and so does one whose expiry was removed.
-    assert_eq!(call(&mut state, lease(60)).0, Ok(Reply::CursorNew(Index(1))));
+    // A consumer without an expiry stays, and so does one whose expiry was removed.
+    assert_eq!(call(&mut state, lease(60)).0, Ok(Reply::ConsumerNew(Index(1))));
     assert!(call(&mut state, lease(0)).0.is_ok());
     assert!(pass(&mut state, 1_000_000));
-    // A cursor that was removed and registered again does not keep its earlier expiry.
+    // A consumer that was removed and registered again does not keep its earlier expiry.
     assert!(call(&mut state, lease(60)).0.is_ok());
-    assert!(call(&mut state, Operation::RemoveCursor { name: name() }).0.is_ok());
-    assert!(call(&mut state, Operation::SetCursor { name: name(), index: Index(1) }).0.is_ok());
+    assert!(call(&mut state, Operation::RemoveConsumer { name: name() }).0.is_ok());
+    assert!(call(&mut state, Operation::SetConsumer { name: name(), index: Index(1) }).0.is_ok());
     assert!(pass(&mut state, 1_000_000));
 }
 
 /// docs: socket.md, "Consumers": only `Seek` moves a position back, and only within the log.
 #[test]
-fn a_cursor_is_put_anywhere_in_the_log() {
+fn a_consumer_is_put_anywhere_in_the_log() {
     let mut state = state(Limits::default());
     for text in ["a", "b", "c"] {
         call(&mut state, append(Identity::None, None, text)).0.unwrap();
     }
-    let seek = |index| Operation::SeekCursor { name: "reader".into(), index: Index(index) };
-    let unknown = CallRefused::NoSuchCursor { name: "reader".into() };
+    let seek = |index| Operation::SeekConsumer { name: "reader".into(), index: Index(index) };
+    let unknown = CallRefused::NoSuchConsumer { name: "reader".into() };
     assert_eq!(call(&mut state, seek(1)).0, Err(unknown));
-    call(&mut state, Operation::SetCursor { name: "reader".into(), index: Index(3) }).0.unwrap();
+    call(&mut state, Operation::SetConsumer { name: "reader".into(), index: Index(3) }).0.unwrap();
     for index in [0, 3, 1] {
-        assert_eq!(call(&mut state, seek(index)).0, Ok(Reply::CursorSet(Index(index))));
-        assert_eq!(state.cursors["reader"], Index(index));
+        assert_eq!(call(&mut state, seek(index)).0, Ok(Reply::ConsumerSet(Index(index))));
+        assert_eq!(state.consumers["reader"], Index(index));
     }
     assert_eq!(call(&mut state, seek(4)).0, Err(CallRefused::BeyondTail { tail: Index(3) }));
     let slot = state.applied.next();
-    call(&mut state, Operation::SetCursor { name: "reader".into(), index: Index(3) }).0.unwrap();
+    call(&mut state, Operation::SetConsumer { name: "reader".into(), index: Index(3) }).0.unwrap();
     state.apply(Slot(slot.0 + 1), &Value::Mark.encode()).unwrap();
     state.apply(Slot(slot.0 + 2), &Value::Trim { through: Slot(slot.0 + 1) }.encode()).unwrap();
     assert_eq!(call(&mut state, seek(2)).0, Err(CallRefused::Compacted { first: Index(4) }));
-    assert_eq!(state.cursors["reader"], Index(3));
+    assert_eq!(state.consumers["reader"], Index(3));
 }
