@@ -26,7 +26,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// How long [`Cluster::leader`] waits for a leader.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Time for a member's answer while a leader is looked for: a paused member gives none.
 const ANSWER: Duration = Duration::from_secs(1);
 /// Pause between two looks for a leader.
@@ -104,7 +104,7 @@ impl Cluster {
     /// # Errors
     /// No member leads within 60 s.
     pub async fn leader(&self) -> Result<usize> {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + TIMEOUT;
         loop {
             let mut newest = None;
             for member in 0..self.sockets.len() {

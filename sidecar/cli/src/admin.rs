@@ -48,7 +48,7 @@ pub(super) struct Initialize {
     #[arg(long, value_parser = parse_cluster, value_name = "UUID")]
     cluster_id: ClusterId,
     /// A founding member, as its own `status` shows it; give each of them.
-    #[arg(long = "member", required = true, value_parser = parse_founder, value_name = "ID=NAME")]
+    #[arg(long = "member", required = true, value_parser = parse_bootstrap_member, value_name = "ID=NAME")]
     members: Vec<(u64, String)>,
     /// The time between two heartbeats, in milliseconds; at least 20.
     #[arg(long, default_value_t = 100, value_name = "MS", value_parser = units::millis::<u32>)]
@@ -61,7 +61,7 @@ pub(super) struct Initialize {
     leases: bool,
 }
 
-fn parse_founder(text: &str) -> Result<(u64, String), String> {
+fn parse_bootstrap_member(text: &str) -> Result<(u64, String), String> {
     let (id, name) = text.split_once('=').ok_or("write it as ID=NAME")?;
     Ok((parse_member(id)?, name.to_owned()))
 }

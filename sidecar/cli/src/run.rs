@@ -18,7 +18,7 @@ use synod_member::transport::PeerSource;
 use synod_paxos::{ElectionSettings, Settings};
 
 /// How long a new pod waits for its certificate: the kubelet's view of a Secret may lag behind.
-const CERTIFICATE_PATIENCE: u32 = 120;
+const CERTIFICATE_TIMEOUT: u32 = 120;
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct Options {
@@ -215,7 +215,7 @@ fn end_with(parent: i32) -> anyhow::Result<()> {
 }
 
 async fn start(config: &Config) -> Result<Member, StartError> {
-    for attempt in 0..CERTIFICATE_PATIENCE {
+    for attempt in 0..CERTIFICATE_TIMEOUT {
         match Member::start(config.clone()).await {
             Err(StartError::Tls(error @ TlsError::File { .. })) => {
                 if attempt == 0 {

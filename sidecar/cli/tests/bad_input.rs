@@ -1,6 +1,6 @@
 //! Bad input: every case gets a clear error that says what to do, and changes nothing.
 
-use crate::common::{Cluster, Member, PATIENCE, binary, command, id, stderr, until};
+use crate::common::{Cluster, Member, TIMEOUT, binary, command, id, stderr, until};
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt};
 use prost::Message;
@@ -142,7 +142,7 @@ async fn headers_out_of_their_bounds() {
     let answer = log.append(new(within.to_vec())).await.unwrap().into_inner();
     assert_eq!(answer.last_index, 3);
     let read: Vec<_> = client.read(1, Default::default()).try_collect().await.unwrap();
-    let began = std::time::SystemTime::now() - PATIENCE;
+    let began = std::time::SystemTime::now() - TIMEOUT;
     for (entry, sent) in read.iter().zip(&within) {
         assert_eq!((&entry.payload, &entry.headers), (&sent.payload, &sent.headers));
         assert!(entry.time.is_some_and(|time| time > began), "{entry:?}");

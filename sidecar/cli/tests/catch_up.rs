@@ -23,7 +23,7 @@ impl Appends {
                 let entry = Bytes::from(vec![task; 10_000]);
                 while !stop.load(Ordering::Relaxed) {
                     let options =
-                        AppendOptions { timeout: Some(crate::common::PATIENCE), ..AppendOptions::default() };
+                        AppendOptions { timeout: Some(crate::common::TIMEOUT), ..AppendOptions::default() };
                     client.append_with(vec![entry.clone()], options).await.unwrap();
                 }
             });

@@ -177,7 +177,7 @@ async fn members_come_and_go() {
 /// gives up its identity, and the cluster is formed again.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn a_founder_that_waits_for_a_lost_one_starts_over() {
+async fn a_bootstrap_member_that_waits_for_a_lost_one_starts_over() {
     let cluster = Cluster::empty(1).await;
     let member = &cluster.members[0];
     let own = id(member.answers().await.member);
@@ -286,7 +286,7 @@ async fn calls_wait_for_the_next_leader() {
         calls.spawn(async move {
             let entries = vec![format!("call {number}").into()];
             let mut request = tonic::Request::new(AppendRequest { entries, ..AppendRequest::default() });
-            request.set_timeout(crate::common::PATIENCE);
+            request.set_timeout(crate::common::TIMEOUT);
             log.append(request).await
         });
     }

@@ -1,12 +1,12 @@
 //! A second process on a copy of a running member's volume (docs: protocol.md, "Identity and amnesia").
 
-use crate::common::{Cluster, Member, PATIENCE, until};
+use crate::common::{Cluster, Member, TIMEOUT, until};
 use std::path::Path;
 use synod_client::AppendOptions;
 use synod_proto::v1::MemberState;
 
 async fn append(member: &Member) {
-    let options = AppendOptions { timeout: Some(PATIENCE), ..AppendOptions::default() };
+    let options = AppendOptions { timeout: Some(TIMEOUT), ..AppendOptions::default() };
     member.client().append_with(vec!["entry".into()], options).await.unwrap();
 }
 

@@ -191,8 +191,7 @@ async fn copies_of_different_times_begin_a_log_again() {
         for _ in 0..5 {
             appended += 1;
             let client = cluster.members[(n + 1) % 3].client();
-            let patient =
-                AppendOptions { timeout: Some(crate::common::PATIENCE), ..AppendOptions::default() };
+            let patient = AppendOptions { timeout: Some(crate::common::TIMEOUT), ..AppendOptions::default() };
             client.append_with(vec![Bytes::from(format!("entry {appended}"))], patient).await.unwrap();
         }
         // Stop a member, copy it and start it again; the log continues without it.

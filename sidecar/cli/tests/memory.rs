@@ -22,14 +22,14 @@ const MARKS: u64 = 32;
 const ROUNDS: usize = 50;
 /// Keyed appends under way at the same time.
 const UNDER_WAY: usize = 256;
-const APPEND_PATIENCE: Duration = Duration::from_secs(60);
+const APPEND_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn number(variable: &str, usual: u64) -> u64 {
     std::env::var(variable).map_or(usual, |text| text.parse().expect("a number"))
 }
 
 fn options() -> AppendOptions {
-    AppendOptions { timeout: Some(APPEND_PATIENCE), ..AppendOptions::default() }
+    AppendOptions { timeout: Some(APPEND_TIMEOUT), ..AppendOptions::default() }
 }
 
 /// Prints and checks each member's peak memory, in MiB.

@@ -2,7 +2,7 @@
 //! omitted and repeated fields, and invalid bytes. Each call gets an answer with a reason, and no other call
 //! on the socket is affected.
 
-use crate::common::{Cluster, PATIENCE};
+use crate::common::{Cluster, TIMEOUT};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures::StreamExt;
 use hyper_util::rt::TokioIo;
@@ -332,7 +332,7 @@ async fn whatever_is_said_is_answered_with_a_reason() {
                 messages.iter().map(|message| message[..message.len().min(200)].into()).collect()
             };
             let calling = call(channel.clone(), method, messages.clone(), timeout);
-            let outcome = tokio::time::timeout(PATIENCE, calling).await;
+            let outcome = tokio::time::timeout(TIMEOUT, calling).await;
             match outcome.unwrap_or_else(|_| panic!("{method:?} hangs: {:?}", shown())) {
                 Ok(answers) => {
                     done.insert(method.path.path());

@@ -91,7 +91,7 @@ fn payload(number: usize) -> Bytes {
 }
 
 async fn append_all(client: &Client) {
-    let patient = || AppendOptions { timeout: Some(crate::common::PATIENCE), ..AppendOptions::default() };
+    let patient = || AppendOptions { timeout: Some(crate::common::TIMEOUT), ..AppendOptions::default() };
     for number in 0..ENTRIES {
         client.append_with(vec![payload(number)], patient()).await.unwrap();
     }

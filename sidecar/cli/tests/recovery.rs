@@ -112,11 +112,11 @@ async fn one_of_three_goes_on_alone_and_the_old_members_are_barred() {
     let elsewhere = RecoverRequest { cluster_id: Bytes::from(vec![9; 16]), ..order.clone() };
     refused(survivor().recover(elsewhere).await, "does not belong to cluster");
 
-    let founder = survivor().recover(order.clone()).await.unwrap().into_inner().member;
-    assert_ne!(founder, ids[0]);
+    let bootstrap_member = survivor().recover(order.clone()).await.unwrap().into_inner().member;
+    assert_ne!(bootstrap_member, ids[0]);
     let status = cluster.members[0].ready().await;
-    assert_eq!((&status.cluster_id[..], status.member), (&new.as_bytes()[..], founder));
-    assert_eq!(survivor().recover(order).await.unwrap().into_inner().member, founder, "a repeat");
+    assert_eq!((&status.cluster_id[..], status.member), (&new.as_bytes()[..], bootstrap_member));
+    assert_eq!(survivor().recover(order).await.unwrap().into_inner().member, bootstrap_member, "a repeat");
     assert_eq!(log(&cluster.members[0]).await, expected(20));
     append(&cluster.members[0], 21..=21).await;
     // The old log is kept beside the new one.
@@ -132,7 +132,7 @@ async fn one_of_three_goes_on_alone_and_the_old_members_are_barred() {
     let still = cluster.members[2].answers().await;
     assert_ne!(still.state(), MemberState::Active, "{still:?}");
     let config = cluster.members[0].answers().await.configuration.unwrap();
-    assert_eq!(config.members.iter().map(|member| member.member).collect::<Vec<_>>(), [founder]);
+    assert_eq!(config.members.iter().map(|member| member.member).collect::<Vec<_>>(), [bootstrap_member]);
     // It is started over only when it is told which log was left.
     let renew = RenewRequest { member: ids[2], ..RenewRequest::default() };
     refused(admin(&cluster.members[2]).renew(renew.clone()).await, "takes part in its cluster");

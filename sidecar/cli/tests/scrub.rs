@@ -56,7 +56,7 @@ async fn scrubbed() -> (Cluster, usize) {
 }
 
 async fn append_all(client: &Client) {
-    let patient = || AppendOptions { timeout: Some(crate::common::PATIENCE), ..AppendOptions::default() };
+    let patient = || AppendOptions { timeout: Some(crate::common::TIMEOUT), ..AppendOptions::default() };
     for number in 0..ENTRIES {
         client.append_with(vec![payload(number)], patient()).await.unwrap();
     }
@@ -158,8 +158,8 @@ async fn a_reader_of_lost_pages_waits_while_they_heal() {
     let segments = segments(victim);
     assert!(segments.len() > 2, "more than one closed segment");
     until("the oldest segments are closed", || async {
-        let sums = |path: &PathBuf| path.with_extension("redb.sums").exists();
-        if segments[..1].iter().all(sums) { Ok(()) } else { Err("not yet") }
+        let checksums = |path: &PathBuf| path.with_extension("redb.sums").exists();
+        if segments[..1].iter().all(checksums) { Ok(()) } else { Err("not yet") }
     })
     .await;
     assert!(zero(&segments[0], Some("payload 0003 ")) > 0);

@@ -1,6 +1,6 @@
 //! What the Rust SDK reports about its member, and how long it waits.
 
-use crate::common::{Cluster, Member, PATIENCE, until};
+use crate::common::{Cluster, Member, TIMEOUT, until};
 use bytes::Bytes;
 use futures::{Stream, StreamExt, TryStreamExt};
 use rustix::process::{Pid, Signal, kill_process};
@@ -20,7 +20,7 @@ fn minted() -> AppendOptions {
 }
 
 async fn next<S: Stream + Unpin>(stream: &mut S) -> S::Item {
-    tokio::time::timeout(PATIENCE, stream.next()).await.expect("something comes").expect("it goes on")
+    tokio::time::timeout(TIMEOUT, stream.next()).await.expect("something comes").expect("it goes on")
 }
 
 async fn read_all(client: &Client) -> Vec<String> {
@@ -139,7 +139,7 @@ async fn connections_tell_what_becomes_of_them() {
     while next(&mut events).await != ConnectionEvent::Connected {}
     drop((client, hasty));
     assert_eq!(next(&mut events).await, ConnectionEvent::Lost);
-    assert_eq!(tokio::time::timeout(PATIENCE, events.next()).await.expect("it ends"), None);
+    assert_eq!(tokio::time::timeout(TIMEOUT, events.next()).await.expect("it ends"), None);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -184,8 +184,8 @@ async fn a_subscription_gives_up_when_it_is_told_to() {
     let mut cluster = Cluster::of(1).await;
     let client = cluster.members[0].client();
     client.append("entry").await.unwrap();
-    let patience = Some(Duration::from_millis(200));
-    let options = SubscribeOptions { give_up_after: patience, ..SubscribeOptions::default() };
+    let timeout = Some(Duration::from_millis(200));
+    let options = SubscribeOptions { give_up_after: timeout, ..SubscribeOptions::default() };
     let mut entries = client.subscribe_with(1, options).await.unwrap();
     let mut patient = client.subscribe(2).await.unwrap();
     assert_eq!(next(&mut entries).await.unwrap().index, 1);
@@ -212,7 +212,7 @@ async fn closing_does_not_wait_for_a_member_that_stands_still() {
     let endless = AppendOptions { timeout: Some(Duration::MAX), ..AppendOptions::default() };
     let mut append = Box::pin(client.append_with(vec!["under way".into()], endless));
     assert!(futures::poll!(&mut append).is_pending());
-    tokio::time::timeout(PATIENCE, client.close()).await.expect("it ends");
+    tokio::time::timeout(TIMEOUT, client.close()).await.expect("it ends");
     signal(&cluster.members[0], Signal::CONT);
     let error = append.await.unwrap_err();
     assert!(

@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 const APPENDS: usize = 32;
 const ENTRY: usize = 1_000_000;
 /// Time limit of an append: many times what the links need for all of them.
-const APPEND_PATIENCE: Duration = Duration::from_secs(240);
+const APPEND_TIMEOUT: Duration = Duration::from_secs(240);
 /// Largest number of bytes on all links for each acknowledged byte: one from the follower to the leader, one
 /// to each of two followers, and part of it again if a connection was given up.
 const MOST_SENT: f64 = 3.5;
@@ -54,7 +54,7 @@ fn append_all(cluster: &Cluster, at: usize) -> JoinSet<(usize, Result<u64, Appen
     let mut appends = JoinSet::new();
     for number in 0..APPENDS {
         let client = client.clone();
-        let options = AppendOptions { timeout: Some(APPEND_PATIENCE), ..AppendOptions::default() };
+        let options = AppendOptions { timeout: Some(APPEND_TIMEOUT), ..AppendOptions::default() };
         appends.spawn(async move {
             let appended = client.append_with(vec![entry(number)], options).await;
             (number, appended.map(|appended| appended.first_index))

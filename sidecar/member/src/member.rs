@@ -51,7 +51,7 @@ const DRAIN: Duration = Duration::from_secs(5);
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 /// Time that a peer gets to answer a ping: the answer waits behind the values that a slow
 /// link has not carried yet.
-const PING_PATIENCE: Duration = Duration::from_secs(30);
+const PING_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Settings of a member.
 #[derive(Clone, Debug)]
@@ -473,7 +473,7 @@ fn serve<L: Accept>(
 fn server() -> Server {
     Server::builder()
         .http2_keepalive_interval(Some(KEEP_ALIVE))
-        .http2_keepalive_timeout(Some(PING_PATIENCE))
+        .http2_keepalive_timeout(Some(PING_TIMEOUT))
         .initial_stream_window_size(2 << 20)
         .initial_connection_window_size(4 << 20)
         .max_concurrent_streams(4_096)

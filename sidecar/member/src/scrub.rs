@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 /// Bytes read in one step.
 const PIECE: u64 = 1 << 20;
 /// Time that peers get to heal a damaged row before it is reported.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause between two checks for rows that wait to be healed.
 const LOOK: Duration = Duration::from_secs(10);
 
@@ -101,14 +101,14 @@ impl Scrubber {
                 since = Instant::now();
             }
             known = now;
-            if !known.is_empty() && since.elapsed() >= PATIENCE {
+            if !known.is_empty() && since.elapsed() >= TIMEOUT {
                 let slots: Vec<String> = known.iter().take(8).map(Slot::to_string).collect();
                 tracing::error!(
                     count = known.len(),
                     slots = slots.join(" "),
                     "damaged rows, and no peer has given them for {} s: connect the others, or if they have lost \
                      them too, {}",
-                    PATIENCE.as_secs(),
+                    TIMEOUT.as_secs(),
                     self.advice()
                 );
                 since = Instant::now();

@@ -10,7 +10,7 @@
 //! | 2 | stricter bounds on settings; drawn session numbers; keys that are forgotten by age only |
 //! | 3 | fenced appends |
 //! | 4 | headers beside entries, and the time at which entries were proposed; consumers that go back, and that expire |
-//! | 5 | no new kind: members have a journal in front of their database, which older versions would not read |
+//! | 5 | no new kind: members have a WAL in front of their database, which older versions would not read |
 //! | 6 | no new kind: stricter rules for applying entries (docs: protocol.md, "Format level 6") |
 //!
 //! No function here has a catch-all arm: a new kind does not compile until it has a level.

@@ -95,7 +95,7 @@ bugs! {
     MarksUsedUp = "no-snapshot-point-once-many-wait",
     AbsentVoterHasSpace = "absent-voter-counted-as-having-space",
     SpentMemberIgnoresTrims = "member-without-space-never-learns-a-trim",
-    JournalReusedEarly = "journal-file-reused-before-the-database-has-it",
+    WalReusedEarly = "journal-file-reused-before-the-database-has-it",
     RecordSkipped = "journal-replay-skips-a-record",
     RecordGapIgnored = "journal-replay-ignores-a-gap",
     TornRecordTaken = "torn-journal-record-taken",

@@ -37,9 +37,9 @@ pub(crate) enum Format {
     Second,
     /// The checksum of a row covers its chosen byte.
     Third,
-    /// There may be a journal next to the segments, with records that they do not have yet.
+    /// There may be a WAL next to the segments, with records that they do not have yet.
     Fourth,
-    /// The journal has a header and a checksum in every sector.
+    /// The WAL has a header and a checksum in every sector.
     Fifth,
 }
 
@@ -99,11 +99,11 @@ pub(crate) mod name {
     pub(crate) const SEGMENTS: &str = "segments";
     /// The segment of each snapshot.
     pub(crate) const SNAPSHOTS: &str = "snapshots";
-    /// The key of the journal's records, and the last one that is in the database. Absent after a clean stop.
-    pub(crate) const JOURNAL: &str = "journal";
-    /// As [`JOURNAL`], for a journal with a checksum in every sector.
+    /// The key of the WAL's records, and the last one that is in the database. Absent after a clean stop.
+    pub(crate) const PLAIN_WAL: &str = "journal";
+    /// As [`JOURNAL`], for a WAL with a checksum in every sector.
     pub(crate) const WAL: &str = "wal";
-    /// Present from the replay of a journal with an unreadable end until the member's peers have settled it.
+    /// Present from the replay of a WAL with an unreadable end until the member's peers have settled it.
     pub(crate) const UNDECIDED: &str = "undecided";
 
     /// Names that every written segment has; if one is missing, the segment is damaged.
@@ -128,7 +128,7 @@ pub(crate) mod name {
             | GENESIS | JOINED | CONFIRMED | TOMBSTONE | FENCED | TRIM_THROUGH | LEASE | UNBORN
             | SEGMENTS | SNAPSHOTS => Some(1),
             LAYOUT => Some(2),
-            JOURNAL => Some(5),
+            PLAIN_WAL => Some(5),
             WAL | UNDECIDED => Some(6),
             _ => None,
         }
@@ -136,7 +136,7 @@ pub(crate) mod name {
 
     /// Names that a segment may have. A name in neither list is damage.
     pub(crate) const SOMETIMES: [&str; 11] =
-        [FORMAT, LAYOUT, SYSTEM, GENESIS, JOINED, CONFIRMED, TOMBSTONE, FENCED, JOURNAL, WAL, UNDECIDED];
+        [FORMAT, LAYOUT, SYSTEM, GENESIS, JOINED, CONFIRMED, TOMBSTONE, FENCED, PLAIN_WAL, WAL, UNDECIDED];
 }
 
 /// Returns a meta value, preceded by a checksum of its name and itself: a flipped bit must not change a

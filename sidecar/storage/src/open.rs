@@ -7,14 +7,14 @@ use crate::load::{Loaded, Rows, load};
 use crate::random::mint_member;
 use crate::read::LogReader;
 use crate::segment::checksums;
-use crate::segment::checksums::summed;
+use crate::segment::checksums::checksummed;
 use crate::segment::contents::{left_of, lists, trimmed_files};
 use crate::segment::layout::Layout;
 use crate::segment::rows::stored_format;
 use crate::segment::worker::{Job, Keeper};
 use crate::segment::{
-    Db, Segment, Standing, Unsummed, begin, file_name, in_file, is_unfinished, open_read_only, open_written,
-    parse_name, prepare, standing, summarize, values,
+    Db, Segment, Standing, Unchecksummed, begin, file_name, in_file, is_unfinished, open_read_only,
+    open_written, parse_name, prepare, standing, summarize, values,
 };
 use crate::transaction::{Draft, carry_member, put};
 use crate::wal;
@@ -91,7 +91,7 @@ fn open_for(
     Ok(Opened { state, storage, reader })
 }
 
-/// Opens the database behind the journal, after bringing in everything that is durable only in the journal.
+/// Opens the database behind the WAL, after bringing in everything that is durable only in the WAL.
 pub(crate) fn open_store(
     files: Arc<dyn Files>,
     wanted: Option<ClusterId>,
@@ -116,17 +116,17 @@ pub(crate) fn open_store(
     Ok((state, store))
 }
 
-/// Moves records that a killed process had made durable only in its journal into the database.
+/// Moves records that a killed process had made durable only in its WAL into the database.
 pub(crate) fn bring_in(
     files: &Arc<dyn Files>,
     segment: Segment,
     on_corruption: OnCorruption,
 ) -> Result<Segment, StorageError> {
-    let has_journal = {
+    let has_wal = {
         let meta = segment.database.begin_read()?.open_table(META)?;
-        meta.get(name::JOURNAL)?.is_some() || meta.get(name::WAL)?.is_some()
+        meta.get(name::PLAIN_WAL)?.is_some() || meta.get(name::WAL)?.is_some()
     };
-    if !has_journal {
+    if !has_wal {
         return Ok(segment);
     }
     let options = Options { background: false, ..Options::default() };
@@ -149,7 +149,8 @@ fn numbers(files: &Arc<dyn Files>, wanted: Option<ClusterId>) -> Result<Vec<u64>
     let explain = |error| explain_io(files.place(), error);
     let names = files.list().map_err(explain)?;
     // Remove checksums whose file is gone.
-    for name in names.iter().filter(|name| summed(name).is_some_and(|of| !names.iter().any(|n| n == of))) {
+    for name in names.iter().filter(|name| checksummed(name).is_some_and(|of| !names.iter().any(|n| n == of)))
+    {
         files.remove(name).map_err(explain)?;
     }
     for name in names.iter().filter(|name| is_unfinished(name)) {
@@ -226,7 +227,7 @@ fn leave_damaged(
     let files = &**shared;
     let file = file_name(number);
     tracing::error!(file, blocks = blocks.len(), "damaged on the disk: the log goes on in the next segment");
-    let db = open_read_only(files, &file, Unsummed::Take)?;
+    let db = open_read_only(files, &file, Unchecksummed::Take)?;
     let before = in_file(files, number, db.begin_read().map_err(StorageError::from))?;
     let Standing::Born(meta) = in_file(files, number, standing(files, number, &before))? else {
         return Err(StorageError::file(files, &file, "it is damaged, and says nothing of a member"));
@@ -371,7 +372,7 @@ fn assemble(
     let layout = Arc::new(RwLock::new(Arc::new(layout)));
     let draft = Draft { summary, format, snapshots, older, trim_through: state.trim_through };
     let level = state.genesis.as_ref().map_or(1, |genesis| genesis.settings.format_level);
-    let journal = [WalLayout::Plain, WalLayout::Sectors].into_iter().find_map(|layout| {
+    let wal = [WalLayout::Plain, WalLayout::Sectors].into_iter().find_map(|layout| {
         let name = layout.meta_name();
         Some(encoding::read_pair(name, meta.get(name)?).map(|(key, moved)| WalPosition {
             key,
@@ -391,7 +392,7 @@ fn assemble(
         leave: false,
         ask_at: 0,
         level,
-        journal: journal.transpose()?,
+        wal: wal.transpose()?,
         written: state.written,
     };
     Ok((state, store))

@@ -22,7 +22,7 @@ type MarkTable = ReadOnlyTable<u64, (u64, u32, u64)>;
 pub struct LogReader {
     pub(crate) layout: Current,
     recent: Recent,
-    /// Moves records from the journal into the database; gone if the directory is only read.
+    /// Moves records from the WAL into the database; gone if the directory is only read.
     mover: Weak<Shared>,
 }
 

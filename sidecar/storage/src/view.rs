@@ -1,4 +1,4 @@
-//! Views: the rows at one moment. The current version of a row is in the journal, or else in the newest
+//! Views: the rows at one moment. The current version of a row is in the WAL, or else in the newest
 //! segment that has its slot.
 
 use crate::StorageError;

@@ -15,7 +15,7 @@ impl WalLayout {
     /// The name of the meta row with the position in a WAL of this layout.
     pub(crate) fn meta_name(self) -> &'static str {
         match self {
-            WalLayout::Plain => name::JOURNAL,
+            WalLayout::Plain => name::PLAIN_WAL,
             WalLayout::Sectors => name::WAL,
         }
     }

@@ -43,8 +43,8 @@ pub(crate) struct RedbStorage {
     pub(crate) ask_at: u64,
     /// The log's format level, as far as the storage knows it.
     pub(crate) level: u32,
-    /// The journal in front of the database, as the next commit records it.
-    pub(crate) journal: Option<WalPosition>,
+    /// The WAL in front of the database, as the next commit records it.
+    pub(crate) wal: Option<WalPosition>,
     /// The write counter of the last commit.
     pub(crate) written: WriteCounter,
 }
@@ -66,28 +66,28 @@ impl RedbStorage {
         self.level = self.level.max(level);
     }
 
-    /// Whether the log's format has a journal.
-    pub(crate) fn has_journal(&self) -> bool {
+    /// Whether the log's format has a WAL.
+    pub(crate) fn has_wal(&self) -> bool {
         self.draft.format >= Format::Fourth
     }
 
-    /// The layout of a journal that begins now.
-    pub(crate) fn journal_layout(&self) -> WalLayout {
+    /// The layout of a WAL that begins now.
+    pub(crate) fn wal_layout(&self) -> WalLayout {
         if self.draft.format >= Format::Fifth { WalLayout::Sectors } else { WalLayout::Plain }
     }
 
-    /// Records that the next commit contains the journal's records up to this one.
+    /// Records that the next commit contains the WAL's records up to this one.
     pub(crate) fn moved_through(&mut self, sequence: u64) {
-        if let Some(position) = &mut self.journal {
+        if let Some(position) = &mut self.wal {
             position.moved = sequence;
         }
     }
 
-    /// Records durably that the journal may have records that the database lacks; `None` if it
+    /// Records durably that the WAL may have records that the database lacks; `None` if it
     /// has none.
-    pub(crate) fn begin_journal(&mut self, position: Option<WalPosition>) -> Result<(), StorageError> {
-        let before = std::mem::replace(&mut self.journal, position);
-        if before != self.journal {
+    pub(crate) fn begin_wal(&mut self, position: Option<WalPosition>) -> Result<(), StorageError> {
+        let before = std::mem::replace(&mut self.wal, position);
+        if before != self.wal {
             self.commit(self.written, &mut std::iter::empty())?;
         }
         Ok(())
@@ -223,11 +223,11 @@ impl RedbStorage {
         Ok(())
     }
 
-    fn note_journal(&self, meta: &mut Meta<'_>) -> Result<(), StorageError> {
-        if let Some(WalPosition { key, moved, layout }) = self.journal {
+    fn note_wal(&self, meta: &mut Meta<'_>) -> Result<(), StorageError> {
+        if let Some(WalPosition { key, moved, layout }) = self.wal {
             return put(meta, layout.meta_name(), &encoding::pair(key, moved));
         }
-        meta.remove(name::JOURNAL)?;
+        meta.remove(name::PLAIN_WAL)?;
         meta.remove(name::WAL)?;
         Ok(())
     }
@@ -289,7 +289,7 @@ impl Storage for RedbStorage {
         draft.raise(&mut transaction.open_table(META)?, self.level)?;
         draft.write(&transaction, written, writes)?;
         draft.mark(&transaction, &std::mem::take(&mut self.marks))?;
-        self.note_journal(&mut transaction.open_table(META)?)?;
+        self.note_wal(&mut transaction.open_table(META)?)?;
         let trims = draft.trim_through != self.draft.trim_through;
         if trims {
             let trim_through = encoding::number(draft.trim_through.0);

@@ -27,12 +27,12 @@ fn chosen(model: &Model, state: &State) -> Chosen {
     for (member, slot, ballot, value) in state.votes() {
         ballots.entry((slot, ballot)).or_insert((BTreeSet::new(), value)).0.insert(member);
     }
-    let founders: BTreeSet<MemberId> = model.genesis.members.keys().copied().collect();
+    let bootstrap_members: BTreeSet<MemberId> = model.genesis.members.keys().copied().collect();
     let mut joined: Vec<(Slot, MemberId)> = Vec::new();
     let mut chosen = Chosen::new();
     for ((slot, ballot), (members, value)) in ballots {
         let later = joined.iter().filter(|(from, _)| *from <= slot).map(|(_, member)| *member);
-        let voters: BTreeSet<MemberId> = founders.iter().copied().chain(later).collect();
+        let voters: BTreeSet<MemberId> = bootstrap_members.iter().copied().chain(later).collect();
         if members.intersection(&voters).count() <= voters.len() / 2 {
             continue;
         }

@@ -8,14 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 use synod_paxos::{DurableState, Genesis, MemberId};
 
-fn genesis(founders: Vec<MemberId>, alpha: u32) -> Genesis {
-    let members = founders.into_iter().map(|m| (m, format!("m{}", m.0))).collect();
+fn genesis(bootstrap_members: Vec<MemberId>, alpha: u32) -> Genesis {
+    let members = bootstrap_members.into_iter().map(|m| (m, format!("m{}", m.0))).collect();
     let mut genesis = Genesis { alpha, ..Genesis::new(CLUSTER, members) };
     genesis.settings.leases = false;
     genesis
 }
 
-fn founder(genesis: &Genesis, id: MemberId) -> DurableState {
+fn bootstrap_member(genesis: &Genesis, id: MemberId) -> DurableState {
     let mut disk = DurableState::empty(id);
     disk.genesis = Some(genesis.clone());
     disk.genesis_confirmed = true;
@@ -26,7 +26,7 @@ impl Model {
     /// Three voters. Members 1 and 2 compete, each with its own append.
     pub fn leaders(bounds: Bounds) -> Model {
         let genesis = genesis(everyone().collect(), Genesis::DEFAULT_ALPHA);
-        let disks = everyone().map(|m| founder(&genesis, m)).collect();
+        let disks = everyone().map(|m| bootstrap_member(&genesis, m)).collect();
         let mut model = Model::at(bounds, genesis, disks);
         let mut state = model.start.clone();
         model.connect(&mut state);
@@ -41,7 +41,7 @@ impl Model {
     /// promoted.
     pub fn growth(bounds: Bounds) -> Model {
         let genesis = genesis([1, 2].map(member).into(), 2);
-        let disks = everyone().map(|m| founder(&genesis, m)).collect();
+        let disks = everyone().map(|m| bootstrap_member(&genesis, m)).collect();
         let mut model = Model::at(bounds, genesis, disks);
         let mut state = model.start.clone();
         model.connect(&mut state);

@@ -276,7 +276,8 @@ impl Coverage {
 
     /// Adds the counts of another run.
     pub fn merge(&mut self, other: &Coverage) {
-        let add = |sums: &mut [u64], more: &[u64]| sums.iter_mut().zip(more).for_each(|(a, b)| *a += b);
+        let add =
+            |checksums: &mut [u64], more: &[u64]| checksums.iter_mut().zip(more).for_each(|(a, b)| *a += b);
         add(&mut self.faults, &other.faults);
         add(&mut self.disk, &other.disk);
         add(&mut self.messages, &other.messages);

@@ -57,7 +57,7 @@ enum Command {
         seed: u64,
         /// Maximum time for shrinking: 90s, 10m.
         #[arg(long, default_value = "60s", value_parser = parse_time)]
-        patience: Duration,
+        timeout: Duration,
         /// Write the remaining steps here, as JSON lines.
         #[arg(long)]
         events: Option<PathBuf>,
@@ -112,7 +112,7 @@ pub(crate) fn main() -> anyhow::Result<()> {
     match arguments.command {
         Command::Sweep(sweep) => sweep_seeds(&sweep),
         Command::Seed { seed, trace, events, history } => one_seed(seed, trace, events, history),
-        Command::Explain { seed, patience, events } => explain_seed(seed, patience, events.as_deref()),
+        Command::Explain { seed, timeout, events } => explain_seed(seed, timeout, events.as_deref()),
         Command::Replay { file, shrink } => replay_file(&file, shrink),
         Command::Topologies { seeds } => measure_topologies(seeds),
     }
@@ -131,15 +131,15 @@ fn sweep_seeds(arguments: &Sweep) -> anyhow::Result<()> {
     };
     let effort = Effort { operations: arguments.operations, ..Effort::default() };
     let progress = Progress::new(arguments.seeds, arguments.for_time);
-    let sums = sweep(seeds, effort, &|outcome| progress.note(outcome));
+    let checksums = sweep(seeds, effort, &|outcome| progress.note(outcome));
     progress.finish();
-    let report = sums.report();
-    for (seed, violation) in &sums.failed {
+    let report = checksums.report();
+    for (seed, violation) in &checksums.failed {
         println!("seed {seed}: {}: {}", violation.property, violation.evidence);
     }
     println!(
         "{} seeds, {:.2} simulated hours, {} operations checked\n({} of them unknown to their clients), {} violations",
-        report.seeds, report.simulated_hours, report.operations_checked, sums.unknown, report.violations
+        report.seeds, report.simulated_hours, report.operations_checked, checksums.unknown, report.violations
     );
     if !report.unreached.is_empty() {
         println!("never reached: {}", report.unreached.join(", "));
@@ -147,7 +147,7 @@ fn sweep_seeds(arguments: &Sweep) -> anyhow::Result<()> {
     if let Some(path) = &arguments.report {
         write_report(path, &report)?;
     }
-    match sums.failed.first_key_value() {
+    match checksums.failed.first_key_value() {
         Some((seed, _)) => bail!("seed {seed} failed; see it with: make sim-explain SEED={seed}"),
         None => Ok(()),
     }
@@ -201,7 +201,7 @@ fn conclude_one(outcome: &Outcome) -> anyhow::Result<()> {
     }
 }
 
-fn explain_seed(seed: u64, patience: Duration, events: Option<&Path>) -> anyhow::Result<()> {
+fn explain_seed(seed: u64, timeout: Duration, events: Option<&Path>) -> anyhow::Result<()> {
     hush();
     let outcome = run(seed, Effort::default(), Keep { steps: true, ..Keep::default() });
     let Some(violation) = &outcome.violation else {
@@ -213,7 +213,7 @@ fn explain_seed(seed: u64, patience: Duration, events: Option<&Path>) -> anyhow:
     let setup = outcome.setup.clone().context("it broke before its members had started")?;
     let mut failure = Failure { setup, steps: outcome.steps, violation: violation.clone() };
     let bar = ProgressBar::new_spinner();
-    let found = sooner(seed, failure.violation.property, Instant::now() + patience / 3, &|events| {
+    let found = sooner(seed, failure.violation.property, Instant::now() + timeout / 3, &|events| {
         bar.set_message(format!("it breaks within {events} events"));
     });
     bar.finish_and_clear();
@@ -221,7 +221,7 @@ fn explain_seed(seed: u64, patience: Duration, events: Option<&Path>) -> anyhow:
         println!("a run of its kind breaks the same in {} steps instead of {first}", found.steps.len());
         failure = found;
     }
-    shrink_and_show(failure, patience * 2 / 3, events)
+    shrink_and_show(failure, timeout * 2 / 3, events)
 }
 
 fn replay_file(file: &Path, shrinks: bool) -> anyhow::Result<()> {
@@ -237,10 +237,10 @@ fn replay_file(file: &Path, shrinks: bool) -> anyhow::Result<()> {
     }
 }
 
-fn shrink_and_show(failure: Failure, patience: Duration, events: Option<&Path>) -> anyhow::Result<()> {
+fn shrink_and_show(failure: Failure, timeout: Duration, events: Option<&Path>) -> anyhow::Result<()> {
     let before = failure.steps.len();
     let bar = ProgressBar::new_spinner();
-    let Failure { setup, steps, violation } = shrink(failure, Instant::now() + patience, &|left| {
+    let Failure { setup, steps, violation } = shrink(failure, Instant::now() + timeout, &|left| {
         bar.set_message(format!("{left} of {before} steps are left"));
     });
     bar.finish_and_clear();

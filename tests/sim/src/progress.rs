@@ -12,11 +12,11 @@ pub struct Progress {
     /// Whether the sweep is limited by time instead of a number of seeds.
     timed: bool,
     began: Instant,
-    sums: Mutex<Sums>,
+    checksums: Mutex<Checksums>,
 }
 
 #[derive(Debug, Default)]
-struct Sums {
+struct Checksums {
     seeds: u64,
     operations: u64,
     simulated: Duration,
@@ -29,24 +29,24 @@ impl Progress {
         let bar = ProgressBar::new(time.map_or(seeds, |time| time.as_secs()).max(1));
         let style = ProgressStyle::with_template("{elapsed_precise} {wide_bar} {msg}");
         bar.set_style(style.expect("the template names only fields that indicatif has"));
-        Progress { bar, timed: time.is_some(), began: Instant::now(), sums: Mutex::default() }
+        Progress { bar, timed: time.is_some(), began: Instant::now(), checksums: Mutex::default() }
     }
 
     /// Records a finished run.
     pub fn note(&self, outcome: &Outcome) {
         let elapsed = self.began.elapsed();
-        let mut sums = self.sums.lock().unwrap_or_else(PoisonError::into_inner);
-        sums.seeds += 1;
-        sums.operations += outcome.operations;
-        sums.simulated += outcome.simulated;
-        let hours = sums.simulated.as_secs_f64() / 3_600.0;
-        let millions = sums.operations as f64 / 1e6;
-        let line = format!("{} seeds, {hours:.1} h, {millions:.2} M operations", sums.seeds);
+        let mut checksums = self.checksums.lock().unwrap_or_else(PoisonError::into_inner);
+        checksums.seeds += 1;
+        checksums.operations += outcome.operations;
+        checksums.simulated += outcome.simulated;
+        let hours = checksums.simulated.as_secs_f64() / 3_600.0;
+        let millions = checksums.operations as f64 / 1e6;
+        let line = format!("{} seeds, {hours:.1} h, {millions:.2} M operations", checksums.seeds);
         if !self.bar.is_hidden() {
-            self.bar.set_position(if self.timed { elapsed.as_secs() } else { sums.seeds });
+            self.bar.set_position(if self.timed { elapsed.as_secs() } else { checksums.seeds });
             self.bar.set_message(line);
-        } else if elapsed >= sums.told + Duration::from_secs(30) {
-            sums.told = elapsed;
+        } else if elapsed >= checksums.told + Duration::from_secs(30) {
+            checksums.told = elapsed;
             println!("{:>5} s  {line}", elapsed.as_secs());
         }
     }

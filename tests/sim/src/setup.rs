@@ -10,7 +10,7 @@ pub struct Setup {
     /// The seed that the run came from.
     pub seed: u64,
     /// The founding members.
-    pub founders: Vec<u64>,
+    pub bootstrap_members: Vec<u64>,
     /// Number of slots between a configuration entry and its effect.
     pub alpha: u32,
     /// The initial settings.
@@ -41,7 +41,7 @@ impl Setup {
     pub(crate) fn genesis(&self) -> Genesis {
         let mut cluster = [0; 16];
         cluster[..8].copy_from_slice(&self.seed.to_le_bytes());
-        let members = self.founders.iter().map(|id| (MemberId(*id), format!("m{id}"))).collect();
+        let members = self.bootstrap_members.iter().map(|id| (MemberId(*id), format!("m{id}"))).collect();
         let mut genesis = Genesis::new(ClusterId(cluster), members);
         genesis.alpha = self.alpha;
         genesis.settings = self.settings.settings();

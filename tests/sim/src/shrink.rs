@@ -58,7 +58,7 @@ pub fn sooner(seed: u64, property: &str, end: Instant, progress: &dyn Fn(u64)) -
 /// Removes some complexity from a kind of run, often nothing.
 fn simplify(swarm: &mut Swarm, chance: &mut Random) {
     if chance.chance(300) {
-        swarm.founders = swarm.founders.min(3);
+        swarm.bootstrap_members = swarm.bootstrap_members.min(3);
     }
     if chance.chance(300) {
         swarm.clients = 1 + usize::try_from(chance.below(3)).unwrap_or(0);

@@ -27,7 +27,7 @@ pub struct Seeds {
 
 /// The combined results of several runs.
 #[derive(Debug, Default)]
-pub struct Sums {
+pub struct Checksums {
     /// Number of runs.
     pub seeds: u64,
     /// Total simulated time.
@@ -63,7 +63,7 @@ pub struct Report {
     pub unreached: Vec<String>,
 }
 
-impl Sums {
+impl Checksums {
     fn add(&mut self, outcome: Outcome) {
         self.seeds += 1;
         self.simulated += outcome.simulated;
@@ -75,7 +75,7 @@ impl Sums {
         }
     }
 
-    fn merge(&mut self, other: Sums) {
+    fn merge(&mut self, other: Checksums) {
         self.seeds += other.seeds;
         self.simulated += other.simulated;
         self.operations += other.operations;
@@ -102,12 +102,12 @@ impl Sums {
 
 /// Runs seeds until all are finished or one fails. The result does not depend on which thread ran which seed.
 /// Assertions of the core are caught and reported as violations.
-pub fn sweep(seeds: Seeds, effort: Effort, progress: &(dyn Fn(&Outcome) + Sync)) -> Sums {
+pub fn sweep(seeds: Seeds, effort: Effort, progress: &(dyn Fn(&Outcome) + Sync)) -> Checksums {
     let next = AtomicU64::new(seeds.first);
     let last = seeds.first.saturating_add(seeds.count.saturating_mul(seeds.step));
     let work = || {
         let _silent = SilentPanics::begin();
-        let mut sums = Sums::default();
+        let mut checksums = Checksums::default();
         while seeds.end.is_none_or(|end| Instant::now() < end) {
             let seed = next.fetch_add(seeds.step, Ordering::Relaxed);
             if seed >= last {
@@ -118,17 +118,17 @@ pub fn sweep(seeds: Seeds, effort: Effort, progress: &(dyn Fn(&Outcome) + Sync))
             if outcome.violation.is_some() {
                 next.store(last, Ordering::Relaxed);
             }
-            sums.add(outcome);
+            checksums.add(outcome);
         }
-        sums
+        checksums
     };
     std::thread::scope(|scope| {
         let others: Vec<_> = (1..seeds.threads).map(|_| scope.spawn(work)).collect();
-        let mut sums = work();
+        let mut checksums = work();
         for other in others {
-            sums.merge(other.join().expect("a run catches its own panics"));
+            checksums.merge(other.join().expect("a run catches its own panics"));
         }
-        sums
+        checksums
     })
 }
 

@@ -1,7 +1,7 @@
 //! Tests that run the simulator, and tests of the WAL on the simulator's disk.
 #![allow(clippy::unwrap_used)]
 
-mod journal;
 mod mutants;
 mod seeds;
 mod topologies;
+mod wal;

@@ -53,7 +53,7 @@ fn a_failure_is_shrunk_to_steps_that_show_it() {
             String::from_utf8_lossy(&output.stderr).into_owned(),
         )
     };
-    let (said, why) = run(&["explain", seed, "--patience", "20s", "--events"]);
+    let (said, why) = run(&["explain", seed, "--timeout", "20s", "--events"]);
     assert!(why.contains(property), "{why}");
     let shrunk =
         said.lines().find_map(|line| line.split_once(" steps, shrunk to ")).expect("it says how far");

@@ -21,10 +21,10 @@ fn a_fixed_range_of_seeds_breaks_nothing() {
 /// Runs `count` seeds on two threads. Every 64th seed is run twice, with equal hashes.
 fn sweep_from_first_seed(count: u64) -> Report {
     let effort = Effort::default();
-    let sums = sweep(Seeds { first: 1, count, step: 1, end: None, threads: 2 }, effort, &|_| {});
-    let report = sums.report();
+    let checksums = sweep(Seeds { first: 1, count, step: 1, end: None, threads: 2 }, effort, &|_| {});
+    let report = checksums.report();
     println!("{}", serde_json::to_string_pretty(&report).unwrap());
-    if let Some((seed, violation)) = sums.failed.first_key_value() {
+    if let Some((seed, violation)) = checksums.failed.first_key_value() {
         panic!(
             "seed {seed}: {}: {}\nsee it with: make sim-explain SEED={seed}",
             violation.property, violation.evidence

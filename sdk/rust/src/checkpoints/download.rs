@@ -1,6 +1,6 @@
 //! Receiving a saved state.
 
-use super::{Checkpoint, Checkpoints, Patience, Progress};
+use super::{Checkpoint, Checkpoints, Progress, StallTimer};
 use crate::error::{CheckpointError, RequestError, failed};
 use crate::retry::FIRST_PAUSE;
 use bytes::Bytes;
@@ -19,7 +19,7 @@ pub struct Fetched {
     digest: Sha256,
     offset: u64,
     pause: Duration,
-    patience: Patience,
+    timeout: StallTimer,
 }
 
 impl fmt::Debug for Fetched {
@@ -33,10 +33,10 @@ impl Fetched {
         checkpoints: Checkpoints,
         checkpoint: Checkpoint,
         chunks: Streaming<FetchCheckpointResponse>,
-        patience: Patience,
+        timeout: StallTimer,
     ) -> Fetched {
         let (chunks, digest) = (Some(chunks), Sha256::new());
-        Fetched { checkpoints, checkpoint, chunks, digest, offset: 0, pause: FIRST_PAUSE, patience }
+        Fetched { checkpoints, checkpoint, chunks, digest, offset: 0, pause: FIRST_PAUSE, timeout }
     }
 
     /// The checkpoint that is being received.
@@ -56,8 +56,8 @@ impl Fetched {
                 Err(error) => error,
             };
             self.chunks = None;
-            let patience = &self.patience;
-            if !self.checkpoints.goes_on(&error, patience, &mut self.pause, 0).await {
+            let timeout = &self.timeout;
+            if !self.checkpoints.goes_on(&error, timeout, &mut self.pause, 0).await {
                 return Err(error);
             }
         }
@@ -66,7 +66,7 @@ impl Fetched {
 
     async fn advance(&mut self) -> Result<Bytes, RequestError> {
         let Checkpoint { index, length, digest } = self.checkpoint;
-        let chunk = self.patience.bound(async {
+        let chunk = self.timeout.bound(async {
             if self.chunks.is_none() {
                 let digest = Bytes::copy_from_slice(&digest);
                 self.chunks = Some(self.checkpoints.open(Some(index), digest, self.offset).await?.1);
@@ -82,7 +82,7 @@ impl Fetched {
         }
         self.digest.update(&chunk);
         self.offset += chunk.len() as u64;
-        self.patience.note();
+        self.timeout.note();
         self.pause = FIRST_PAUSE;
         let ended = self.offset >= length;
         if ended && (self.offset > length || self.digest.clone().finalize() != digest) {

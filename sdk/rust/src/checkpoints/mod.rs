@@ -145,15 +145,15 @@ fn checkpoint(wire: Option<v1::Checkpoint>) -> Result<Checkpoint, RequestError> 
 }
 
 /// Tracks the last progress of a transfer, and how long it may make none.
-struct Patience {
+struct StallTimer {
     /// The time of the last progress, and the length of the state in bytes, as far as it is known.
     moved: Mutex<(Instant, u64)>,
     span: Duration,
 }
 
-impl Patience {
-    fn new(span: Duration) -> Patience {
-        Patience { moved: Mutex::new((Instant::now(), 0)), span }
+impl StallTimer {
+    fn new(span: Duration) -> StallTimer {
+        StallTimer { moved: Mutex::new((Instant::now(), 0)), span }
     }
 
     fn moved(&self) -> MutexGuard<'_, (Instant, u64)> {
@@ -250,16 +250,16 @@ impl Checkpoints {
             (self.observer)(Progress::Read(length));
         }
         let wanted = Checkpoint { index, length, digest: digest.finalize().into() };
-        let patience = Patience::new(self.timeout);
-        patience.note_length(length);
+        let timeout = StallTimer::new(self.timeout);
+        timeout.note_length(length);
         let (mut pause, mut mismatches) = (FIRST_PAUSE, 0);
         loop {
-            let error = match patience.bound(self.send(&wanted, &mut state, &patience)).await {
+            let error = match timeout.bound(self.send(&wanted, &mut state, &timeout)).await {
                 Err(CheckpointError::Request(error)) => error,
                 done => return done,
             };
             mismatches += u32::from(error.reason == Reason::Mismatch);
-            if !self.goes_on(&error, &patience, &mut pause, mismatches).await {
+            if !self.goes_on(&error, &timeout, &mut pause, mismatches).await {
                 return Err(error.into());
             }
         }
@@ -274,10 +274,10 @@ impl Checkpoints {
     where
         R: AsyncRead + Unpin,
     {
-        let patience = Patience::new(self.timeout);
+        let timeout = StallTimer::new(self.timeout);
         let mut whole = None;
         let begin = SaveBegin { index, length: None, digest: Bytes::new(), offset: 0 };
-        let sent = patience.bound(self.stream(begin, &mut state, &patience, &mut whole)).await;
+        let sent = timeout.bound(self.stream(begin, &mut state, &timeout, &mut whole)).await;
         let mut error = match sent {
             Err(CheckpointError::Request(error)) => error,
             done => return done,
@@ -285,13 +285,13 @@ impl Checkpoints {
         // The state may have arrived completely, although the answer was lost.
         let mut pause = FIRST_PAUSE;
         while let Some(wanted) = whole {
-            if !self.goes_on(&error, &patience, &mut pause, 0).await {
+            if !self.goes_on(&error, &timeout, &mut pause, 0).await {
                 break;
             }
             if self.standing(&wanted).await.is_ok_and(|standing| standing < wanted.length) {
                 break;
             }
-            match patience.bound(self.send(&wanted, &mut std::io::Cursor::new([]), &patience)).await {
+            match timeout.bound(self.send(&wanted, &mut std::io::Cursor::new([]), &timeout)).await {
                 Err(CheckpointError::Request(again)) => error = again,
                 done => return done,
             }
@@ -303,14 +303,14 @@ impl Checkpoints {
     async fn goes_on(
         &self,
         error: &RequestError,
-        patience: &Patience,
+        timeout: &StallTimer,
         pause: &mut Duration,
         mismatches: u32,
     ) -> bool {
         let wait = error.retry_after.unwrap_or(*pause);
         let hopeless =
-            !error.is_resumable() || error.reason == Reason::Stalled && Instant::now() >= patience.end();
-        if hopeless || mismatches > MISMATCHES || Instant::now() + wait >= patience.end() {
+            !error.is_resumable() || error.reason == Reason::Stalled && Instant::now() >= timeout.end();
+        if hopeless || mismatches > MISMATCHES || Instant::now() + wait >= timeout.end() {
             return false;
         }
         tokio::time::sleep(wait).await;
@@ -328,7 +328,7 @@ impl Checkpoints {
         &self,
         wanted: &Checkpoint,
         state: &mut R,
-        patience: &Patience,
+        timeout: &StallTimer,
     ) -> Result<Checkpoint, CheckpointError>
     where
         R: AsyncRead + AsyncSeek + Unpin,
@@ -338,7 +338,7 @@ impl Checkpoints {
         let Checkpoint { index, length, digest } = *wanted;
         let begin =
             SaveBegin { index, length: Some(length), digest: Bytes::copy_from_slice(&digest), offset };
-        self.stream(begin, state, patience, &mut Some(*wanted)).await
+        self.stream(begin, state, timeout, &mut Some(*wanted)).await
     }
 
     /// Makes one Save call. `whole` is set to the checkpoint once its digest is known.
@@ -346,14 +346,14 @@ impl Checkpoints {
         &self,
         begin: SaveBegin,
         state: &mut R,
-        patience: &Patience,
+        timeout: &StallTimer,
         whole: &mut Option<Checkpoint>,
     ) -> Result<Checkpoint, CheckpointError>
     where
         R: AsyncRead + Unpin,
     {
         let (parts, queue) = mpsc::channel(2);
-        let feed = self.feed(begin, state, patience, whole, parts);
+        let feed = self.feed(begin, state, timeout, whole, parts);
         let mut service = self.service();
         let call = service.save(ReceiverStream::new(queue));
         tokio::pin!(feed, call);
@@ -371,7 +371,7 @@ impl Checkpoints {
         &self,
         begin: SaveBegin,
         state: &mut R,
-        patience: &Patience,
+        timeout: &StallTimer,
         whole: &mut Option<Checkpoint>,
         parts: mpsc::Sender<SaveCheckpointRequest>,
     ) -> Result<(), CheckpointError>
@@ -395,7 +395,7 @@ impl Checkpoints {
             if say(Part::Chunk(chunk.freeze())).await.is_err() {
                 return Ok(());
             }
-            patience.note();
+            timeout.note();
             (self.observer)(Progress::Sent(length));
         }
         let whole =
@@ -403,7 +403,7 @@ impl Checkpoints {
         let digest = Bytes::copy_from_slice(&whole.digest);
         // If the state is now shorter than when its digest was computed, the member refuses it.
         drop(say(Part::Finish(SaveFinish { length: whole.length, digest })).await);
-        patience.note_length(length);
+        timeout.note_length(length);
         (self.observer)(Progress::Replicating);
         Ok(())
     }
@@ -443,16 +443,16 @@ impl Checkpoints {
     /// # Errors
     /// See [`RequestError`]; `Reason::NoCheckpoint` if there is none.
     pub async fn fetch(&self, index: Option<u64>) -> Result<Fetched, RequestError> {
-        let patience = Patience::new(self.timeout);
+        let timeout = StallTimer::new(self.timeout);
         let mut pause = FIRST_PAUSE;
         loop {
-            let error = match patience.bound(self.open(index, Bytes::new(), 0)).await {
+            let error = match timeout.bound(self.open(index, Bytes::new(), 0)).await {
                 Ok((checkpoint, chunks)) => {
-                    return Ok(Fetched::new(self.clone(), checkpoint, chunks, patience));
+                    return Ok(Fetched::new(self.clone(), checkpoint, chunks, timeout));
                 }
                 Err(error) => error,
             };
-            if !self.goes_on(&error, &patience, &mut pause, 0).await {
+            if !self.goes_on(&error, &timeout, &mut pause, 0).await {
                 return Err(error);
             }
         }

@@ -22,7 +22,7 @@ use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(10);
 /// Timeout of a request for a member's role.
 const ROLE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -290,7 +290,7 @@ impl Cluster {
                 bail!("member {number} ended ({how}): see what it said");
             }
             if Instant::now() > deadline {
-                bail!("member {number} does not answer within {} s", PATIENCE.as_secs());
+                bail!("member {number} does not answer within {} s", TIMEOUT.as_secs());
             }
             tokio::time::sleep(PAUSE).await;
         }
@@ -298,21 +298,22 @@ impl Cluster {
 
     /// Initialises empty members; waits until all are ready.
     pub(super) async fn form(&self) -> anyhow::Result<()> {
-        let deadline = Instant::now() + PATIENCE;
-        let mut founders = Vec::new();
+        let deadline = Instant::now() + TIMEOUT;
+        let mut bootstrap_members = Vec::new();
         let mut empty = 0;
         for number in 0..self.members.len() {
             let status = self.status(number, deadline).await?;
             empty += usize::from(status.state == MemberState::Uninitialized);
-            founders.push(GenesisMember { member: status.member, name: format!("dev-{number}") });
+            bootstrap_members.push(GenesisMember { member: status.member, name: format!("dev-{number}") });
         }
-        let kept = founders.len() - empty;
+        let kept = bootstrap_members.len() - empty;
         if kept > 0 && empty > 0 {
             bail!("this directory holds a cluster of {kept} replicas: ask for as many");
         }
         if kept == 0 {
             let cluster_id = Bytes::copy_from_slice(uuid::Uuid::new_v4().as_bytes());
-            let request = InitializeRequest { cluster_id, members: founders, ..InitializeRequest::default() };
+            let request =
+                InitializeRequest { cluster_id, members: bootstrap_members, ..InitializeRequest::default() };
             for number in 0..self.members.len() {
                 let channel = channel(&self.data_dir(number).join(ADMIN_SOCKET))?;
                 AdminClient::new(channel).initialize(request.clone()).await?;
@@ -321,7 +322,7 @@ impl Cluster {
         for number in 0..self.members.len() {
             while !self.status(number, deadline).await?.ready {
                 if Instant::now() > deadline {
-                    bail!("the cluster did not find a leader within {} s; see the log", PATIENCE.as_secs());
+                    bail!("the cluster did not find a leader within {} s; see the log", TIMEOUT.as_secs());
                 }
                 tokio::time::sleep(PAUSE).await;
             }

@@ -1,7 +1,7 @@
 //! Which members have the checkpoints, whatever happens to members and disks.
 
 use super::{MIB, append, call, fetched, files, has_all, listed, state, whole};
-use crate::common::{Cluster, Member, PATIENCE, binary, id, stderr, until};
+use crate::common::{Cluster, Member, TIMEOUT, binary, id, stderr, until};
 use futures::TryStreamExt;
 use std::cell::RefCell;
 use std::fs;
@@ -195,7 +195,7 @@ async fn the_log_waits_for_a_quorum() {
     }
     // With one more member there is a quorum.
     fs::remove_file(cluster.members[1].data_dir.join("checkpoints")).unwrap();
-    assert_eq!(tokio::time::timeout(PATIENCE, saving).await.unwrap().unwrap().unwrap().index, index);
+    assert_eq!(tokio::time::timeout(TIMEOUT, saving).await.unwrap().unwrap().unwrap().index, index);
     assert_eq!(whole(&cluster.members[1]).last().unwrap().metadata().unwrap().len(), MIB as u64 + 8 + 64);
     // The log is trimmed to marks, which are set every so many entries, so one will
     // soon precede a checkpoint.
@@ -233,7 +233,7 @@ async fn the_quorum_is_that_of_now() {
     append(&client, 20).await;
     assert!(!saving.is_finished() && listed(&cluster.members[0]).await.is_empty());
     fs::remove_file(cluster.members[2].data_dir.join("checkpoints")).unwrap();
-    tokio::time::timeout(PATIENCE, saving).await.unwrap().unwrap().unwrap();
+    tokio::time::timeout(TIMEOUT, saving).await.unwrap().unwrap().unwrap();
     assert_eq!(whole(&cluster.members[2]).len(), 1);
 }
 
@@ -253,8 +253,8 @@ async fn a_full_disk_ends_the_save_only() {
     member.start();
     let own = id(member.answers().await.member);
     member.data_dir = PathBuf::from(format!("/proc/{}/root{}", member.process(), member.data_dir.display()));
-    let (cluster_id, founder) = (uuid::Uuid::new_v4().to_string(), format!("--member={own}=small"));
-    let output = member.admin(&["initialize", "--cluster-id", &cluster_id, &founder]);
+    let (cluster_id, bootstrap_member) = (uuid::Uuid::new_v4().to_string(), format!("--member={own}=small"));
+    let output = member.admin(&["initialize", "--cluster-id", &cluster_id, &bootstrap_member]);
     assert!(output.status.success(), "{}", stderr(&output));
     member.ready().await;
     let client = member.client();

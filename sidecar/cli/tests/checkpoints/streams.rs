@@ -309,7 +309,7 @@ async fn trickling_upload_gives_way_to_another_save() {
     until("the slow upload has the file", || async { files(member).pop().ok_or("no file") }).await;
     let checkpoints = member.client().checkpoints();
     let saving = checkpoints.save(1, Cursor::new(whole_state.clone()));
-    tokio::time::timeout(crate::common::PATIENCE, saving).await.unwrap().unwrap();
+    tokio::time::timeout(crate::common::TIMEOUT, saving).await.unwrap().unwrap();
     assert!(fetched(member).await.1 == whole_state);
     let ended = slow.await.unwrap().unwrap_err();
     assert!(ended.message().contains("blocks other transfers"), "{ended}");

@@ -19,7 +19,7 @@ use synod_proto::v1::StatusResponse;
 use synod_proto::v1::{MemberState, Role};
 
 /// Time limit for any wait, after which a test fails: generous, because no test measures time here.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 pub fn binary() -> Command {
     of_program(Path::new(env!("CARGO_BIN_EXE_synod-sidecar")))
@@ -62,7 +62,7 @@ pub async fn until<T, E: std::fmt::Debug, F: Future<Output = Result<T, E>>>(
     loop {
         match look().await {
             Ok(value) => return value,
-            Err(seen) if began.elapsed() > PATIENCE => panic!("{what}: {seen:?}"),
+            Err(seen) if began.elapsed() > TIMEOUT => panic!("{what}: {seen:?}"),
             Err(_) => tokio::time::sleep(Duration::from_millis(25)).await,
         }
     }

@@ -8,7 +8,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-/// Mount options of a disk whose power can be cut: its journal commits only at a sync, and file data is
+/// Mount options of a disk whose power can be cut: its WAL commits only at a sync, and file data is
 /// written neither with the commit nor with a rename.
 const CUTTABLE: &str = "loop,data=writeback,noauto_da_alloc,commit=600";
 
@@ -99,7 +99,7 @@ impl Mounts {
         self.path(at)
     }
 
-    /// Cuts the power of these disks: from now on, nothing more gets from the page cache or the journal to
+    /// Cuts the power of these disks: from now on, nothing more gets from the page cache or the WAL to
     /// the medium, and every write and sync fails.
     pub fn cut(&self, disks: &[PathBuf]) {
         let script = "for disk; do mount -o remount,abort \"$disk\" & done; wait";

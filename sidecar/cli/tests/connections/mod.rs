@@ -31,7 +31,7 @@ const HELD: usize = 1_500;
 const MOST: usize = 4_000;
 
 fn patient() -> AppendOptions {
-    AppendOptions { timeout: Some(crate::common::PATIENCE), ..AppendOptions::default() }
+    AppendOptions { timeout: Some(crate::common::TIMEOUT), ..AppendOptions::default() }
 }
 
 /// Raises this process's limit of open files to the hard limit.
@@ -174,7 +174,7 @@ async fn silent_connections_are_closed() {
         .await
         .unwrap();
     assert_eq!(member.metric("synod_is_leader"), 1);
-    tokio::time::timeout(crate::common::PATIENCE, held.join_all()).await.unwrap();
+    tokio::time::timeout(crate::common::TIMEOUT, held.join_all()).await.unwrap();
 }
 
 /// A member, and the file with its output.

@@ -23,7 +23,7 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 /// Time without output after which a command counts as failed.
-const PATIENCE: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_secs(300);
 /// Marks the end of a block's output; the exit code follows it.
 const END: &str = "-- end of block --";
 
@@ -159,7 +159,7 @@ impl Shell {
         self.tell(&format!("set {mode}; . ./.block < /dev/null; code=$?; set +e; echo; echo '{END}' $code"));
         let mut lines: Vec<String> = Vec::new();
         loop {
-            let Ok(line) = self.output.recv_timeout(PATIENCE) else {
+            let Ok(line) = self.output.recv_timeout(TIMEOUT) else {
                 panic!("no more output, and no end:\n{text}\n{}", lines.join("\n"));
             };
             if let Some(code) = line.strip_prefix(END) {

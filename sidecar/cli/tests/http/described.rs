@@ -160,7 +160,7 @@ async fn head(socket: &Path, request: &str) -> String {
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut head = String::new();
     while !head.ends_with("\r\n\r\n") {
-        let line = tokio::time::timeout(PATIENCE, stream.read_line(&mut head)).await.expect("a head comes");
+        let line = tokio::time::timeout(TIMEOUT, stream.read_line(&mut head)).await.expect("a head comes");
         assert_ne!(line.unwrap(), 0, "{head}");
     }
     head
@@ -189,7 +189,7 @@ async fn the_documented_commands_work() {
         if command.contains("-N") {
             let mut child = shell.stdout(Stdio::piped()).spawn().unwrap();
             let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
-            let line = tokio::time::timeout(PATIENCE, lines.next_line()).await.expect("an event comes");
+            let line = tokio::time::timeout(TIMEOUT, lines.next_line()).await.expect("an event comes");
             let begins = match command {
                 role if role.contains("/v1/role") => "event: role",
                 consumer if consumer.contains("consumer=billing") => "id: 5@",

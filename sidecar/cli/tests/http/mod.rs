@@ -1,6 +1,6 @@
 //! HTTP and JSON on the socket, tested with real curl over HTTP/1.1 and HTTP/2.
 
-use crate::common::{Cluster, PATIENCE, until};
+use crate::common::{Cluster, TIMEOUT, until};
 use serde_json::{Value, json};
 use std::path::Path;
 use std::process::Stdio;
@@ -46,7 +46,7 @@ fn curl_command(socket: &Path, path: &str, arguments: &[&str]) -> Command {
 async fn curl(socket: &Path, path: &str, arguments: &[&str]) -> Told {
     let mut command = curl_command(socket, path, arguments);
     command.args(["-w", "\n%{http_code} %{content_type}"]);
-    let output = tokio::time::timeout(PATIENCE, command.output()).await.expect("curl ends").unwrap();
+    let output = tokio::time::timeout(TIMEOUT, command.output()).await.expect("curl ends").unwrap();
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{path} {arguments:?}: {said}");
     let text = String::from_utf8(output.stdout).unwrap();
@@ -72,7 +72,7 @@ async fn raw(socket: &Path, request: &[u8], closes: bool) -> String {
     }
     let mut told = Vec::new();
     // A member that closes the connection with unread data resets it.
-    drop(tokio::time::timeout(PATIENCE, stream.read_to_end(&mut told)).await.expect("it is closed"));
+    drop(tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut told)).await.expect("it is closed"));
     String::from_utf8(told).unwrap()
 }
 
@@ -253,7 +253,7 @@ impl Events {
     async fn next(&mut self) -> Option<(String, Value)> {
         let mut id = None;
         loop {
-            let line = tokio::time::timeout(PATIENCE, self.lines.next_line()).await.expect("something comes");
+            let line = tokio::time::timeout(TIMEOUT, self.lines.next_line()).await.expect("something comes");
             let line = line.unwrap()?;
             if let Some(data) = line.strip_prefix("data: ") {
                 // Sent whenever all existing entries have been delivered.

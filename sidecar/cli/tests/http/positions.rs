@@ -222,7 +222,7 @@ async fn untaken_answers_make_room() {
         let mut stream = UnixStream::connect(&member.socket).await.unwrap();
         stream.write_all(b"GET /v1/entries?from=1&limit=1 HTTP/1.1\r\nhost: a\r\n\r\n").await.unwrap();
         // The answer has begun, or the call was refused.
-        tokio::time::timeout(PATIENCE, stream.readable()).await.expect("something comes").unwrap();
+        tokio::time::timeout(TIMEOUT, stream.readable()).await.expect("something comes").unwrap();
         held.push(stream);
     }
     // A smaller answer takes precedence.

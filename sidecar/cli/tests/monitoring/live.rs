@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 /// Time limit for any wait.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The checkout.
 pub(crate) fn root() -> PathBuf {
@@ -180,7 +180,7 @@ impl Prometheus {
         loop {
             match look() {
                 Ok(found) => return found,
-                Err(seen) => assert!(began.elapsed() < PATIENCE, "{what}: {seen}"),
+                Err(seen) => assert!(began.elapsed() < TIMEOUT, "{what}: {seen}"),
             }
             std::thread::sleep(Duration::from_millis(50));
         }

@@ -3,7 +3,7 @@
 
 mod documented;
 
-use crate::common::{Cluster, PATIENCE, until};
+use crate::common::{Cluster, TIMEOUT, until};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
@@ -54,7 +54,7 @@ impl Program {
     }
 
     async fn answer(&mut self) -> String {
-        let line = tokio::time::timeout(PATIENCE, self.answers.next_line()).await;
+        let line = tokio::time::timeout(TIMEOUT, self.answers.next_line()).await;
         line.expect("the client answers").unwrap().expect("the client runs")
     }
 
@@ -199,7 +199,7 @@ async fn go_grpcurl() {
         let appended = until("grpcurl appends", || grpcurl(&program, &socket, "Append", &request)).await;
         assert!(appended.contains(&format!(r#""firstIndex": "{number}""#)), "{appended}");
         let index = loop {
-            let line = tokio::time::timeout(PATIENCE, lines.next_line()).await.unwrap().unwrap().unwrap();
+            let line = tokio::time::timeout(TIMEOUT, lines.next_line()).await.unwrap().unwrap().unwrap();
             if let Some((_, index)) = line.split_once(r#""index": "#) {
                 break index.to_owned();
             }

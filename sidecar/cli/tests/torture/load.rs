@@ -13,7 +13,7 @@ use synod_history::History;
 use tokio::task::JoinHandle;
 
 /// Time limit of an append, in which the cluster must recover.
-const APPEND_PATIENCE: Duration = Duration::from_secs(30);
+const APPEND_TIMEOUT: Duration = Duration::from_secs(30);
 /// Pause after a refused append.
 const REFUSED_PAUSE: Duration = Duration::from_millis(20);
 
@@ -89,7 +89,7 @@ async fn write(
     known: Arc<Known>,
     history: History,
 ) -> Vec<Told> {
-    let options = || AppendOptions { timeout: Some(APPEND_PATIENCE), ..AppendOptions::default() };
+    let options = || AppendOptions { timeout: Some(APPEND_TIMEOUT), ..AppendOptions::default() };
     let [acknowledged, refused] = counts;
     let mut told = Vec::new();
     while !stop.load(Ordering::Relaxed) {

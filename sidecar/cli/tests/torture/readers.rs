@@ -1,6 +1,6 @@
 //! Readers under load: what they see is as fresh as promised, without gaps or repeats, and never changes.
 
-use crate::common::{Member, PATIENCE};
+use crate::common::{Member, TIMEOUT};
 use futures::{StreamExt, TryStreamExt};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -184,7 +184,7 @@ impl Readers {
     pub(crate) async fn end(self) {
         self.stop.store(true, Ordering::SeqCst);
         for (name, task) in self.tasks {
-            let ended = tokio::time::timeout(PATIENCE, task).await;
+            let ended = tokio::time::timeout(TIMEOUT, task).await;
             ended.unwrap_or_else(|_| panic!("{name}: never shown what was acknowledged")).unwrap();
         }
     }

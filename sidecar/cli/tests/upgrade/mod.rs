@@ -64,7 +64,7 @@ async fn append_with_header(cluster: &Cluster) -> Result<(), Option<Reason>> {
     let member = &cluster.members[(cluster.leader().await + 1) % 3];
     let entry = NewEntry::new(crate::torture::load::BESIDE).header("traceparent", "00-1-2-01");
     let how = AppendOptions {
-        timeout: Some(crate::common::PATIENCE),
+        timeout: Some(crate::common::TIMEOUT),
         repeats: Repeats::Untold,
         ..AppendOptions::default()
     };

@@ -86,7 +86,7 @@ impl Bad {
 pub(super) struct Held {
     file: File,
     length: u64,
-    sums: Vec<u64>,
+    checksums: Vec<u64>,
 }
 
 impl Held {
@@ -99,18 +99,18 @@ impl Held {
         file.read_exact_at(&mut footer, start)?;
         let length = u64::from_le_bytes(footer[16..24].try_into().map_err(|_| Bad::Footer)?);
         let blocks = length.div_ceil(BLOCK);
-        let sums_bytes = blocks.checked_mul(8).ok_or(Bad::Footer)?;
-        if length.checked_add(sums_bytes).and_then(|n| n.checked_add(FOOTER)) != Some(size) {
+        let checksums_bytes = blocks.checked_mul(8).ok_or(Bad::Footer)?;
+        if length.checked_add(checksums_bytes).and_then(|n| n.checked_add(FOOTER)) != Some(size) {
             return Err(Bad::Footer);
         }
-        let mut sums = vec![0; usize::try_from(sums_bytes).map_err(|_| Bad::Footer)?];
-        file.read_exact_at(&mut sums, length)?;
-        if footer_of(name, length, &sums) != footer {
+        let mut checksums = vec![0; usize::try_from(checksums_bytes).map_err(|_| Bad::Footer)?];
+        file.read_exact_at(&mut checksums, length)?;
+        if footer_of(name, length, &checksums) != footer {
             return Err(Bad::Footer);
         }
-        let (sums, _) = sums.as_chunks();
-        let sums = sums.iter().map(|sum| u64::from_le_bytes(*sum)).collect();
-        Ok(Held { file, length, sums })
+        let (checksums, _) = checksums.as_chunks();
+        let checksums = checksums.iter().map(|sum| u64::from_le_bytes(*sum)).collect();
+        Ok(Held { file, length, checksums })
     }
 
     pub(super) fn length(&self) -> u64 {
@@ -135,7 +135,7 @@ impl Held {
         let start = number * BLOCK;
         let mut block = vec![0; in_memory((self.length - start).min(BLOCK))];
         self.file.read_exact_at(&mut block, start)?;
-        let sum = usize::try_from(number).ok().and_then(|number| self.sums.get(number));
+        let sum = usize::try_from(number).ok().and_then(|number| self.checksums.get(number));
         if sum != Some(&xxh3_64_with_seed(&block, number)) {
             return Err(Bad::Block(number));
         }
@@ -148,14 +148,14 @@ fn in_memory(bytes: u64) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }
 
-fn footer_of(name: &Name, length: u64, sums: &[u8]) -> [u8; FOOTER as usize] {
+fn footer_of(name: &Name, length: u64, checksums: &[u8]) -> [u8; FOOTER as usize] {
     let mut footer = [0; FOOTER as usize];
     footer[..8].copy_from_slice(MAGIC);
     footer[8..16].copy_from_slice(&name.index.0.to_le_bytes());
     footer[16..24].copy_from_slice(&length.to_le_bytes());
     footer[24..56].copy_from_slice(&name.digest);
     let mut hash = Xxh3::new();
-    hash.update(sums);
+    hash.update(checksums);
     hash.update(&footer[..56]);
     footer[56..].copy_from_slice(&hash.digest().to_le_bytes());
     footer
@@ -168,7 +168,7 @@ pub(super) struct Writing {
     length: u64,
     synced: u64,
     digest: Sha256,
-    sums: Vec<u8>,
+    checksums: Vec<u8>,
     block: Xxh3,
     /// The file is removed when this is dropped, because no later writer could resume it.
     temporary: bool,
@@ -225,7 +225,7 @@ impl Writing {
             length: 0,
             synced: 0,
             digest,
-            sums: Vec::new(),
+            checksums: Vec::new(),
             block,
             temporary,
             _claim: claim,
@@ -252,8 +252,8 @@ impl Writing {
     }
 
     fn end_block(&mut self) {
-        self.sums.extend_from_slice(&self.block.digest().to_le_bytes());
-        self.block = Xxh3::with_seed((self.sums.len() / 8) as u64);
+        self.checksums.extend_from_slice(&self.block.digest().to_le_bytes());
+        self.block = Xxh3::with_seed((self.checksums.len() / 8) as u64);
     }
 
     /// Appends the next bytes.
@@ -284,8 +284,8 @@ impl Writing {
         if !self.length.is_multiple_of(BLOCK) {
             self.end_block();
         }
-        let footer = footer_of(&name, self.length, &self.sums);
-        self.file.write_all(&self.sums)?;
+        let footer = footer_of(&name, self.length, &self.checksums);
+        self.file.write_all(&self.checksums)?;
         self.file.write_all(&footer)?;
         self.file.sync_all()?;
         let whole = dir.join(name.file(WHOLE));

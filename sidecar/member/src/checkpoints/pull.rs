@@ -13,7 +13,7 @@ use tonic::{Status, Streaming};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Time that a peer gets to send the next bytes; its rate limit does not take that long.
-const PATIENCE: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(15);
 
 impl Checkpoints {
     /// The header of each message between members.
@@ -52,7 +52,7 @@ impl Checkpoints {
         let request =
             ReadCheckpointRequest { between: Some(between), checkpoint: Some(out(checkpoint)), offset };
         let opening = async { Ok(self.peer(peer).await?.read(request).await?.into_inner()) };
-        tokio::time::timeout(PATIENCE, opening)
+        tokio::time::timeout(TIMEOUT, opening)
             .await
             .unwrap_or_else(|_| Err(Status::deadline_exceeded("it did not answer in time")))
     }
@@ -225,7 +225,7 @@ impl Reading {
 
 /// The next bytes, as the peer sent them.
 async fn next(chunks: &mut Streaming<CheckpointChunk>) -> Result<Option<Bytes>, Status> {
-    let chunk = tokio::time::timeout(PATIENCE, chunks.message()).await;
+    let chunk = tokio::time::timeout(TIMEOUT, chunks.message()).await;
     let chunk = chunk.map_err(|_| Status::deadline_exceeded("it did not go on in time"))??;
     match chunk {
         Some(CheckpointChunk { bytes, checksum }) if xxh3_64(&bytes) == checksum && !bytes.is_empty() => {

@@ -1,7 +1,7 @@
 //! Saves a state: to this disk, then to a quorum's disks, then in the log.
 
 use super::file::{Claim, Name, Writing};
-use super::store::PENDING_PATIENCE;
+use super::store::PENDING_TIMEOUT;
 use super::{CHUNK_BYTES, Checkpoints, Error, blocking, out};
 use crate::driver::{Application, Unanswered};
 use bytes::Bytes;
@@ -21,7 +21,7 @@ use tonic::Status;
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 /// Time that this member gets to apply what was acknowledged before.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// Pause between two checks of the membership.
 const LOOK: Duration = Duration::from_millis(500);
 /// An upload that blocks another transfer is ended if it delivers fewer than `RATE_BYTES` in `RATE_WINDOW`.
@@ -76,7 +76,7 @@ impl Checkpoints {
     /// forgotten what it had applied.
     async fn caught_up(&self) -> Result<Index, Error> {
         let handle = self.0.shared.handle();
-        match handle.read_point(Consistency::Linearizable, Instant::now() + PATIENCE).await {
+        match handle.read_point(Consistency::Linearizable, Instant::now() + TIMEOUT).await {
             Ok(last) => Ok(last),
             Err(error) => match handle.status().await?.status.state {
                 MemberState::Joining | MemberState::Recovering => Err(Error::Behind),
@@ -196,7 +196,7 @@ impl Checkpoints {
             }
             // As long as no quorum has room for it, those that have it keep it only if they are asked again.
             self.0.store.expect(&checkpoint);
-            if since.elapsed() > PENDING_PATIENCE / 2 {
+            if since.elapsed() > PENDING_TIMEOUT / 2 {
                 since = Instant::now();
                 let before = std::mem::replace(holders, BTreeSet::from([self.me()]));
                 asked.retain(|member| !before.contains(member));

@@ -19,12 +19,12 @@ use synod_paxos::value::Checkpoint;
 /// Name of the directory in the data directory.
 pub const FOLDER: &str = "checkpoints";
 /// Age at which an abandoned part is removed.
-const PART_PATIENCE: Duration = Duration::from_secs(3_600);
+const PART_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// Number of abandoned parts that may wait to be resumed: each crash of an application during an upload can leave one.
 const PARTS: usize = 4;
 /// Age at which a complete checkpoint that the log has never named becomes a candidate for removal: until
 /// then its entry may be under way.
-pub(super) const PENDING_PATIENCE: Duration = Duration::from_secs(3_600);
+pub(super) const PENDING_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// Files of checkpoints, and who writes which of them. Functions that touch files block.
 #[derive(Debug)]
@@ -243,11 +243,7 @@ impl Store {
         self.drop_parts(PARTS);
         *before = named.iter().map(Name::of).collect();
         *pending = seen;
-        pending
-            .iter()
-            .filter(|(_, since)| since.elapsed() > PENDING_PATIENCE)
-            .map(|(name, _)| *name)
-            .collect()
+        pending.iter().filter(|(_, since)| since.elapsed() > PENDING_TIMEOUT).map(|(name, _)| *name).collect()
     }
 
     /// A member relies on this checkpoint, or still does: an entry that names it may follow.
@@ -278,7 +274,7 @@ fn has_kind(path: &Path, kind: &str) -> bool {
 
 fn is_old(modified: Option<SystemTime>) -> bool {
     let age = modified.and_then(|modified| modified.elapsed().ok());
-    age.is_some_and(|age| age > PART_PATIENCE)
+    age.is_some_and(|age| age > PART_TIMEOUT)
 }
 
 /// The files of a directory and their modification times; none if the directory does not exist.

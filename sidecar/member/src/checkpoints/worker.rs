@@ -20,7 +20,7 @@ const SCRUB: Duration = Duration::from_secs(6 * 3_600);
 /// Rate of these reads, in bytes per second.
 const SCRUB_RATE: u64 = 32 << 20;
 /// Time that the log gets to confirm that it does not name a checkpoint.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Keeps this member's checkpoints in line with the log.
 #[derive(Debug)]
@@ -82,7 +82,7 @@ impl Keeper {
         // These were saved here or pulled for another member, and the log has not named them for long. This
         // member may just have been cut off: a linearizable read point shows what a quorum has chosen by now.
         let handle = self.checkpoints.0.shared.handle();
-        if handle.read_point(Consistency::Linearizable, Instant::now() + PATIENCE).await.is_err() {
+        if handle.read_point(Consistency::Linearizable, Instant::now() + TIMEOUT).await.is_err() {
             return;
         }
         let Ok(named) = self.checkpoints.list().await else { return };

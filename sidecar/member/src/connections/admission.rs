@@ -411,7 +411,7 @@ mod tests {
             admitted: 5,
             admitted_by_source: 3,
             kept_for_known: 1,
-            patience: Duration::from_secs(1),
+            timeout: Duration::from_secs(1),
         };
         Table::new(limits, tells_idle)
     }

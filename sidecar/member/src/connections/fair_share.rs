@@ -99,7 +99,7 @@ pub(super) struct Fair {
     /// Largest total size of ended shares that are still in memory: beyond it, no further share is ended.
     most_lingering: usize,
     /// How long a share may be held; `None`: without limit.
-    patience: Option<Duration>,
+    timeout: Option<Duration>,
     state: Mutex<State>,
     ended: Counter,
     refused: Counter,
@@ -109,11 +109,11 @@ impl Fair {
     /// `ended` and `refused` count shares.
     pub(super) fn new(
         (most, most_lingering): (usize, usize),
-        patience: Option<Duration>,
+        timeout: Option<Duration>,
         (ended, refused): (&Counter, &Counter),
     ) -> Arc<Fair> {
         let (ended, refused) = (ended.clone(), refused.clone());
-        Arc::new(Fair { most, most_lingering, patience, state: Mutex::default(), ended, refused })
+        Arc::new(Fair { most, most_lingering, timeout, state: Mutex::default(), ended, refused })
     }
 
     /// Takes a share of `amount` for a connection. `cut` fires when the share must be given back.
@@ -152,10 +152,10 @@ impl Fair {
 
     /// Ends the shares that are held for too long.
     pub(super) fn expire(&self) {
-        let Some(patience) = self.patience else { return };
+        let Some(timeout) = self.timeout else { return };
         let state = self.state.lock();
         for holder in state.by_connection.values() {
-            for share in holder.shares.values().take_while(|share| share.since.elapsed() > patience) {
+            for share in holder.shares.values().take_while(|share| share.since.elapsed() > timeout) {
                 if share.cut.cut(Why::Late) {
                     self.ended.inc();
                 }
@@ -224,8 +224,8 @@ mod tests {
     use super::*;
     use futures::task::noop_waker;
 
-    fn fair(patience: Option<Duration>) -> Arc<Fair> {
-        Fair::new((10, 4), patience, (&Counter::default(), &Counter::default()))
+    fn fair(timeout: Option<Duration>) -> Arc<Fair> {
+        Fair::new((10, 4), timeout, (&Counter::default(), &Counter::default()))
     }
 
     fn why(cut: &Cut) -> Option<Why> {

@@ -29,7 +29,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Time that a connection gets for its handshakes and its first call.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// Descriptors that all listeners need together for their full limits.
 const ALL: usize = 3_200;
 /// Smallest limit of a kind, however few descriptors there are.
@@ -55,7 +55,7 @@ pub struct Limits {
     /// Number of admitted connections that are reserved for known members.
     pub kept_for_known: usize,
     /// Time for which a connection may wait.
-    pub patience: Duration,
+    pub timeout: Duration,
 }
 
 /// The limits of each listener of a member.
@@ -85,7 +85,7 @@ impl Shares {
             admitted: part(admitted),
             admitted_by_source: part(admitted),
             kept_for_known: 0,
-            patience: PATIENCE,
+            timeout: TIMEOUT,
         };
         Shares {
             peer: Limits {

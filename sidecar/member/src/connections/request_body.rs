@@ -24,9 +24,9 @@ pub const INCOMING: usize = 48 << 20;
 /// Largest total size of answers that callers have not read yet, of all connections together, in bytes.
 pub const OUTGOING: usize = 20 << 20;
 /// Time in which a message must be complete.
-const MESSAGE_PATIENCE: Duration = Duration::from_secs(10);
+const MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time in which a caller must read an answer.
-const ANSWER_PATIENCE: Duration = Duration::from_secs(60);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Length of the prefix of a gRPC message in bytes: the compression flag and the length.
 const PREFIX: usize = 5;
 /// Largest size for which a message is counted, in bytes: the service that reads it refuses a longer one.
@@ -60,7 +60,7 @@ pub enum Refused {
     )]
     Incoming,
     /// A message was not complete in time.
-    #[error("the message did not come whole within {} s: send it again", MESSAGE_PATIENCE.as_secs())]
+    #[error("the message did not come whole within {} s: send it again", MESSAGE_TIMEOUT.as_secs())]
     Late,
     /// The memory for answers is used up, and this connection holds the most of it.
     #[error(
@@ -123,8 +123,8 @@ impl Budgets {
         let outgoing = (&tally.answers_ended, &tally.answers_refused);
         Budgets {
             calls: Fair::new((CALLS, CALLS / 4), None, calls),
-            incoming: Fair::new((INCOMING, INCOMING), Some(MESSAGE_PATIENCE), incoming),
-            outgoing: Fair::new((OUTGOING, OUTGOING_ENDED), Some(ANSWER_PATIENCE), outgoing),
+            incoming: Fair::new((INCOMING, INCOMING), Some(MESSAGE_TIMEOUT), incoming),
+            outgoing: Fair::new((OUTGOING, OUTGOING_ENDED), Some(ANSWER_TIMEOUT), outgoing),
             explain,
             tally: Arc::new(tally.clone()),
             connections: Arc::default(),

@@ -45,7 +45,7 @@ const HEADERS: u32 = 8 << 10;
 const HEAD: usize = 16 << 10;
 const HEAD_LINES: usize = 64;
 /// Time for the head of a request over HTTP/1.1, and for an idle connection until the next one.
-const HEAD_PATIENCE: Duration = Duration::from_secs(60);
+const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause between two checks for what is held too long.
 const LOOK: Duration = Duration::from_millis(500);
 /// Time that an idle connection gets to close at the end, and time without any progress after which a
@@ -54,7 +54,7 @@ const GOODBYE: Duration = Duration::from_millis(200);
 /// Time that a connection gets at the end to read its answers.
 const LAST_TAKING: Duration = Duration::from_millis(600);
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
-const PING_PATIENCE: Duration = Duration::from_secs(30);
+const PING_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Spawns the calls of a connection, so that each can be ended from outside.
 #[derive(Clone, Default)]
@@ -248,7 +248,7 @@ fn builder(calls: Calls, takes_plain: bool) -> auto::Builder<Calls> {
     builder
         .http1()
         .timer(TokioTimer::new())
-        .header_read_timeout(HEAD_PATIENCE)
+        .header_read_timeout(HEAD_TIMEOUT)
         .max_headers(HEAD_LINES)
         .max_buf_size(HEAD);
     builder
@@ -265,7 +265,7 @@ fn builder(calls: Calls, takes_plain: bool) -> auto::Builder<Calls> {
         .max_header_list_size(HEADERS)
         .max_send_buf_size(PIECE)
         .keep_alive_interval(KEEP_ALIVE)
-        .keep_alive_timeout(PING_PATIENCE);
+        .keep_alive_timeout(PING_TIMEOUT);
     builder
 }
 

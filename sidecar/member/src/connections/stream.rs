@@ -114,7 +114,7 @@ impl Accept for TcpListener {
 #[derive(Debug)]
 struct Waiting {
     cut: oneshot::Receiver<()>,
-    patience: Pin<Box<Sleep>>,
+    timeout: Pin<Box<Sleep>>,
 }
 
 /// A connection that holds a place.
@@ -128,8 +128,8 @@ pub(super) struct Placed<S> {
 
 impl<S> Placed<S> {
     fn new(stream: S, place: Place, cut: oneshot::Receiver<()>, limits: &Limits) -> Placed<S> {
-        let patience = Box::pin(tokio::time::sleep(limits.patience));
-        Placed { stream, place, waiting: Some(Waiting { cut, patience }) }
+        let timeout = Box::pin(tokio::time::sleep(limits.timeout));
+        Placed { stream, place, waiting: Some(Waiting { cut, timeout }) }
     }
 
     /// Fails if the connection must be closed. Otherwise the task is woken when that changes.
@@ -145,7 +145,7 @@ impl<S> Placed<S> {
             }
             Poll::Pending => {}
         }
-        match waiting.patience.as_mut().poll(context) {
+        match waiting.timeout.as_mut().poll(context) {
             Poll::Ready(()) => Err(io::Error::new(io::ErrorKind::TimedOut, "it did not say who it is")),
             Poll::Pending => Ok(()),
         }

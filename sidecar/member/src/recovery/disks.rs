@@ -17,7 +17,7 @@ const PART_BYTES: usize = 1 << 20;
 /// Number of messages that wait for the network.
 const WAITING: usize = 2;
 /// Time that a survivor gets to send the next message.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns everything on this member's disk that a recovery needs. Blocks.
 pub(super) fn own(reader: &LogReader) -> Result<DurableState, StorageError> {
@@ -58,11 +58,11 @@ pub(super) async fn fetch(
         PeerDiskClient::new(context.channel(member).await?).max_decoding_message_size(2 * LARGEST_MESSAGE);
     let late = |_| Status::deadline_exceeded("it did not answer in time");
     let opening = client.read(ReadDiskRequest { between, from: from.0 });
-    let mut parts = tokio::time::timeout(PATIENCE, opening).await.map_err(late)??.into_inner();
+    let mut parts = tokio::time::timeout(TIMEOUT, opening).await.map_err(late)??.into_inner();
     let malformed = |what: wire::Malformed| Status::data_loss(what.to_string());
     let mut disk = DurableState::empty(member);
     let mut snapshot = Vec::new();
-    while let Some(part) = tokio::time::timeout(PATIENCE, parts.message()).await.map_err(late)?? {
+    while let Some(part) = tokio::time::timeout(TIMEOUT, parts.message()).await.map_err(late)?? {
         if let Some(head) = part.head {
             if head.genesis_digest != genesis.digest().0.as_slice() {
                 return Err(Status::data_loss("it belongs to another cluster"));

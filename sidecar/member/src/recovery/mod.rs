@@ -295,10 +295,10 @@ impl Recovery {
         if !planned.plan.missing.iter().eq(&order.destroyed) {
             return Err(Refused::Destroyed(planned.plan.missing));
         }
-        let founder = BTreeMap::from([(storage::mint_member()?, self.0.name.clone())]);
+        let bootstrap_member = BTreeMap::from([(storage::mint_member()?, self.0.name.clone())]);
         let Planned { plan, votes, .. } = planned;
         let votes = votes.with(&plan);
-        let disks = plan.found(order.new_cluster, &founder)?;
+        let disks = plan.found(order.new_cluster, &bootstrap_member)?;
         drop(plan);
         self.check_room(&disks)?;
         let dir = self.0.data_dir.clone();

@@ -13,7 +13,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 /// Time that a new stream gets to send its greeting.
-const GREETING_PATIENCE: Duration = Duration::from_secs(5);
+const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The peer service of one member.
 #[derive(Clone)]
@@ -33,7 +33,7 @@ impl PeerService {
         let caller = self.context.authenticate(request.extensions())?;
         let remote = caller.remote();
         let mut frames = request.into_inner();
-        let first = tokio::time::timeout(GREETING_PATIENCE, frames.message()).await;
+        let first = tokio::time::timeout(GREETING_TIMEOUT, frames.message()).await;
         let first = first.map_err(|_| Status::deadline_exceeded("no greeting came"))??;
         let own = self.context.identity().borrow().clone();
         let greeting = match first {

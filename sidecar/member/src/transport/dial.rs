@@ -35,14 +35,14 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 /// Pause before the next attempt at an address that led to this member itself, or to one
 /// that is already connected.
 const OWN_PAUSE: Duration = Duration::from_secs(10);
-const CONNECT_PATIENCE: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A connection on which nothing arrived for an election timeout is dialled again, without waiting for TCP's
 /// own retransmission (docs: operator-rules.md, "Network").
 const PING_EVERY: Duration = Duration::from_millis(500);
-const PING_PATIENCE: Duration = Duration::from_secs(1);
+const PING_TIMEOUT: Duration = Duration::from_secs(1);
 /// The same for a connection that carries values, where a ping waits behind what a slow link has not carried
 /// yet. The control stream's connection detects that the peer is gone.
-pub(super) const BULKY_PING_PATIENCE: Duration = Duration::from_secs(30);
+pub(super) const BULKY_PING_TIMEOUT: Duration = Duration::from_secs(30);
 /// Pause between two checks of the list of peers.
 const LIST_PAUSE: Duration = Duration::from_secs(1);
 /// Number of different reasons that are logged while a peer is unreachable.
@@ -50,7 +50,7 @@ const REASONS: usize = 8;
 /// Largest number of addresses that are known only from peers, besides the list.
 const HEARD_ADDRESSES: usize = 64;
 /// Time after which such an address is forgotten if it was never reached.
-const HEARD_PATIENCE: Duration = Duration::from_secs(60);
+const HEARD_TIMEOUT: Duration = Duration::from_secs(60);
 
 static NEXT_LINK: AtomicU64 = AtomicU64::new(1);
 
@@ -121,7 +121,7 @@ impl Dialer {
                     Ok(contact) if !self.context.linked.lock().contains_key(&contact.member) => {
                         for address in &contact.addresses {
                             if self.tasks.len() < listed.len() + HEARD_ADDRESSES {
-                                self.start(address, Some(HEARD_PATIENCE));
+                                self.start(address, Some(HEARD_TIMEOUT));
                             }
                         }
                     }
@@ -132,10 +132,10 @@ impl Dialer {
         }
     }
 
-    fn start(&mut self, address: &str, patience: Option<Duration>) {
+    fn start(&mut self, address: &str, timeout: Option<Duration>) {
         if !self.tasks.contains_key(address) {
             let task =
-                tokio::spawn(keep(self.context.clone(), address.to_owned(), patience).in_current_span());
+                tokio::spawn(keep(self.context.clone(), address.to_owned(), timeout).in_current_span());
             self.tasks.insert(address.to_owned(), task);
         }
     }
@@ -148,14 +148,14 @@ impl Drop for Dialer {
 }
 
 /// Dials an address repeatedly; gives up after `patience` without success.
-async fn keep(context: Context, address: String, patience: Option<Duration>) {
+async fn keep(context: Context, address: String, timeout: Option<Duration>) {
     let mut contacts = context.contacts.subscribe();
     let mut pause = FIRST_PAUSE;
     let mut told = HashSet::new();
     let mut reached = Instant::now();
     loop {
         let began = Instant::now();
-        let ended = connect(&context, &address, patience.is_none()).await;
+        let ended = connect(&context, &address, timeout.is_none()).await;
         let wait = match ended {
             Ok(()) => {
                 reached = Instant::now();
@@ -185,7 +185,7 @@ async fn keep(context: Context, address: String, patience: Option<Duration>) {
             }
         };
         // The address did not work or was not needed; a peer there will make itself known again.
-        if patience.is_some_and(|patience| reached.elapsed() > patience) {
+        if timeout.is_some_and(|timeout| reached.elapsed() > timeout) {
             return;
         }
         pause = (pause * 2).min(LONGEST_PAUSE);
@@ -232,7 +232,7 @@ fn describe(error: &dyn std::error::Error) -> String {
 fn endpoint(tls: Option<&Tls>, address: &str) -> Result<Endpoint, tonic::transport::Error> {
     // The connector below secures the connection, so tonic must not do it as well.
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?
-        .connect_timeout(CONNECT_PATIENCE * 2)
+        .connect_timeout(CONNECT_TIMEOUT * 2)
         .http2_keep_alive_interval(PING_EVERY)
         .keep_alive_while_idle(true)
         .initial_stream_window_size(STREAM_WINDOW)
@@ -254,7 +254,7 @@ pub(super) async fn connect_to(
     context: &Context,
     address: &str,
     listed: bool,
-    ping_patience: Duration,
+    ping_timeout: Duration,
 ) -> Result<(Channel, Option<SocketAddr>), tonic::transport::Error> {
     let (tls, known) = (context.tls.clone(), context.known.clone());
     let reached = Arc::new(OnceLock::new());
@@ -280,7 +280,7 @@ pub(super) async fn connect_to(
             Ok::<_, io::Error>(TokioIo::new(stream))
         }
     });
-    let endpoint = endpoint(context.tls.as_ref(), address)?.keep_alive_timeout(ping_patience);
+    let endpoint = endpoint(context.tls.as_ref(), address)?.keep_alive_timeout(ping_timeout);
     let channel = endpoint.connect_with_connector(connector).await?;
     Ok((channel, reached.get().copied()))
 }
@@ -324,11 +324,11 @@ async fn greet(
     own: &Identity,
     is_former: bool,
 ) -> Result<Opened, DialError> {
-    let ping_patience = match which {
-        Which::Control => PING_PATIENCE,
-        Which::Data | Which::Bulk => BULKY_PING_PATIENCE,
+    let ping_timeout = match which {
+        Which::Control => PING_TIMEOUT,
+        Which::Data | Which::Bulk => BULKY_PING_TIMEOUT,
     };
-    let (channel, remote) = connect_to(context, address, listed, ping_patience).await?;
+    let (channel, remote) = connect_to(context, address, listed, ping_timeout).await?;
     let mut client = PeerClient::new(Under::<formerly::Peer>::new(channel, is_former));
     let (greeted, queued) = oneshot::channel();
     let frames = outgoing(context.greeting(own), queued);
@@ -342,7 +342,7 @@ async fn greet(
         let greeting = answers.message().await?;
         Ok::<_, Status>(Opened { greeting, answers, remote, greeted })
     };
-    let opened = tokio::time::timeout(CONNECT_PATIENCE * 2, opening).await;
+    let opened = tokio::time::timeout(CONNECT_TIMEOUT * 2, opening).await;
     Ok(opened.map_err(|_| Status::deadline_exceeded("the peer did not greet in time"))??)
 }
 

@@ -225,7 +225,7 @@ impl Context {
     pub(crate) async fn channel(&self, member: MemberId) -> Result<Channel, Status> {
         let address = self.linked.lock().get(&member).map(|peer| peer.address.clone());
         let address = address.ok_or_else(|| Status::unavailable(format!("{member} is not connected")))?;
-        dial::connect_to(self, &address, false, dial::BULKY_PING_PATIENCE)
+        dial::connect_to(self, &address, false, dial::BULKY_PING_TIMEOUT)
             .await
             .map(|(channel, _)| channel)
             .map_err(|error| Status::unavailable(error.to_string()))

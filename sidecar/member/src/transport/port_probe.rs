@@ -10,13 +10,13 @@ use tokio::net::{TcpSocket, TcpStream};
 const PAUSES: [Duration; 4] =
     [Duration::ZERO, Duration::from_millis(5), Duration::from_millis(20), Duration::from_millis(60)];
 /// Time that an address gets to refuse: longer than a packet takes around the world.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Whether `remote` refuses connections from this member, which dials from the address `from`.
 pub(super) async fn refuses(remote: SocketAddr, from: Option<IpAddr>) -> bool {
     for pause in PAUSES {
         tokio::time::sleep(pause).await;
-        match tokio::time::timeout(PATIENCE, dial(remote, from)).await {
+        match tokio::time::timeout(TIMEOUT, dial(remote, from)).await {
             Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => return true,
             // A listener that is about to close still accepts, or resets what it had accepted.
             Ok(Ok(_)) => {}

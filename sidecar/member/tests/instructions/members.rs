@@ -45,7 +45,7 @@ impl Member {
         let Opened { state, mut storage, reader } = open_with(dir.path(), None, options).unwrap();
         storage.note_level(Settings::FORMAT_LEVEL);
         storage.keep_house();
-        assert!(dir.path().join("log/journal-0").is_file(), "there is no journal to measure");
+        assert!(dir.path().join("log/journal-0").is_file(), "there is no WAL to measure");
         Member {
             node: Node::new(state, Instant(0), member.0).unwrap(),
             storage,

@@ -43,7 +43,7 @@ pub(crate) fn accept(follower: &mut Member, message: Incoming) {
     follower.settle();
 }
 
-/// A member writes a record of its journal.
+/// A member writes a record of its WAL.
 #[inline(never)]
 pub(crate) fn record(member: &mut Member, writes: Vec<WriteBatch>) -> Option<Completed> {
     storage::commit(writes, &mut member.storage).unwrap()

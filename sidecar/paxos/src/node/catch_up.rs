@@ -91,8 +91,8 @@ impl CatchUp {
             return self.request_more(shared, now, leader);
         }
         self.idle_beats += 1;
-        let patience = shared.settings().heartbeat * 3 + shared.bounds.transit(self.part);
-        let waiting = self.asked.is_some_and(|(_, at)| now.since(at) < patience);
+        let timeout = shared.settings().heartbeat * 3 + shared.bounds.transit(self.part);
+        let waiting = self.asked.is_some_and(|(_, at)| now.since(at) < timeout);
         if !waiting && (self.is_far_behind(shared) || self.idle_beats >= 2) {
             self.request(shared, now, leader, None);
         }

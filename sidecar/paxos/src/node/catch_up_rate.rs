@@ -194,12 +194,12 @@ impl Node {
         if behind.0 + alpha >= shared.chosen_through.0 {
             return None;
         }
-        let patience = shared.settings().timeout / 2;
+        let timeout = shared.settings().timeout / 2;
         let others = proposer.progress.iter().filter(|(other, progress)| {
             **other != member
                 && shared.connected.contains(other)
                 && progress.durable_through.0 + alpha >= shared.chosen_through.0
-                && progress.silent_for(now).is_some_and(|silent| silent < patience)
+                && progress.silent_for(now).is_some_and(|silent| silent < timeout)
         });
         others.min_by_key(|(other, progress)| (progress.load, **other)).map(|(other, _)| *other)
     }

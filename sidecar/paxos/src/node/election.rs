@@ -46,7 +46,7 @@ struct Barred {
 
 /// How long a member does not campaign after its stop was announced: longer than a pod's grace period, after
 /// which the pod is gone.
-const STOP_PATIENCE: Duration = Duration::from_secs(120);
+const STOP_TIMEOUT: Duration = Duration::from_secs(120);
 /// An announced stop no longer prevents campaigns after this many election timeouts without a leader: any
 /// other member that could lead would have started an election.
 const STOP_TIMEOUTS: u32 = 4;
@@ -149,7 +149,7 @@ impl Node {
 
     /// Records that this member's pod is about to stop, so that it leaves campaigning to others for a while.
     pub(super) fn announce_stop(&mut self, now: Instant) {
-        self.election.barred = Some(Barred { since: now, until: now.after(STOP_PATIENCE) });
+        self.election.barred = Some(Barred { since: now, until: now.after(STOP_TIMEOUT) });
     }
 
     /// Whether an announced stop prevents a campaign. This expires, since the stop may have been cancelled.

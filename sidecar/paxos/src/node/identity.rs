@@ -19,7 +19,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 /// Number of election timeouts that a start waits for voters that do not answer.
-const PATIENCE: u32 = 2;
+const TIMEOUT: u32 = 2;
 
 /// What this member has learnt from its peers since it started.
 #[derive(Debug, Default)]
@@ -280,7 +280,7 @@ impl Node {
     pub(super) fn resend_hello(&mut self, now: Instant) {
         self.handshake.superseded.clear();
         let waited = now.since(self.handshake.began);
-        self.handshake.has_waited |= waited >= self.shared.settings().timeout * PATIENCE;
+        self.handshake.has_waited |= waited >= self.shared.settings().timeout * TIMEOUT;
         // The members whose answers are needed may have changed: a recovering member learns newer
         // configurations.
         self.try_activate();
@@ -347,11 +347,11 @@ impl Node {
         if let (None, Some((_, digest)), Some(bytes)) = (&self.genesis, self.joined, full_genesis) {
             match Genesis::decode(bytes) {
                 Ok(full) if full.digest() == digest => {
-                    let is_founder = full.members.contains_key(&self.shared.me);
+                    let is_bootstrap_member = full.members.contains_key(&self.shared.me);
                     self.adopt_genesis(full);
                     // A founder that was told to join still has to know that every other founder holds the genesis:
                     // others conclude that from its vote.
-                    if !is_founder {
+                    if !is_bootstrap_member {
                         self.confirm_genesis();
                         self.life = MemberState::Active;
                     }

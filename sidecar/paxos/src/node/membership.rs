@@ -297,8 +297,8 @@ impl Node {
         }
         // The leader gives its successor one election timeout, and may first have to finish its slots.
         let until = now.after(self.shared.settings().timeout * 2);
-        let (patience, requests) = self.membership.wanted.get_or_insert_with(|| (until, Vec::new()));
-        *patience = until;
+        let (timeout, requests) = self.membership.wanted.get_or_insert_with(|| (until, Vec::new()));
+        *timeout = until;
         requests.push(request);
         self.shared.send(leader.member, LeaderTransfer { ballot: leader });
     }

@@ -141,9 +141,9 @@ impl Node {
         let from = self.shared.chosen_through.next();
         let Some(proposer) = &self.proposer else { return };
         let ballot = proposer.ballot;
-        let patience = self.shared.settings().heartbeat * 2;
+        let timeout = self.shared.settings().heartbeat * 2;
         // Do not interrupt a promise whose chunks are still arriving.
-        let coming = proposer.partial.get(&member).is_some_and(|p| now.since(p.touched) < patience);
+        let coming = proposer.partial.get(&member).is_some_and(|p| now.since(p.touched) < timeout);
         let asks = !coming && !proposer.has_promise_of(member) && self.needs_promise_of(member);
         if asks && self.disk_has_own_promise() {
             let from = if proposer.is_leading() { from } else { proposer.from };

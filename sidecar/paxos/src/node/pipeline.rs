@@ -97,11 +97,11 @@ impl Node {
 
     /// Repeats Accepts that the slowest link would have delivered by now, with time for the answer.
     pub(super) fn resend_late(&mut self, now: Instant, member: MemberId) {
-        let patience = self.shared.settings().heartbeat * 2;
+        let timeout = self.shared.settings().heartbeat * 2;
         let Some(proposer) = self.proposer.as_mut() else { return };
         let Some(pipeline) = proposer.pipelines.get(&member) else { return self.feed(now, member) };
-        let patience = patience + self.shared.bounds.transit(pipeline.bytes);
-        let late = pipeline.sent.iter().filter(|(_, (sent, _))| now.since(*sent) >= patience);
+        let timeout = timeout + self.shared.bounds.transit(pipeline.bytes);
+        let late = pipeline.sent.iter().filter(|(_, (sent, _))| now.since(*sent) >= timeout);
         let late: Vec<Slot> = late.map(|(slot, _)| *slot).collect();
         for slot in late {
             let row = self.rows.get(slot).cloned();

@@ -79,8 +79,8 @@ impl Reads {
     /// Repeats a request whose leader has changed, or that is unanswered for too long.
     pub(super) fn beat(&mut self, shared: &Shared, now: Instant, leader: Option<Ballot>) {
         let Some((_, sent, ballot)) = self.asked else { return };
-        let patience = shared.settings().heartbeat * 3;
-        if leader != Some(ballot) || (ballot.member != shared.me && now.since(sent) >= patience) {
+        let timeout = shared.settings().heartbeat * 3;
+        if leader != Some(ballot) || (ballot.member != shared.me && now.since(sent) >= timeout) {
             self.ask_again();
         }
     }

@@ -32,7 +32,7 @@ const AGE_PARTS: u32 = 8;
 /// Minimum time between two such batches.
 const LEAST_PAUSE: Duration = Duration::from_secs(1);
 /// A member that catches up delays the trim until the log holds this many times its retention.
-const PATIENCE: u64 = 2;
+const TIMEOUT: u64 = 2;
 
 /// What a leader proposes for retention, one entry at a time: a mark, a trim, or an empty batch.
 #[derive(Debug, Default)]
@@ -97,7 +97,7 @@ impl Holders<'_> {
     /// Whether a connected member still needs slots up to `mark` to catch up. This delays the trim, within
     /// bounds.
     fn is_pinned(&self, shared: &Shared, mark: &Mark) -> bool {
-        if mutant!(TrimDuringTransfer) || is_beyond(shared.state(), mark, PATIENCE) {
+        if mutant!(TrimDuringTransfer) || is_beyond(shared.state(), mark, TIMEOUT) {
             return false;
         }
         let members = shared.state().configurations.latest().members.keys();

@@ -107,8 +107,8 @@ impl Wanted {
     /// before the others are ready, so it steps down again, but later each time: if no member has the value,
     /// another leader does not help.
     pub(super) fn is_in_vain(&mut self, shared: &Shared, now: Instant) -> bool {
-        let patience = shared.settings().timeout * (2 << self.given_up.min(MOST_DOUBLINGS));
-        let in_vain = self.since.is_some_and(|since| now.since(since) >= patience);
+        let timeout = shared.settings().timeout * (2 << self.given_up.min(MOST_DOUBLINGS));
+        let in_vain = self.since.is_some_and(|since| now.since(since) >= timeout);
         if !in_vain || self.slots.is_empty() {
             return false;
         }

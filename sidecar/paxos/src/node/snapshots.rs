@@ -202,8 +202,8 @@ impl Snapshots {
     pub(super) fn beat(&mut self, shared: &mut Shared, now: Instant) {
         self.loaded.iter_mut().for_each(|loaded| loaded.idle += 1);
         self.loaded = self.loaded.take().filter(|loaded| loaded.idle < IDLE_BEATS);
-        let patience = shared.settings().heartbeat * 3;
-        if self.healing.as_ref().is_some_and(|healing| now.since(healing.asked) >= patience) {
+        let timeout = shared.settings().heartbeat * 3;
+        if self.healing.as_ref().is_some_and(|healing| now.since(healing.asked) >= timeout) {
             self.ask_to_heal(shared, now);
         }
     }
@@ -259,9 +259,9 @@ impl Snapshots {
         let stands =
             |fetch: &Fetch| fetch.since.is_none_or(|since| now.since(since) < limit + transit(fetch));
         self.fetch = self.fetch.take().filter(stands);
-        let patience = shared.settings().heartbeat * 3 + self.fetch.as_ref().map_or(Duration::ZERO, transit);
+        let timeout = shared.settings().heartbeat * 3 + self.fetch.as_ref().map_or(Duration::ZERO, transit);
         let (slot, offset) = match &mut self.fetch {
-            Some(Fetch { asked: Some(asked), .. }) if now.since(*asked) < patience => return,
+            Some(Fetch { asked: Some(asked), .. }) if now.since(*asked) < timeout => return,
             Some(fetch) => {
                 fetch.asked = Some(now);
                 fetch.since.get_or_insert(now);

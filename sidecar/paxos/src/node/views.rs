@@ -66,10 +66,10 @@ impl Views {
         under: Ballot,
         slot: Slot,
     ) -> bool {
-        let patience = shared.settings().heartbeat * 2;
+        let timeout = shared.settings().heartbeat * 2;
         !mutant!(PromiseStartedOver)
             && self.open.values().any(|view| {
-                let fresh = now.since(view.touched) < patience + shared.bounds.transit(view.sent);
+                let fresh = now.since(view.touched) < timeout + shared.bounds.transit(view.sent);
                 let (to, ballot, from) = match &view.purpose {
                     ViewUse::Promise { to, ballot, from, .. } => (*to, *ballot, *from),
                     ViewUse::Learn { .. } => return false,
@@ -141,8 +141,8 @@ impl Views {
 
     /// Closes views that are no longer read: a candidate that went away must not keep one open.
     pub(super) fn expire(&mut self, shared: &mut Shared, now: Instant) {
-        let (patience, bounds) = (shared.settings().timeout * 8, shared.bounds);
-        self.close_all(shared, |view| now.since(view.touched) > patience + bounds.transit(view.sent));
+        let (timeout, bounds) = (shared.settings().timeout * 8, shared.bounds);
+        self.close_all(shared, |view| now.since(view.touched) > timeout + bounds.transit(view.sent));
     }
 }
 

@@ -259,7 +259,7 @@ fn an_unexpected_index_is_refused_at_apply() {
 
 /// "Configurations": a member promises nothing until it knows that every listed member holds this genesis.
 #[test]
-fn nobody_leads_before_every_founder_holds_the_genesis() {
+fn nobody_leads_before_every_bootstrap_member_holds_the_genesis() {
     let mut lab = Lab::new(3, |member, disk| {
         if member == m(3) {
             disk.genesis = None;
@@ -282,7 +282,7 @@ fn nobody_leads_before_every_founder_holds_the_genesis() {
 /// it. Otherwise it would never stop waiting for a founder that is lost permanently, and the log would have no
 /// quorum.
 #[test]
-fn a_founder_that_is_gone_for_good_keeps_no_other_from_joining() {
+fn a_bootstrap_member_that_is_gone_for_good_keeps_no_other_from_joining() {
     let mut lab = Lab::empty();
     for n in [1, 3] {
         let mut disk = synod_paxos::DurableState::empty(m(n));
@@ -309,7 +309,7 @@ fn a_founder_that_is_gone_for_good_keeps_no_other_from_joining() {
 /// "Configurations": the vote of a founder tells others that every founder holds this genesis. So a founder that was
 /// told to join by mistake has to wait for all of them, like one that was initialized.
 #[test]
-fn a_founder_that_is_told_to_join_waits_for_every_other_one() {
+fn a_bootstrap_member_that_is_told_to_join_waits_for_every_other_one() {
     let mut lab = Lab::new(3, |member, disk| {
         if member != m(1) {
             disk.genesis = None;

@@ -8,12 +8,12 @@ use crate::files::{DIRECTORY, Directory, Files, LEGACY, explain_io};
 use crate::load::{Loaded, Rows, load};
 use crate::open::{bring_in, find, open_on};
 use crate::read::LogReader;
-use crate::segment::checksums::summed;
+use crate::segment::checksums::checksummed;
 use crate::segment::contents::{lists, trimmed_files};
 use crate::segment::layout::Layout;
 use crate::segment::rows::RowTable;
 use crate::segment::{
-    Db, Standing, Unsummed, file_name, in_file, open_read_only, parse_name, repair, standing, summarize,
+    Db, Standing, Unchecksummed, file_name, in_file, open_read_only, parse_name, repair, standing, summarize,
 };
 use crate::view::View;
 use crate::wal;
@@ -79,7 +79,7 @@ impl Offline {
         let draft = to.join(DRAFT);
         copy(&source, &names, &draft)?;
         if let Err(StorageError::Unclean { .. }) = look_at(&draft) {
-            // The database is intact, but lacks the records that are only in its journal.
+            // The database is intact, but lacks the records that are only in its WAL.
             let files: Arc<dyn Files> = Arc::new(Directory::open(&draft)?);
             if let Some(newest) = find(&files, None)? {
                 drop(bring_in(&files, newest, wal::OnCorruption::Salvage)?);
@@ -323,14 +323,14 @@ fn look(files: Arc<dyn Files>, names: Vec<String>) -> Result<Offline, StorageErr
     }
     numbers.sort_unstable();
     while let Some(number) = numbers.pop() {
-        let db: Db = open_read_only(&*files, &file_name(number), Unsummed::Take)?;
+        let db: Db = open_read_only(&*files, &file_name(number), Unchecksummed::Take)?;
         let transaction = in_file(&*files, number, db.begin_read().map_err(Into::into))?;
         let meta = match in_file(&*files, number, standing(&*files, number, &transaction))? {
             Standing::Unborn => continue,
             Standing::Old => return Err(StorageError::OldFormat { dir: place() }),
             Standing::Born(meta) => meta,
         };
-        if meta.contains_key(name::JOURNAL) || meta.contains_key(name::WAL) {
+        if meta.contains_key(name::PLAIN_WAL) || meta.contains_key(name::WAL) {
             return Err(StorageError::Unclean { dir: place() });
         }
         let (_, older, _) = in_file(&*files, number, lists(&meta))?;
@@ -432,8 +432,8 @@ fn copy(source: &Directory, names: &[String], to: &Path) -> Result<(), StorageEr
     let unwritable = |error| explain_io(to, error);
     let target = Directory::open(to)?;
     let is_ours = |name: &str| {
-        let summed = summed(name).is_some_and(|of| parse_name(of).is_some());
-        name == LEGACY || parse_name(name).is_some() || summed || wal::is_name(name)
+        let checksummed = checksummed(name).is_some_and(|of| parse_name(of).is_some());
+        name == LEGACY || parse_name(name).is_some() || checksummed || wal::is_name(name)
     };
     for name in names.iter().filter(|name| is_ours(name)) {
         let place = |dir: &Path| match name == LEGACY {

@@ -265,9 +265,10 @@ mod tests {
         succeed(dir.path(), OLD).unwrap();
         let new = open_member(dir.path(), None).unwrap();
         drop(reader);
-        let sums = "segment-0000000001.redb.sums";
+        let checksums = "segment-0000000001.redb.sums";
         assert!(
-            !dir.path().join(DIRECTORY).join(sums).exists() && aside(dir.path(), OLD).join(sums).exists()
+            !dir.path().join(DIRECTORY).join(checksums).exists()
+                && aside(dir.path(), OLD).join(checksums).exists()
         );
         drop(new);
     }

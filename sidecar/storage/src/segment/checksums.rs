@@ -29,12 +29,12 @@ const LEAF: u8 = 1;
 const SUFFIX: &str = ".sums";
 
 /// Returns the name of the file with a segment's checksums.
-pub(crate) fn sums_name(segment: &str) -> String {
+pub(crate) fn checksums_name(segment: &str) -> String {
     format!("{segment}{SUFFIX}")
 }
 
 /// Returns the segment's name from the name of the file with its checksums.
-pub(crate) fn summed(name: &str) -> Option<&str> {
+pub(crate) fn checksummed(name: &str) -> Option<&str> {
     name.strip_suffix(SUFFIX)
 }
 
@@ -44,9 +44,9 @@ fn sum(number: usize, block: &[u8]) -> u64 {
 }
 
 /// Encodes the checksums of all blocks; 0 means unknown.
-fn encode(sums: &[u64]) -> Vec<u8> {
+fn encode(checksums: &[u64]) -> Vec<u8> {
     let mut bytes = MAGIC.to_vec();
-    sums.iter().for_each(|sum| bytes.extend_from_slice(&sum.to_le_bytes()));
+    checksums.iter().for_each(|sum| bytes.extend_from_slice(&sum.to_le_bytes()));
     let all = xxh3_64(&bytes);
     bytes.extend_from_slice(&all.to_le_bytes());
     bytes
@@ -54,23 +54,23 @@ fn encode(sums: &[u64]) -> Vec<u8> {
 
 fn decode(bytes: &[u8]) -> Option<Vec<u64>> {
     let (body, all) = bytes.split_last_chunk::<8>()?;
-    let sums = body.strip_prefix(MAGIC)?.as_chunks::<8>();
-    let whole = u64::from_le_bytes(*all) == xxh3_64(body) && sums.1.is_empty();
-    whole.then(|| sums.0.iter().map(|sum| u64::from_le_bytes(*sum)).collect())
+    let checksums = body.strip_prefix(MAGIC)?.as_chunks::<8>();
+    let whole = u64::from_le_bytes(*all) == xxh3_64(body) && checksums.1.is_empty();
+    whole.then(|| checksums.0.iter().map(|sum| u64::from_le_bytes(*sum)).collect())
 }
 
 /// Returns the stored checksums of a file; `None` if they are missing or damaged.
 pub(crate) fn stored(files: &dyn Files, name: &str) -> Option<Vec<u64>> {
-    let file = files.open(&sums_name(name), false).ok()?;
+    let file = files.open(&checksums_name(name), false).ok()?;
     let mut bytes = vec![0; usize::try_from(file.len().ok()?).ok()?];
     file.read(0, &mut bytes).ok()?;
     decode(&bytes)
 }
 
 /// Stores the checksums of a file that is no longer written.
-fn store(files: &dyn Files, name: &str, sums: &[u64]) -> io::Result<()> {
-    let bytes = encode(sums);
-    let file = files.create(&sums_name(name))?;
+fn store(files: &dyn Files, name: &str, checksums: &[u64]) -> io::Result<()> {
+    let bytes = encode(checksums);
+    let file = files.create(&checksums_name(name))?;
     file.set_len(bytes.len() as u64)?;
     file.write(0, &bytes)?;
     file.sync_data()
@@ -78,7 +78,7 @@ fn store(files: &dyn Files, name: &str, sums: &[u64]) -> io::Result<()> {
 
 /// Removes the checksums of a file that is about to be written, so that no crash leaves outdated ones.
 pub(crate) fn forget(files: &dyn Files, name: &str) -> io::Result<()> {
-    match files.remove(&sums_name(name)) {
+    match files.remove(&checksums_name(name)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(error),
         Ok(()) => files.sync(),
@@ -115,21 +115,21 @@ fn each_block(file: &dyn StorageBackend, mut each: impl FnMut(usize, Option<&[u8
 
 /// Returns the blocks of a file that do not match its stored checksums; none if it has no checksums.
 pub(crate) fn damaged_blocks(files: &dyn Files, name: &str) -> io::Result<Vec<usize>> {
-    let Some(sums) = stored(files, name) else { return Ok(Vec::new()) };
+    let Some(checksums) = stored(files, name) else { return Ok(Vec::new()) };
     let mut damaged = Vec::new();
     let file = files.open(name, false)?;
     each_block(&*file, |number, block| {
-        if !block.is_some_and(|block| matches(&sums, number, block)) {
+        if !block.is_some_and(|block| matches(&checksums, number, block)) {
             damaged.push(number);
         }
     })?;
     let whole = usize::try_from(file.len()?).unwrap_or(usize::MAX).div_ceil(BLOCK);
-    damaged.extend((whole..sums.len()).filter(|number| sums[*number] != 0));
+    damaged.extend((whole..checksums.len()).filter(|number| checksums[*number] != 0));
     Ok(damaged)
 }
 
-fn matches(sums: &[u64], number: usize, block: &[u8]) -> bool {
-    let known = sums.get(number).copied().unwrap_or(0);
+fn matches(checksums: &[u64], number: usize, block: &[u8]) -> bool {
+    let known = checksums.get(number).copied().unwrap_or(0);
     known == 0 || known == sum(number, block)
 }
 
@@ -137,7 +137,7 @@ fn matches(sums: &[u64], number: usize, block: &[u8]) -> bool {
 #[derive(Debug, Default)]
 pub(crate) struct Watch {
     used: AtomicU64,
-    sums: RwLock<Vec<u64>>,
+    checksums: RwLock<Vec<u64>>,
     damaged: AtomicBool,
     /// Whether to store the checksums when the file is closed.
     keeps: AtomicBool,
@@ -179,8 +179,8 @@ impl Watch {
     }
 
     /// Whether the checksums of the file were stored when it was closed.
-    pub(crate) fn has_sums(&self) -> bool {
-        !self.sums.read().unwrap_or_else(PoisonError::into_inner).is_empty()
+    pub(crate) fn has_checksums(&self) -> bool {
+        !self.checksums.read().unwrap_or_else(PoisonError::into_inner).is_empty()
     }
 
     /// Takes the checksums of all blocks that have none yet. redb has just verified the file, and nothing writes to it.
@@ -188,13 +188,13 @@ impl Watch {
     /// # Errors
     /// Returns an error if the file cannot be read.
     pub(crate) fn fill(&self, file: &dyn StorageBackend) -> io::Result<()> {
-        let mut sums = self.sums.write().unwrap_or_else(PoisonError::into_inner);
+        let mut checksums = self.checksums.write().unwrap_or_else(PoisonError::into_inner);
         each_block(file, |number, block| {
-            if sums.len() <= number {
-                sums.resize(number + 1, 0);
+            if checksums.len() <= number {
+                checksums.resize(number + 1, 0);
             }
-            if let (0, Some(block)) = (sums[number], block) {
-                sums[number] = sum(number, block);
+            if let (0, Some(block)) = (checksums[number], block) {
+                checksums[number] = sum(number, block);
             }
         })
     }
@@ -213,9 +213,9 @@ impl Watched {
     /// Returns a file for reading, with its known checksums.
     pub(crate) fn read_only(
         inner: Box<dyn StorageBackend>,
-        sums: Vec<u64>,
+        checksums: Vec<u64>,
     ) -> io::Result<(Watched, Arc<Watch>)> {
-        Watched::new(inner, sums, None)
+        Watched::new(inner, checksums, None)
     }
 
     /// Returns a file for writing, and removes its stored checksums.
@@ -224,25 +224,25 @@ impl Watched {
         name: &str,
         inner: Box<dyn StorageBackend>,
     ) -> io::Result<(Watched, Arc<Watch>)> {
-        let sums = stored(&**files, name).unwrap_or_default();
+        let checksums = stored(&**files, name).unwrap_or_default();
         forget(&**files, name)?;
-        Watched::new(inner, sums, Some((files.clone(), name.to_owned())))
+        Watched::new(inner, checksums, Some((files.clone(), name.to_owned())))
     }
 
     fn new(
         inner: Box<dyn StorageBackend>,
-        sums: Vec<u64>,
+        checksums: Vec<u64>,
         place: Option<(Arc<dyn Files>, String)>,
     ) -> io::Result<(Watched, Arc<Watch>)> {
         // The file is doubled whenever it is full, so more than half of it was written.
         let used = AtomicU64::new(inner.len()? / 2);
-        let watch = Arc::new(Watch { used, sums: RwLock::new(sums), ..Watch::default() });
+        let watch = Arc::new(Watch { used, checksums: RwLock::new(checksums), ..Watch::default() });
         Ok((Watched { inner, watch: watch.clone(), place }, watch))
     }
 
-    fn sums(&self) -> std::sync::RwLockReadGuard<'_, Vec<u64>> {
+    fn checksums(&self) -> std::sync::RwLockReadGuard<'_, Vec<u64>> {
         // Each change under the lock is a single assignment.
-        self.watch.sums.read().unwrap_or_else(PoisonError::into_inner)
+        self.watch.checksums.read().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn changed(&self, done: io::Result<()>) -> io::Result<()> {
@@ -281,9 +281,9 @@ impl StorageBackend for Watched {
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         let checked = self.inner.read(offset, out).and_then(|()| {
-            let (sums, mut whole) = (self.sums(), true);
-            if !sums.is_empty() {
-                self.each(offset, out, |number, block| whole &= matches(&sums, number, block))?;
+            let (checksums, mut whole) = (self.checksums(), true);
+            if !checksums.is_empty() {
+                self.each(offset, out, |number, block| whole &= matches(&checksums, number, block))?;
             }
             Ok(whole)
         });
@@ -316,7 +316,7 @@ impl StorageBackend for Watched {
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.changed(self.inner.set_len(len))?;
         let blocks = usize::try_from(len).unwrap_or(usize::MAX).div_ceil(BLOCK);
-        self.watch.sums.write().unwrap_or_else(PoisonError::into_inner).truncate(blocks);
+        self.watch.checksums.write().unwrap_or_else(PoisonError::into_inner).truncate(blocks);
         Ok(())
     }
 
@@ -329,12 +329,12 @@ impl StorageBackend for Watched {
         self.changed(self.inner.write(offset, data))?;
         let mut changed = Vec::new();
         self.each(offset, data, |number, block| changed.push((number, sum(number, block))))?;
-        let mut sums = self.watch.sums.write().unwrap_or_else(PoisonError::into_inner);
+        let mut checksums = self.watch.checksums.write().unwrap_or_else(PoisonError::into_inner);
         for (number, sum) in changed {
-            if sums.len() <= number {
-                sums.resize(number + 1, 0);
+            if checksums.len() <= number {
+                checksums.resize(number + 1, 0);
             }
-            sums[number] = sum;
+            checksums[number] = sum;
         }
         Ok(())
     }
@@ -347,11 +347,11 @@ impl StorageBackend for Watched {
         if let (Some((files, name)), true) = (&self.place, kept) {
             // Make the data durable before its checksums.
             self.inner.sync_data()?;
-            match store(&**files, name, &self.sums()) {
+            match store(&**files, name, &self.checksums()) {
                 // They are computed again when the file is next opened.
                 Err(error) if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
                     tracing::warn!(%error, name, "no space for the checksums of a segment");
-                    drop(files.remove(&sums_name(name)));
+                    drop(files.remove(&checksums_name(name)));
                 }
                 stored => stored?,
             }
@@ -449,11 +449,12 @@ pub(crate) fn adopt(files: &dyn Files, name: &str) -> Result<Option<Vec<u64>>, S
         }
         Err(_) => return Ok(None),
     }
-    let mut sums = Vec::new();
+    let mut checksums = Vec::new();
     let file = files.open(name, false).map_err(unusable)?;
-    each_block(&*file, |number, block| sums.push(block.map(|block| sum(number, block)))).map_err(unusable)?;
+    each_block(&*file, |number, block| checksums.push(block.map(|block| sum(number, block))))
+        .map_err(unusable)?;
     // With a sector that cannot be read, it is damaged too.
-    Ok(sums.into_iter().collect())
+    Ok(checksums.into_iter().collect())
 }
 
 /// Like [`adopt`], and stores the checksums.
@@ -461,14 +462,14 @@ pub(crate) fn adopt(files: &dyn Files, name: &str) -> Result<Option<Vec<u64>>, S
 /// # Errors
 /// Returns an error if the file cannot be read.
 pub(crate) fn adopt_and_store(files: &dyn Files, name: &str) -> Result<Option<Vec<u64>>, StorageError> {
-    let sums = adopt(files, name)?;
-    if let Some(sums) = &sums
-        && let Err(error) = store(files, name, sums)
+    let checksums = adopt(files, name)?;
+    if let Some(checksums) = &checksums
+        && let Err(error) = store(files, name, checksums)
     {
         // They are computed again when the file is next opened.
         tracing::warn!(%error, name, "the checksums of a segment cannot be stored");
     }
-    Ok(sums)
+    Ok(checksums)
 }
 
 #[cfg(test)]
@@ -477,9 +478,9 @@ mod tests {
 
     #[test]
     fn checksums_are_read_as_they_were_stored() {
-        let sums = vec![0, 7, u64::MAX];
-        let bytes = encode(&sums);
-        assert_eq!(decode(&bytes).as_deref(), Some(sums.as_slice()));
+        let checksums = vec![0, 7, u64::MAX];
+        let bytes = encode(&checksums);
+        assert_eq!(decode(&bytes).as_deref(), Some(checksums.as_slice()));
         for at in 0..bytes.len() {
             let mut damaged = bytes.clone();
             damaged[at] ^= 1;

@@ -4,7 +4,7 @@
 use crate::StorageError;
 use crate::encoding::Summary;
 use crate::files::Files;
-use crate::segment::{Db, Unsummed, close, file_name, open_read_only, repair};
+use crate::segment::{Db, Unchecksummed, close, file_name, open_read_only, repair};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
 
 /// Maximum number of older segments that are kept open, in addition to those that are being read.
@@ -39,12 +39,12 @@ impl Older {
         }
         let files = &*self.files;
         let file = file_name(self.summary.number);
-        let unsummed = if may_repair { Unsummed::Store } else { Unsummed::Take };
-        let db = match open_read_only(files, &file, unsummed) {
+        let unchecksummed = if may_repair { Unchecksummed::Store } else { Unchecksummed::Take };
+        let db = match open_read_only(files, &file, unchecksummed) {
             // Its process was killed before it closed the segment.
             Err(StorageError::Unclean { .. }) if may_repair => {
                 repair(&self.files, self.summary.number)?;
-                open_read_only(files, &file, unsummed)?
+                open_read_only(files, &file, unchecksummed)?
             }
             other => other?,
         };
@@ -77,7 +77,8 @@ impl Older {
                 *open = read_only;
                 Ok(true)
             }
-            None => match open_read_only(&*self.files, &file_name(self.summary.number), Unsummed::Store) {
+            None => match open_read_only(&*self.files, &file_name(self.summary.number), Unchecksummed::Store)
+            {
                 Ok(_) => Ok(true),
                 Err(StorageError::Unclean { .. }) => repair(&self.files, self.summary.number).map(|()| true),
                 Err(error) => Err(error),
@@ -146,7 +147,7 @@ impl Layout {
         self.recent.touch(older);
         match db {
             Db::ReadOnly(..) if self.reads_anew => {
-                open_read_only(&*self.files, &file_name(older.summary.number), Unsummed::Store)
+                open_read_only(&*self.files, &file_name(older.summary.number), Unchecksummed::Store)
             }
             db => Ok(db),
         }

@@ -144,14 +144,14 @@ pub(crate) fn open_written(
     let (file, watch) = Watched::written(files, name, file).map_err(unusable)?;
     // A file without checksums was written by a killed process or an earlier version: redb verifies all of it, and then it
     // gets them.
-    let is_summed = watch.has_sums();
+    let is_checksummed = watch.has_checksums();
     let database = Builder::new()
         .set_cache_size(CACHE_BYTES)
-        .set_check_integrity_on_open(!is_summed)
+        .set_check_integrity_on_open(!is_checksummed)
         .create_with_backend(file)
         .map_err(|error| explain_open(&**files, name, error))?;
     // The file of format 1 is locked as long as it is open. It is opened again under its new name.
-    if !is_summed && name != LEGACY {
+    if !is_checksummed && name != LEGACY {
         files.open(name, false).and_then(|file| watch.fill(&*file)).map_err(unusable)?;
     }
     Ok((Arc::new(database), watch))
@@ -159,7 +159,7 @@ pub(crate) fn open_written(
 
 /// What to do with a file that has no block checksums.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Unsummed {
+pub(crate) enum Unchecksummed {
     /// Compute them and store them next to the file.
     Store,
     /// Compute them and keep them in memory, because the directory must not change.
@@ -170,7 +170,11 @@ pub(crate) enum Unsummed {
 ///
 /// # Errors
 /// Returns [`StorageError::Unclean`] if the file would have to be repaired.
-pub(crate) fn open_read_only(files: &dyn Files, name: &str, unsummed: Unsummed) -> Result<Db, StorageError> {
+pub(crate) fn open_read_only(
+    files: &dyn Files,
+    name: &str,
+    unchecksummed: Unchecksummed,
+) -> Result<Db, StorageError> {
     let stored = checksums::stored(files, name);
     let known = stored.is_some();
     let opened = open_with(files, name, stored.unwrap_or_default());
@@ -184,9 +188,9 @@ pub(crate) fn open_read_only(files: &dyn Files, name: &str, unsummed: Unsummed) 
     if known {
         return Ok(Db::ReadOnly(database, watch));
     }
-    let taken = match unsummed {
-        Unsummed::Store => checksums::adopt_and_store(files, name)?,
-        Unsummed::Take => checksums::adopt(files, name)?,
+    let taken = match unchecksummed {
+        Unchecksummed::Store => checksums::adopt_and_store(files, name)?,
+        Unchecksummed::Take => checksums::adopt(files, name)?,
     };
     let Some(taken) = taken else {
         // Only reading the pages shows which of them are invalid.
@@ -200,9 +204,9 @@ pub(crate) fn open_read_only(files: &dyn Files, name: &str, unsummed: Unsummed) 
 fn open_with(
     files: &dyn Files,
     name: &str,
-    sums: Vec<u64>,
+    checksums: Vec<u64>,
 ) -> Result<(Arc<ReadOnlyDatabase>, Arc<Watch>), StorageError> {
-    let watched = Watched::read_only(open_file(files, name, false)?, sums);
+    let watched = Watched::read_only(open_file(files, name, false)?, checksums);
     let (file, watch) = watched.map_err(|error| explain_io(files.place(), error))?;
     let database = Builder::new()
         .set_cache_size(OLDER_CACHE_BYTES)

@@ -2,7 +2,7 @@
 
 use crate::StorageError;
 use crate::files::Files;
-use crate::segment::checksums::sums_name;
+use crate::segment::checksums::checksums_name;
 use crate::segment::layout::Older;
 use crate::segment::{Segment, file_name, give_up, prepare};
 use std::collections::BTreeSet;
@@ -243,7 +243,7 @@ impl Worker {
     /// Removes a segment's files. This needs no sync: if a power cut undoes it, the next start repeats it.
     fn remove(&self, number: u64) -> Result<(), StorageError> {
         let file = file_name(number);
-        for name in [sums_name(&file), file] {
+        for name in [checksums_name(&file), file] {
             match self.files.remove(&name) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
                     return Err(StorageError::Unusable { dir: self.files.place().to_owned(), error });

@@ -1,4 +1,4 @@
-//! The journal's two files. They are written alternately, each from its beginning, and never grow.
+//! The WAL's two files. They are written alternately, each from its beginning, and never grow.
 
 use super::record::{self, Entry};
 use super::sector::{self, BLOCK};
@@ -12,12 +12,12 @@ pub(super) const NAMES: [&str; 2] = ["journal-0", "journal-1"];
 /// Number of blocks per write when a file is created.
 const FILL_BLOCKS: usize = 256;
 
-/// Whether a file belongs to a journal.
+/// Whether a file belongs to a WAL.
 pub(crate) fn is_name(name: &str) -> bool {
     NAMES.contains(&name) || name == witness::NAME
 }
 
-/// Removes the files of a journal whose segments are all gone, so that a new member does not inherit them.
+/// Removes the files of a WAL whose segments are all gone, so that a new member does not inherit them.
 pub(crate) fn remove_orphans(files: &dyn Files) -> std::io::Result<()> {
     let orphans: Vec<String> = files.list()?.into_iter().filter(|name| is_name(name)).collect();
     if !orphans.is_empty() {
@@ -36,9 +36,9 @@ struct File {
     last: u64,
 }
 
-/// The journal of one run of a member, open for writing.
+/// The WAL of one run of a member, open for writing.
 #[derive(Debug)]
-pub(crate) struct Journal {
+pub(crate) struct Wal {
     files: [File; 2],
     layout: WalLayout,
     /// The length of each file, in bytes.
@@ -54,14 +54,14 @@ pub(crate) struct Journal {
     sectors: Vec<u8>,
 }
 
-impl Journal {
+impl Wal {
     /// Opens the files, and creates those that are missing, damaged or have another length. New files are filled
     /// and made durable before they are used, so that a write changes only their content.
     pub(crate) fn open(
         files: &dyn Files,
         length: u64,
         WalPosition { key, layout, .. }: WalPosition,
-    ) -> Result<Journal, StorageError> {
+    ) -> Result<Wal, StorageError> {
         let explain = |error| explain_io(files.place(), error);
         let there = files.list().map_err(explain)?;
         let exists = |name: &str| there.iter().any(|found| found == name);
@@ -87,7 +87,7 @@ impl Journal {
             files.sync().map_err(explain)?;
         }
         NAMES.iter().for_each(|name| files.drop_cached(name));
-        Ok(Journal {
+        Ok(Wal {
             files: opened,
             layout,
             length,
@@ -113,7 +113,7 @@ impl Journal {
         NAMES.iter().for_each(|name| drop(files.remove(name)));
     }
 
-    /// The key in the journal's records.
+    /// The key in the WAL's records.
     pub(crate) fn key(&self) -> u64 {
         self.key
     }
@@ -134,12 +134,12 @@ impl Journal {
         self.sequence
     }
 
-    /// Maximum size of an entry that goes to the journal, in bytes, because it is written twice.
+    /// Maximum size of an entry that goes to the WAL, in bytes, because it is written twice.
     pub(crate) fn largest(&self) -> usize {
         (self.length / 8) as usize
     }
 
-    /// Makes an entry durable with one write and one sync. Returns false if the journal is full until more of
+    /// Makes an entry durable with one write and one sync. Returns false if the WAL is full until more of
     /// its records are in the database; `moved` is the last one that is.
     pub(crate) fn append(&mut self, entry: &Entry, moved: u64) -> std::io::Result<bool> {
         let block_content = self.layout.block_content();
@@ -147,7 +147,7 @@ impl Journal {
         let size = (self.space.len() / block_content * BLOCK) as u64;
         if self.at + size > self.length {
             let next = 1 - self.current;
-            if self.files[next].last > moved && !mutant!(JournalReusedEarly) {
+            if self.files[next].last > moved && !mutant!(WalReusedEarly) {
                 return Ok(false);
             }
             (self.current, self.at) = (next, self.layout.start());

@@ -1,4 +1,4 @@
-//! The journal in front of the database: a commit needs one write of a few blocks and one sync.
+//! The WAL in front of the database: a commit needs one write of a few blocks and one sync.
 //!
 //! ```text
 //!  commit --> record in journal-0 or -1, synced --> answers leave
@@ -6,10 +6,10 @@
 //!                  +--> queue --> mover: one transaction of the database for all that waits
 //! ```
 //! The database remains the main store: reads by index, scrubs and offline tools use only it. Records that
-//! are only in the journal are also in memory, and after a crash the next start moves them into the database
+//! are only in the WAL are also in memory, and after a crash the next start moves them into the database
 //! before anything else. Rare kinds of writes, and entries too large to be written twice, go directly to the
 //! database, after all waiting records. Why, and what was measured: docs: decisions/0055; the layout:
-//! docs/storage.md, "The journal".
+//! docs/storage.md, "The WAL".
 
 mod file;
 mod recent;
@@ -24,7 +24,7 @@ use crate::segment::layout::layout;
 use crate::wal_position::{WalLayout, WalPosition};
 use crate::write::RedbStorage;
 use crate::{Options, StorageError};
-use file::Journal;
+use file::Wal;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -41,11 +41,11 @@ pub(crate) use witness::check_segment;
 const GATHER: Duration = Duration::from_millis(200);
 /// Minimum and maximum length of each file, in bytes. Every length is a multiple of the minimum.
 const LENGTHS: (u64, u64) = (16 << 10, 4 << 20);
-/// Divisor of the free space that gives the maximum size of the journal, since the log needs the space on a
+/// Divisor of the free space that gives the maximum size of the WAL, since the log needs the space on a
 /// small volume.
 const PARTS: u64 = 8;
 
-/// The length of each of the journal's two files, in bytes.
+/// The length of each of the WAL's two files, in bytes.
 pub(crate) fn length(options: &Options) -> u64 {
     (options.least_bytes / 3).next_multiple_of(LENGTHS.0).clamp(LENGTHS.0, LENGTHS.1)
 }
@@ -75,12 +75,12 @@ struct Queue {
     marked: Slot,
     /// The log's format level.
     level: u32,
-    /// The layout for a journal at the last transaction of the database.
+    /// The layout for a WAL at the last transaction of the database.
     layout: Option<WalLayout>,
-    /// Whether a journal should be created.
-    wants_journal: bool,
-    /// A journal that was created and is not used yet.
-    journal: Option<Journal>,
+    /// Whether a WAL should be created.
+    wants_wal: bool,
+    /// A WAL that was created and is not used yet.
+    wal: Option<Wal>,
     /// Whether the writer was dropped.
     ending: bool,
     /// Whether something failed, after which nothing is written.
@@ -172,7 +172,7 @@ impl Shared {
         self.recent.forget(through);
         let mut queue = self.queue();
         (queue.moved, queue.marked) = (through, store.marked());
-        queue.layout = Some(store.journal_layout());
+        queue.layout = Some(store.wal_layout());
         Ok(())
     }
 
@@ -187,31 +187,31 @@ impl Shared {
         if self.turn() { Ok(()) } else { Err(dead()) }
     }
 
-    /// Creates a journal if one is wanted; the next commit uses it.
-    fn make_journal(&self) -> Result<(), StorageError> {
-        if !std::mem::take(&mut self.queue().wants_journal) {
+    /// Creates a WAL if one is wanted; the next commit uses it.
+    fn make_wal(&self) -> Result<(), StorageError> {
+        if !std::mem::take(&mut self.queue().wants_wal) {
             return Ok(());
         }
         let length = length(&self.options);
-        let layout = self.store()?.journal_layout();
+        let layout = self.store()?.wal_layout();
         let position = WalPosition { key: draw_key()?, moved: 0, layout };
-        let made = match self.files.room() / PARTS < 2 * length && !Journal::is_there(&*self.files, length) {
+        let made = match self.files.room() / PARTS < 2 * length && !Wal::is_there(&*self.files, length) {
             true => Err(StorageError::Full { dir: self.files.place().to_owned() }),
-            false => Journal::open(&*self.files, length, position),
+            false => Wal::open(&*self.files, length, position),
         };
-        let journal = match made {
+        let wal = match made {
             Err(StorageError::Full { .. }) => {
-                Journal::give_up(&*self.files);
+                Wal::give_up(&*self.files);
                 tracing::warn!(
-                    "too little space for a journal: until the next start each commit waits for the database"
+                    "too little space for a WAL: until the next start each commit waits for the database"
                 );
                 return Ok(());
             }
-            journal => journal?,
+            wal => wal?,
         };
         let mut store = self.store()?;
-        store.begin_journal(Some(position))?;
-        self.queue().journal = Some(journal);
+        store.begin_wal(Some(position))?;
+        self.queue().wal = Some(wal);
         Ok(())
     }
 
@@ -221,10 +221,7 @@ impl Shared {
             let mut queue = self.queue();
             loop {
                 let rest = queue.since.map(|since| GATHER.saturating_sub(since.elapsed()));
-                if queue.ending
-                    || queue.wants_journal
-                    || queue.bytes >= self.most
-                    || rest == Some(Duration::ZERO)
+                if queue.ending || queue.wants_wal || queue.bytes >= self.most || rest == Some(Duration::ZERO)
                 {
                     break;
                 }
@@ -246,11 +243,11 @@ impl Shared {
         }
     }
 
-    /// Creates a journal if one is wanted, and moves the waiting records. Returns false on failure; the next
+    /// Creates a WAL if one is wanted, and moves the waiting records. Returns false on failure; the next
     /// commit returns the error.
     fn turn(&self) -> bool {
         let turn = || {
-            self.make_journal()?;
+            self.make_wal()?;
             let mut store = self.store()?;
             self.bring_in(&mut store, None)
         };
@@ -267,13 +264,13 @@ fn dead() -> StorageError {
     StorageError::Database(redb::Error::PreviousIo)
 }
 
-/// The only writer of a data directory: the journal and the database behind it.
+/// The only writer of a data directory: the WAL and the database behind it.
 #[derive(Debug)]
 pub struct LogStorage {
     shared: Arc<Shared>,
-    journal: Option<Journal>,
+    wal: Option<Wal>,
     witness: Option<WitnessFile>,
-    /// Whether a journal was requested.
+    /// Whether a WAL was requested.
     asked: bool,
     marks: Vec<Mark>,
     noted: Slot,
@@ -281,7 +278,7 @@ pub struct LogStorage {
 }
 
 impl LogStorage {
-    /// Puts a journal in front of a newly opened database.
+    /// Puts a WAL in front of a newly opened database.
     pub(crate) fn start(store: RedbStorage, recent: Recent) -> Result<LogStorage, StorageError> {
         let options = store.options;
         let most = (length(&options) / 2) as usize;
@@ -296,15 +293,8 @@ impl LogStorage {
             let started = thread::Builder::new().name("synod-mover".to_owned()).spawn(move || mover.run());
             thread = Some(started.map_err(|error| StorageError::Database(redb::Error::Io(error)))?);
         }
-        let mut storage = LogStorage {
-            shared,
-            journal: None,
-            witness: None,
-            asked: false,
-            marks: Vec::new(),
-            noted,
-            thread,
-        };
+        let mut storage =
+            LogStorage { shared, wal: None, witness: None, asked: false, marks: Vec::new(), noted, thread };
         storage.ask()?;
         Ok(storage)
     }
@@ -341,32 +331,32 @@ impl LogStorage {
         }
     }
 
-    /// Requests a journal if the log's format has one.
+    /// Requests a WAL if the log's format has one.
     fn ask(&mut self) -> Result<(), StorageError> {
-        if !self.asked && self.journal.is_none() && self.shared.store()?.has_journal() {
+        if !self.asked && self.wal.is_none() && self.shared.store()?.has_wal() {
             self.asked = true;
             self.witness = WitnessFile::open(&*self.shared.files)?;
-            self.shared.queue().wants_journal = true;
+            self.shared.queue().wants_wal = true;
             self.shared.wake.notify_all();
         }
         Ok(())
     }
 
-    /// Takes over a journal that the mover has created.
-    fn take_journal(&mut self) {
-        if let Some(made) = self.shared.queue().journal.take() {
-            self.journal = Some(made);
+    /// Takes over a WAL that the mover has created.
+    fn take_wal(&mut self) {
+        if let Some(made) = self.shared.queue().wal.take() {
+            self.wal = Some(made);
         }
     }
 
-    /// Ends a journal of an older layout once the format level allows the newer one. The next commit goes to the
+    /// Ends a WAL of an older layout once the format level allows the newer one. The next commit goes to the
     /// database, and requests another journal.
-    fn end_outdated_journal(&mut self) -> Result<(), StorageError> {
+    fn end_outdated_wal(&mut self) -> Result<(), StorageError> {
         let wanted = self.shared.queue().layout;
-        if self.journal.take_if(|journal| wanted.is_some_and(|wanted| wanted != journal.layout())).is_some() {
+        if self.wal.take_if(|wal| wanted.is_some_and(|wanted| wanted != wal.layout())).is_some() {
             let mut store = self.shared.store()?;
             self.shared.bring_in(&mut store, None)?;
-            store.begin_journal(None)?;
+            store.begin_wal(None)?;
             let mut queue = self.shared.queue();
             (queue.sequence, queue.moved, self.asked) = (0, 0, false);
         }
@@ -377,10 +367,10 @@ impl LogStorage {
     fn commit_directly(&mut self, entry: Entry) -> Result<(), StorageError> {
         let (shared, written) = (self.shared.clone(), entry.written);
         let mut store = shared.store()?;
-        // The mover begins a journal under the same lock, so no commit after its beginning lacks a number.
-        self.take_journal();
-        if let Some(journal) = &mut self.journal {
-            shared.queue().sequence = journal.skip();
+        // The mover begins a WAL under the same lock, so no commit after its beginning lacks a number.
+        self.take_wal();
+        if let Some(wal) = &mut self.wal {
+            shared.queue().sequence = wal.skip();
         }
         shared.bring_in(&mut store, Some(entry))?;
         drop(store);
@@ -391,25 +381,24 @@ impl LogStorage {
     /// Notes in the witness that a commit is durable.
     fn update_witness(&self, written: WriteCounter, is_record: bool) -> Result<(), StorageError> {
         let Some(file) = &self.witness else { return Ok(()) };
-        let (key, sequence) =
-            self.journal.as_ref().map_or((0, 0), |journal| (journal.key(), journal.sequence()));
+        let (key, sequence) = self.wal.as_ref().map_or((0, 0), |wal| (wal.key(), wal.sequence()));
         let witness = Witness { key, sequence, written, is_record };
         file.write(witness).map_err(|error| explain_io(self.shared.files.place(), error))
     }
 
-    /// Makes an entry durable in the journal. Returns false if the entry must go to the database.
+    /// Makes an entry durable in the WAL. Returns false if the entry must go to the database.
     fn record(&mut self, new: &Entry) -> Result<bool, StorageError> {
-        self.take_journal();
-        self.end_outdated_journal()?;
-        let Some(journal) = &mut self.journal else { return Ok(false) };
+        self.take_wal();
+        self.end_outdated_wal()?;
+        let Some(wal) = &mut self.wal else { return Ok(false) };
         // A healed row is next read from the database.
         let heals = |write: &Write| matches!(write, Write::Row(row) if row.slot <= new.noted);
-        if !new.is_recordable() || new.size() > journal.largest() || new.writes.iter().any(heals) {
+        if !new.is_recordable() || new.size() > wal.largest() || new.writes.iter().any(heals) {
             return Ok(false);
         }
         loop {
             let moved = self.shared.queue().moved;
-            let appended = journal.append(new, moved);
+            let appended = wal.append(new, moved);
             if appended.map_err(|error| explain_io(self.shared.files.place(), error))? {
                 return Ok(true);
             }
@@ -421,7 +410,7 @@ impl LogStorage {
 
     /// Passes a durable entry to the mover.
     fn enqueue(&mut self, entry: Entry) -> Result<(), StorageError> {
-        let sequence = self.journal.as_ref().map_or(0, Journal::sequence);
+        let sequence = self.wal.as_ref().map_or(0, Wal::sequence);
         self.shared.recent.add(&entry, sequence);
         let mut queue = self.shared.queue();
         queue.sequence = sequence;
@@ -477,12 +466,12 @@ impl Drop for LogStorage {
         let close = || {
             let mut store = self.shared.store()?;
             self.shared.bring_in(&mut store, None)?;
-            store.begin_journal(None)
+            store.begin_wal(None)
         };
         if !self.shared.queue().dead
             && let Err(error) = close()
         {
-            tracing::warn!(%error, "the log was not closed: the next start goes on from its journal");
+            tracing::warn!(%error, "the log was not closed: the next start goes on from its WAL");
         }
     }
 }

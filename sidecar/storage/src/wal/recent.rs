@@ -1,4 +1,4 @@
-//! Rows that are durable in the journal and not yet in the database. Readers prefer them to those of the
+//! Rows that are durable in the WAL and not yet in the database. Readers prefer them to those of the
 //! database.
 
 use super::record::Entry;

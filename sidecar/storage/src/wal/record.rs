@@ -3,7 +3,7 @@
 //! ```text
 //!  0   "synodjnl"
 //!  8   checksum (16): xxh3 over all that follows, without the padding
-//!  24  log (4): 0, for the day when several logs share a journal
+//!  24  log (4): 0, for the day when several logs share a WAL
 //!  28  length (4) of the content
 //!  32  key (8): drawn at each start, so that nothing older is taken for this life's
 //!  40  sequence number (8): from 1, one more each

@@ -1,4 +1,4 @@
-//! Replaying the WAL after a crash, and telling a torn write from damage (docs: storage.md, "The journal").
+//! Replaying the WAL after a crash, and telling a torn write from damage (docs: storage.md, "The WAL").
 //!
 //! Source: Alagappan et al., "Protocol-Aware Recovery for Consensus-Based Storage", FAST 2018.
 
@@ -70,7 +70,7 @@ impl Scan {
 /// Returns an error if a file cannot be read or the database cannot be written. With [`OnCorruption::Fail`],
 /// also if a file is missing, has the wrong length or header, or lacks an acknowledged record.
 pub(crate) fn replay(store: &mut RedbStorage, on_corruption: OnCorruption) -> Result<(), StorageError> {
-    let Some(position) = store.journal.take() else { return Ok(()) };
+    let Some(position) = store.wal.take() else { return Ok(()) };
     let files = layout(&store.layout).files.clone();
     let mut scan = scan(&*files, position)?;
     let last = match scan.corruption {

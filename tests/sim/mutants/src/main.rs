@@ -38,7 +38,7 @@ struct Options {
     build: bool,
     /// How long the simulator may look for one bug on one core, in seconds.
     #[arg(long, default_value_t = 120)]
-    patience: u64,
+    timeout: u64,
     /// Number of bugs to try at a time; each takes one core.
     #[arg(long, default_value_t = 2)]
     cores: usize,
@@ -104,7 +104,7 @@ fn try_all(programs: &Programs, bugs: &[String], options: &Options) -> anyhow::R
                     progress.set_message(name.clone());
                     let seen = match options.verify {
                         true => programs.demand(name),
-                        false => programs.try_bug(name, options.patience),
+                        false => programs.try_bug(name, options.timeout),
                     };
                     let line = seen.map(|seen| line(name, seen));
                     if let Ok(line) = &line {

@@ -14,7 +14,7 @@ const TESTS: &[(&str, &str)] = &[
     ("configurations", "paxos"),
     ("papers", "paxos"),
     ("scripts", "paxos"),
-    ("journal", "sim"),
+    ("wal", "sim"),
 ];
 /// Number of seeds that must pass without a bug.
 const SOUND_SEEDS: &str = "200";
@@ -102,8 +102,8 @@ impl Programs {
 
     /// Looks for the bug with the simulator for `patience` seconds, and then with the core's tests. Returns
     /// `None` if nothing detects it.
-    pub(crate) fn try_bug(&self, bug: &str, patience: u64) -> anyhow::Result<Option<Seen>> {
-        let limit = format!("{patience}s");
+    pub(crate) fn try_bug(&self, bug: &str, timeout: u64) -> anyhow::Result<Option<Seen>> {
+        let limit = format!("{timeout}s");
         let seen = self.simulate(bug, &[&["--for", &limit][..], members_of(bug)].concat())?;
         if seen.is_some() { Ok(seen) } else { self.test(bug) }
     }
@@ -169,9 +169,9 @@ impl Programs {
     }
 }
 
-/// Options for seeds that can show a bug: a bug of the journal needs members with the real storage engine.
+/// Options for seeds that can show a bug: a bug of the WAL needs members with the real storage engine.
 fn members_of(bug: &str) -> &'static [&'static str] {
-    if bug.contains("journal") || bug.contains("-wal-") { &["--files"] } else { &[] }
+    if bug.contains("wal") || bug.contains("-wal-") { &["--files"] } else { &[] }
 }
 
 /// Returns the first test of a program that fails with the bug.

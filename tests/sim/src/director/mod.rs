@@ -104,16 +104,16 @@ impl Director {
         keep_trace: bool,
         record: bool,
     ) -> Result<Director, Violation> {
-        let mut founders: Vec<u64> = Vec::new();
-        while founders.len() < swarm.founders {
+        let mut bootstrap_members: Vec<u64> = Vec::new();
+        while bootstrap_members.len() < swarm.bootstrap_members {
             let id = 1 + random.below(99);
-            if !founders.contains(&id) {
-                founders.push(id);
+            if !bootstrap_members.contains(&id) {
+                bootstrap_members.push(id);
             }
         }
         let setup = Setup {
             seed,
-            founders,
+            bootstrap_members,
             alpha: swarm.alpha,
             settings: Wanted {
                 heartbeat: nanos(swarm.heartbeat),
@@ -158,7 +158,7 @@ impl Director {
         if director.swarm.space.is_some() {
             director.schedule(Duration::ZERO, Event::Space(space::SpaceEvent::Measure));
         }
-        for id in director.setup.founders.clone() {
+        for id in director.setup.bootstrap_members.clone() {
             director.add(MemberId(id))?;
             director.start(MemberId(id))?;
             director.admin(MemberId(id), Command::Initialize)?;

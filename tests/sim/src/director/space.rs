@@ -246,7 +246,7 @@ impl Director {
     /// Does what the runbook says: removes all consumers, and lowers the retention.
     fn remove_causes(&mut self) -> Result<(), Violation> {
         // A client's last request may still register its consumer or change the retention.
-        self.pass(self.swarm.patience.1)?;
+        self.pass(self.swarm.client_timeouts.1)?;
         self.require("a quorum can repair its log, whichever disks are full", |director| {
             let Some(system) = director.leader_state() else { return Ok(false) };
             let names: Vec<String> = system.consumers.keys().cloned().collect();

@@ -60,7 +60,7 @@ pub struct Swarm {
     /// How the run ends.
     pub mode: Mode,
     /// Number of founding members.
-    pub founders: usize,
+    pub bootstrap_members: usize,
     /// Number of simulated applications.
     pub clients: usize,
     /// See [`synod_paxos::Genesis::alpha`].
@@ -84,7 +84,7 @@ pub struct Swarm {
     /// Maximum pause of a client between operations.
     pub think: Duration,
     /// Minimum and maximum time that clients wait for an answer.
-    pub patience: (Duration, Duration),
+    pub client_timeouts: (Duration, Duration),
     /// Permille of operations that read.
     pub reads: u64,
     /// Permille of appends with an expected last index.
@@ -193,7 +193,7 @@ impl Swarm {
         let format_level = one_of(random, &[Settings::FORMAT_LEVEL, Settings::FORMAT_LEVEL, 1]);
         let swarm = Swarm {
             mode: if random.chance(700) { Mode::Bounded } else { Mode::Unbounded },
-            founders: one_of(random, &[3, 3, 3, 3, 4, 5, 5, 7]),
+            bootstrap_members: one_of(random, &[3, 3, 3, 3, 4, 5, 5, 7]),
             clients: one_of(random, &[3, 4, 6]),
             alpha: one_of(random, &[1, 2, 3, 4, 8, 64]),
             heartbeat,
@@ -205,7 +205,7 @@ impl Swarm {
             pace: (timeout * pace.0 / 10, timeout * pace.1 / 10),
             lasting: one_of(random, &[timeout, timeout * 3, timeout * 6]),
             think: one_of(random, &[ms(8), ms(150), ms(300), ms(500)]),
-            patience: (timeout / 3, timeout * 4),
+            client_timeouts: (timeout / 3, timeout * 4),
             reads: one_of(random, &[100, 200, 500]),
             conditions: one_of(random, &[0, 100, 300]),
             several: one_of(random, &[0, 150, 400]),
@@ -241,7 +241,7 @@ impl Swarm {
     fn with_leader_faults(self, random: &mut Random) -> Swarm {
         Swarm {
             leader_faults: one_of(random, &[600, 800, 900]),
-            founders: one_of(random, &[3, 5, 5, 5, 7, 7]),
+            bootstrap_members: one_of(random, &[3, 5, 5, 5, 7, 7]),
             // With more heartbeats per election timeout, a stale leader does more before it steps down.
             heartbeat: self.heartbeat.min(self.timeout / one_of(random, &[10, 25])).max(ms(20)),
             duels: 0,
@@ -250,10 +250,10 @@ impl Swarm {
     }
 
     /// Returns parameters without faults, for scenarios that cause their own.
-    pub fn calm(founders: usize, clients: usize) -> Swarm {
+    pub fn calm(bootstrap_members: usize, clients: usize) -> Swarm {
         Swarm {
             mode: Mode::Bounded,
-            founders,
+            bootstrap_members,
             clients,
             alpha: 64,
             heartbeat: ms(100),
@@ -266,7 +266,7 @@ impl Swarm {
             lasting: ms(1_000),
             think: ms(25),
             // Clients at members that reach no leader soon try elsewhere.
-            patience: (ms(50), ms(150)),
+            client_timeouts: (ms(50), ms(150)),
             reads: 200,
             conditions: 100,
             several: 150,

@@ -45,8 +45,8 @@ impl Director {
             operation: operation.clone(),
         });
         self.world.call(client, at, request, &operation)?;
-        let patience = self.random.between(self.swarm.patience.0, self.swarm.patience.1);
-        self.schedule(patience, Event::GiveUp { client, request });
+        let timeout = self.random.between(self.swarm.client_timeouts.0, self.swarm.client_timeouts.1);
+        self.schedule(timeout, Event::GiveUp { client, request });
         Ok(())
     }
 

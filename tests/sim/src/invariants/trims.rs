@@ -9,7 +9,7 @@ use synod_paxos::value::Value;
 use synod_paxos::{Ballot, MemberId, Message, Row, Slot};
 
 /// A trim waits for a lagging member until the log holds this many times its retention.
-const PATIENCE: u64 = 2;
+const TIMEOUT: u64 = 2;
 
 /// The progress that followers have reported to leaders.
 #[derive(Debug, Default)]
@@ -88,7 +88,7 @@ impl Trims {
             return violation("trims rest on a quorum's snapshots", evidence);
         }
         let kept = system.settings.retention.entries.unwrap_or(u64::MAX);
-        if system.last_index.0 - mark.index.0 >= kept.saturating_mul(PATIENCE) {
+        if system.last_index.0 - mark.index.0 >= kept.saturating_mul(TIMEOUT) {
             return Ok(());
         }
         let lags = |id: &&MemberId| {

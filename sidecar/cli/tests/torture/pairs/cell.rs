@@ -2,7 +2,7 @@
 
 use super::damage::{Damage, Versions, files};
 use super::template::{ELECTION_TIMEOUT, Template};
-use crate::common::{Cluster, Member, PATIENCE, until};
+use crate::common::{Cluster, Member, TIMEOUT, until};
 use futures::TryStreamExt;
 use rustix::process::{Pid, Signal, kill_process};
 use std::collections::{BTreeMap, BTreeSet};
@@ -152,7 +152,7 @@ impl<'a> Run<'a> {
             run.victim = member;
             let wal = ["log/journal-0", "log/journal-1"].map(Path::new);
             while wal.iter().all(|file| run.versions(file, None).records().is_empty()) {
-                assert!(began.elapsed() < PATIENCE, "member {member} writes no WAL record");
+                assert!(began.elapsed() < TIMEOUT, "member {member} writes no WAL record");
                 run.must_append(member).await;
             }
         }
@@ -242,7 +242,7 @@ impl<'a> Run<'a> {
             match self.victims_outcome().await {
                 Ok(outcome) => break outcome,
                 Err(state) => {
-                    assert!(began.elapsed() < PATIENCE, "the member hangs: {state}; {:?}", self.logs())
+                    assert!(began.elapsed() < TIMEOUT, "the member hangs: {state}; {:?}", self.logs())
                 }
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
@@ -320,7 +320,7 @@ impl<'a> Run<'a> {
     }
 
     async fn must_append(&mut self, member: usize) {
-        if let Err(error) = self.append(member, PATIENCE).await {
+        if let Err(error) = self.append(member, TIMEOUT).await {
             panic!("the log hangs at member {member}: {error}; {:?}", self.logs());
         }
     }

@@ -29,7 +29,7 @@ const LARGEST_MESSAGE: usize = 2 << 20;
 /// Number of fetches that one member serves at a time.
 const FETCHES: usize = 64;
 /// Time that a caller gets to send or read the next part of a state.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 /// Retry hint when too many transfers are under way.
 const RETRY: Duration = Duration::from_millis(500);
 
@@ -116,13 +116,13 @@ pub(crate) fn refused(error: &Error) -> Status {
 
 /// The error for a caller that sends no further part of a state.
 pub(crate) fn stalled() -> Status {
-    let message = format!("no part of the state came for {} s: go on with another call", PATIENCE.as_secs());
+    let message = format!("no part of the state came for {} s: go on with another call", TIMEOUT.as_secs());
     failure::status(failure::refused(Reason::Stalled, message))
 }
 
 /// The next part of a state.
 async fn next(parts: &mut Streaming<SaveCheckpointRequest>) -> Result<Part, Status> {
-    let part = tokio::time::timeout(PATIENCE, parts.message()).await.map_err(|_| stalled())?;
+    let part = tokio::time::timeout(TIMEOUT, parts.message()).await.map_err(|_| stalled())?;
     let part = part.map_err(|status| middleware::explain(&status).unwrap_or(status))?;
     let part = part.ok_or_else(|| invalid("the stream ended without `finish`: nothing was saved"))?;
     part.part.ok_or_else(|| invalid("a message holds no part"))
@@ -224,7 +224,7 @@ impl Checkpoints for CheckpointsService {
             let message = "this reader took nothing for a minute: fetch again, from the offset that it has";
             failure::refused(Reason::SlowReader, message)
         };
-        Ok(Response::new(Box::pin(paced(chunks, flow_control::PATIENCE, slow))))
+        Ok(Response::new(Box::pin(paced(chunks, flow_control::TIMEOUT, slow))))
     }
 
     async fn list(

@@ -199,7 +199,7 @@ impl Log for LogService {
             }
             Ok(message.map(|message| (message, (following, trace))))
         });
-        let messages = paced(messages, flow_control::PATIENCE, subscription::slow);
+        let messages = paced(messages, flow_control::TIMEOUT, subscription::slow);
         Ok(Response::new(Box::pin(messages.map_ok(|(message, _in_hand)| message))))
     }
 

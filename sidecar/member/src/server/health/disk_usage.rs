@@ -37,7 +37,7 @@ impl Kept {
     }
 
     /// Bytes by part. If the disk does not answer in time, the result of the last look; nothing if there is none.
-    pub(crate) async fn look(&self, patience: Duration) -> Vec<(&'static str, u64)> {
+    pub(crate) async fn look(&self, timeout: Duration) -> Vec<(&'static str, u64)> {
         if !self.0.is_looking.swap(true, Ordering::AcqRel) {
             let inner = self.0.clone();
             let looked = blocking(move || {
@@ -46,7 +46,7 @@ impl Kept {
                 *inner.last.lock() = found.ok();
             });
             // It goes on, and the next scrape has its result.
-            drop(tokio::time::timeout(patience, looked).await);
+            drop(tokio::time::timeout(timeout, looked).await);
         }
         let last = *self.0.last.lock();
         last.map_or_else(Vec::new, |bytes| PARTS.into_iter().zip(bytes).collect())

@@ -32,7 +32,7 @@ use synod_paxos::status::{MemberState, Role};
 use tokio::net::{TcpListener, TcpStream};
 
 /// Time that the driver's loop gets for one turn before the member counts as hung.
-const LOOP_PATIENCE: Duration = Duration::from_secs(5);
+const LOOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of consumers that have a metric of their own.
 const CONSUMERS_SHOWN: usize = 20;
 
@@ -72,13 +72,13 @@ impl Health {
     async fn report(&self) -> Option<Report> {
         let running = self.running.get()?;
         let handle = running.shared.handle();
-        tokio::time::timeout(LOOP_PATIENCE, handle.status()).await.ok()?.ok()
+        tokio::time::timeout(LOOP_TIMEOUT, handle.status()).await.ok()?.ok()
     }
 
     async fn application(&self) -> Option<Application> {
         let running = self.running.get()?;
         let handle = running.shared.handle();
-        tokio::time::timeout(LOOP_PATIENCE, handle.application()).await.ok()?.ok()
+        tokio::time::timeout(LOOP_TIMEOUT, handle.application()).await.ok()?.ok()
     }
 }
 
@@ -161,7 +161,7 @@ async fn metrics(State(health): State<Health>) -> Response {
     let mut now = looked_at(running, &report);
     consumers(&mut now, &application);
     replicated_state(&mut now, &report);
-    kept(&mut now, running.kept.look(LOOP_PATIENCE).await);
+    kept(&mut now, running.kept.look(LOOP_TIMEOUT).await);
     let told = encode_registry(&mut text, &running.counted)
         .and_then(|()| encode_registry(&mut text, &now))
         .and_then(|()| encode_eof(&mut text));

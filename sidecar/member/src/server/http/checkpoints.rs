@@ -4,7 +4,7 @@ use super::problem::Problem;
 use super::{Answer, Api, Asked, json};
 use crate::checkpoints::CHUNK_BYTES;
 use crate::server::failure;
-use crate::server::grpc::checkpoints::{PATIENCE, refused, stalled};
+use crate::server::grpc::checkpoints::{TIMEOUT, refused, stalled};
 use crate::views;
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, Response, StatusCode, header};
@@ -136,7 +136,7 @@ async fn take(
     let mut saving = api.checkpoints.begin(begin).await?;
     let mut gathered = BytesMut::new();
     loop {
-        let part = tokio::time::timeout(PATIENCE, parts.next()).await.map_err(|_| stalled())?;
+        let part = tokio::time::timeout(TIMEOUT, parts.next()).await.map_err(|_| stalled())?;
         let Some(part) = part else { break };
         let part = part.map_err(|error| Problem::of_body(&error))?;
         saving.check_rate(part.len()).map_err(|error| refused(&error))?;
@@ -158,7 +158,7 @@ async fn take(
 async fn listen(parts: &mut Parts) {
     let mut heard = 0;
     while heard < LISTENED_TO
-        && let Ok(Some(Ok(part))) = tokio::time::timeout(PATIENCE, parts.next()).await
+        && let Ok(Some(Ok(part))) = tokio::time::timeout(TIMEOUT, parts.next()).await
     {
         heard += part.len();
     }

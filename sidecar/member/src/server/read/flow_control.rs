@@ -15,7 +15,7 @@ use tokio::sync::{Notify, Semaphore, SemaphorePermit, mpsc, oneshot};
 use tonic::Status;
 
 /// Time for which a reader may take nothing while there is something for it.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Number of items in this process that are prepared before their readers ask for them. Their memory is not
 /// counted as answers. It must be less than the number of pages that may be in hand.
@@ -25,7 +25,7 @@ static AHEAD: Semaphore = Semaphore::const_new(2);
 /// not take the item.
 pub(crate) fn paced<T, S>(
     items: S,
-    patience: Duration,
+    timeout: Duration,
     slow: impl Fn(&T) -> Failure + Send + 'static,
 ) -> impl Stream<Item = Result<T, Status>> + Send
 where
@@ -47,7 +47,7 @@ where
                 sender.reserve().await
             };
             let turn = tokio::select! {
-                turn = tokio::time::timeout(patience, turn) => turn,
+                turn = tokio::time::timeout(timeout, turn) => turn,
                 // Without this, a reader that has gone would keep its resources for as long as a slow one.
                 () = sender.closed() => return,
             };

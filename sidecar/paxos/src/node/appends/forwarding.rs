@@ -55,8 +55,8 @@ impl Appends {
 
     /// Repeats calls on a timer, once the slowest link would have delivered them.
     pub(in crate::node) fn resend_late(&mut self, shared: &mut Shared, now: Instant, leader: Option<Ballot>) {
-        let patience = shared.settings().heartbeat * 4 + shared.bounds.transit(self.under_way_bytes);
-        self.resend(shared, now, leader, patience);
+        let timeout = shared.settings().heartbeat * 4 + shared.bounds.transit(self.under_way_bytes);
+        self.resend(shared, now, leader, timeout);
     }
 
     /// Repeats all calls on a new connection to the leader, which has nothing in flight.
@@ -67,13 +67,13 @@ impl Appends {
     /// Repeats, in order, the calls that were forwarded under the leader's ballot at least `patience` ago and
     /// that it is not known to have taken. Their sequence numbers ensure that the leader takes each only
     /// once.
-    fn resend(&mut self, shared: &mut Shared, now: Instant, leader: Option<Ballot>, patience: Duration) {
+    fn resend(&mut self, shared: &mut Shared, now: Instant, leader: Option<Ballot>, timeout: Duration) {
         let Some(leader) = leader.filter(|b| b.member != shared.me) else { return };
         if self.forwarded.is_none_or(|(ballot, _)| ballot != leader) {
             return;
         }
         let mut late = BTreeSet::new();
-        for call in self.under_way.iter_mut().filter(|call| now.since(call.sent) >= patience) {
+        for call in self.under_way.iter_mut().filter(|call| now.since(call.sent) >= timeout) {
             call.sent = now;
             late.insert(call.sequence);
         }

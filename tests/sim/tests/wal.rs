@@ -1,4 +1,4 @@
-//! The journal in front of the database: after a kill, commits that are only in the journal are still there,
+//! The WAL in front of the database: after a kill, commits that are only in the WAL are still there,
 //! and nothing else is mistaken for a commit (docs: decisions/0055). `disk_faults.rs` tests every power cut
 //! and every failing operation.
 
@@ -90,7 +90,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 16, ..ProptestConfig::default() })]
 
     /// Property: whenever a process is killed, its next start finds every commit that returned, in
-    /// order, whether it went through the journal or past it (docs: protocol.md, "Acceptor": "on disk
+    /// order, whether it went through the WAL or past it (docs: protocol.md, "Acceptor": "on disk
     /// before the answer leaves").
     #[test]
     fn whatever_was_committed_is_there_after_a_kill(commits in vec((vec(writes(), 1..5), any::<bool>()), 1..40), level in 5..7_u32) {
@@ -108,7 +108,7 @@ proptest! {
     }
 }
 
-/// Three commits that are only in the journal, each in one block of `journal-0`.
+/// Three commits that are only in the WAL, each in one block of `journal-0`.
 fn three_records(disk: &Disk) -> (Opened, Vec<DurableState>) {
     three_records_at(disk, Settings::FORMAT_LEVEL)
 }
@@ -242,9 +242,9 @@ fn an_older_copy_of_a_file_is_detected() {
     assert!(error.contains("records 1 to 2 were synced"), "{error}");
 }
 
-/// A cleanly closed segment does not refer to the journal, so nothing in it shows that it is an older copy.
+/// A cleanly closed segment does not refer to the WAL, so nothing in it shows that it is an older copy.
 #[test]
-fn a_segment_that_is_older_than_the_journal_is_detected() {
+fn a_segment_that_is_older_than_the_wal_is_detected() {
     let disk = Disk::default();
     let (opened, states) = three_records(&disk);
     drop(opened);
@@ -264,7 +264,7 @@ fn a_segment_that_is_older_than_the_journal_is_detected() {
     assert_eq!(after_a_kill(image(&disk)).unwrap().genesis, None);
 }
 
-/// A large commit bypasses the journal. One flipped bit can make the database fall back to the transaction before.
+/// A large commit bypasses the WAL. One flipped bit can make the database fall back to the transaction before.
 #[test]
 fn a_lost_commit_of_the_database_is_detected() {
     let disk = Disk::default();
@@ -320,7 +320,7 @@ fn the_previous_format_fails_for_a_lost_record() {
 
 /// A missing journal is not taken for an empty one. After a clean stop it is not needed.
 #[test]
-fn a_missing_journal_is_told_unless_the_stop_was_clean() {
+fn a_missing_wal_is_told_unless_the_stop_was_clean() {
     let disk = Disk::default();
     let (opened, states) = three_records(&disk);
     let without = |disk: &Disk| {
@@ -374,7 +374,7 @@ fn records_of_an_earlier_life_are_not_taken_for_this_ones() {
     assert_eq!(after_a_kill(image(&disk)).unwrap(), state);
 }
 
-/// Returns the directory of a killed member whose last two of 50 rows are only in its journal, and its state.
+/// Returns the directory of a killed member whose last two of 50 rows are only in its WAL, and its state.
 fn killed_directory() -> (tempfile::TempDir, DurableState) {
     let (dir, killed) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let mut opened = open_with(dir.path(), None, SMALL).unwrap();
@@ -397,7 +397,7 @@ fn killed_directory() -> (tempfile::TempDir, DurableState) {
 
 /// Offline tools report that a killed member's disk lacks entries, and find them in a copy.
 #[test]
-fn a_copy_of_a_killed_members_disk_has_what_its_journal_has() {
+fn a_copy_of_a_killed_members_disk_has_what_its_wal_has() {
     let ((killed, state), copy) = (killed_directory(), tempfile::tempdir().unwrap());
     assert!(matches!(Offline::open(killed.path(), None), Err(StorageError::Unclean { .. })));
     let offline = Offline::open(killed.path(), Some(copy.path())).unwrap();
@@ -406,7 +406,7 @@ fn a_copy_of_a_killed_members_disk_has_what_its_journal_has() {
 
 /// A corrupt journal stops the member, but not the offline tools. Their copy can never vote.
 #[test]
-fn a_copy_of_a_corrupt_journal_has_what_is_intact_and_reports_the_gap() {
+fn a_copy_of_a_corrupt_wal_has_what_is_intact_and_reports_the_gap() {
     let ((killed, mut state), copy) = (killed_directory(), tempfile::tempdir().unwrap());
     for name in ["journal-0", "journal-1"] {
         std::fs::write(killed.path().join("log").join(name), []).unwrap();
@@ -421,7 +421,7 @@ fn a_copy_of_a_corrupt_journal_has_what_is_intact_and_reports_the_gap() {
 }
 
 #[test]
-fn offline_tools_report_a_segment_that_is_older_than_the_journal() {
+fn offline_tools_report_a_segment_that_is_older_than_the_wal() {
     let dir = tempfile::tempdir().unwrap();
     let segment = dir.path().join("log/segment-0000000001.redb");
     let run = |writes: &[Write]| {
