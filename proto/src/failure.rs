@@ -148,7 +148,7 @@ mod tests {
         assert_eq!(Failure::new(Reason::Invalid, short.clone()).message, short);
     }
 
-    /// Fault S2: helpers of other languages read google.rpc.Status, and nothing else.
+    /// Regression: helpers of other languages read google.rpc.Status, and nothing else.
     #[test]
     fn the_details_are_a_google_rpc_status() {
         let mut failure = Failure::new(Reason::ExpectedIndex, "the last index is 7").of_append();

@@ -21,7 +21,7 @@ fn here() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// Fault S22: 92 crates, TLS among them, for a Unix socket.
+/// Regression: 92 crates, TLS among them, for a Unix socket.
 #[test]
 fn few_crates_come_along() {
     let mut cargo = Command::new(env!("CARGO"));
@@ -63,7 +63,7 @@ fn shown(source: &str) -> Vec<String> {
     shown
 }
 
-/// Fault S22: types of tonic and prost in signatures, so that their next version would break every
+/// Regression: types of tonic and prost in signatures, so that their next version would break every
 /// application.
 #[test]
 fn no_signature_shows_the_transport() {

@@ -196,7 +196,7 @@ async fn malformed_messages() {
     assert_eq!(cluster.members[0].client().append("fine").await.unwrap().first_index, 1);
 }
 
-/// Fault S13: an unreadable append ended the stream with all other calls on it.
+/// Regression: an unreadable append ended the stream with all other calls on it.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn a_malformed_append_ends_that_call_only() {
@@ -222,7 +222,7 @@ async fn a_malformed_append_ends_that_call_only() {
     assert_eq!((failure.reason(), failure.outcome()), (Reason::Malformed, Outcome::NotAppended));
 }
 
-/// Fault S13: at the deadline, a unary append returned UNAVAILABLE and a streamed one DEADLINE_EXCEEDED.
+/// Regression: at the deadline, a unary append returned UNAVAILABLE and a streamed one DEADLINE_EXCEEDED.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn a_deadline_has_one_code_on_every_call() {
@@ -336,7 +336,7 @@ async fn a_disk_without_room() {
     cluster.members[0].ready().await;
     let error = refused(&cluster, vec!["after".into()]).await;
     assert_eq!(error.reason, Reason::DiskFull);
-    // Fault S15: a repeat of an append that is in the log needs no space.
+    // Regression: a repeat of an append that is in the log needs no space.
     let again = cluster.members[0].client().append_with(vec!["before".into()], key()).await.unwrap();
     assert_eq!((again.first_index, again.repeated), (first.first_index, true));
     assert_eq!(cluster.members[0].client().tail(Consistency::Linearizable).await.unwrap(), 1);

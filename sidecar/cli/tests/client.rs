@@ -35,7 +35,7 @@ async fn together(client: &Client, count: usize) -> Vec<u64> {
     indexes.into_iter().map(|(_, index)| index).collect()
 }
 
-/// Fault S3: a call awaited twice before it took its place, so that later calls overtook it.
+/// Regression: a call awaited twice before it took its place, so that later calls overtook it.
 #[tokio::test(flavor = "multi_thread")]
 async fn appends_are_in_the_order_of_their_calls() {
     let cluster = Cluster::of(1).await;
@@ -47,7 +47,7 @@ async fn appends_are_in_the_order_of_their_calls() {
     }
 }
 
-/// Fault S9: four unread streams used up the window of the only connection, and appends waited forever.
+/// Regression: four unread streams used up the window of the only connection, and appends waited forever.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn appends_do_not_wait_for_readers() {
@@ -71,7 +71,7 @@ async fn appends_do_not_wait_for_readers() {
     }
 }
 
-/// Fault S17: a timeout beyond the range of the clock caused a panic.
+/// Regression: a timeout beyond the range of the clock caused a panic.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn any_timeout_will_do() {
@@ -84,7 +84,7 @@ async fn any_timeout_will_do() {
     client.checkpoints().timeout(Duration::MAX).save(1, std::io::Cursor::new(b"state")).await.unwrap();
 }
 
-/// Fault S14: calls waited without a limit for a member that hangs.
+/// Regression: calls waited without a limit for a member that hangs.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn calls_to_a_member_that_stands_still_end() {

@@ -74,7 +74,7 @@ fn start_dev(dir: &Path, replicas: &str) -> (Child, Vec<String>) {
         if line.starts_with('/') && line.ends_with(".sock") {
             sockets.push(line.to_owned());
         }
-        // The hints must be usable as printed, though the program is not on PATH here (fault S23).
+        // The hints must be usable as printed, though the program is not on PATH here.
         if let Some(program) = line.strip_suffix(" append hello") {
             assert!(Path::new(program).is_file(), "{line}");
         }

@@ -376,7 +376,7 @@ async fn a_member_starts_without_an_inode_left() {
     }
 }
 
-/// O10: the smallest volume that a PaxosCluster may have takes appends with the default reserve, and has a ballast.
+/// The smallest volume that a PaxosCluster may have takes appends with the default reserve, and has a ballast.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn the_smallest_volume_takes_appends() {
@@ -393,7 +393,7 @@ async fn the_smallest_volume_takes_appends() {
     until("a ballast", || async { member.data_dir.join("reserve").metadata() }).await;
 }
 
-/// O10: another program has taken the last byte, and the ballast is gone. The member does not end: it says why it waits, can
+/// Another program has taken the last byte, and the ballast is gone. The member does not end: it says why it waits, can
 /// be stopped, and starts by itself when there is space.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]

@@ -1,5 +1,5 @@
 //! Messages from the view of a new user: each one says what happened and to what, and nothing
-//! appears twice (fault S23).
+//! appears twice.
 
 use crate::common::{Cluster, binary, stderr, until};
 use bytes::Bytes;

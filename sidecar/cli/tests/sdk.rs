@@ -201,7 +201,7 @@ async fn a_subscription_gives_up_when_it_is_told_to() {
     assert_eq!(next(&mut patient).await.unwrap().index, 2);
 }
 
-/// Fault S14: closing must not wait without a limit for a member that hangs.
+/// Regression: closing must not wait without a limit for a member that hangs.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn closing_does_not_wait_for_a_member_that_stands_still() {

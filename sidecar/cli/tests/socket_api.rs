@@ -162,7 +162,7 @@ async fn a_subscription_says_when_it_has_caught_up() {
     assert_eq!(reason(&missing), Reason::Index);
 }
 
-/// Fault S8: members that take no part continued to serve, and a subscription at an uninitialized one hung.
+/// Regression: members that take no part continued to serve, and a subscription at an uninitialized one hung.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn a_member_that_takes_no_part_serves_nothing() {

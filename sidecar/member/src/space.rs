@@ -317,7 +317,7 @@ mod tests {
         assert_eq!(Room::of(0, 0, Room::Plenty), Room::Plenty);
     }
 
-    /// O10: every volume that a PaxosCluster may ask for takes appends and has a ballast, also if its file system keeps a
+    /// Every volume that a PaxosCluster may ask for takes appends and has a ballast, also if its file system keeps a
     /// fifth for itself.
     #[test]
     fn the_default_reserve_leaves_room_on_every_volume() {

@@ -167,7 +167,7 @@ mod tests {
         Failure::from_status(&Status::from_header_map(response.headers()).unwrap()).unwrap()
     }
 
-    /// Fault S13: calls with tight deadlines ended with a bare CANCELLED.
+    /// Regression: calls with tight deadlines ended with a bare CANCELLED.
     #[tokio::test]
     async fn a_deadline_is_told_in_our_words() {
         let append = asked("/synod.v1.Log/Append").await;

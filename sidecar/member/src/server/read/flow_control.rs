@@ -121,7 +121,7 @@ mod tests {
     use super::*;
     use synod_proto::v1::Reason;
 
-    /// Fault S12: readers that took nothing never gave their permits back.
+    /// Regression: readers that took nothing never gave their permits back.
     #[tokio::test]
     async fn a_reader_that_takes_nothing_is_let_go_and_told() {
         let places = Arc::new(Semaphore::new(1));
