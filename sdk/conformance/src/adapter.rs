@@ -1,4 +1,4 @@
-//! The adapter: a program that makes the calls with its SDK. A line of JSON for each call, and one for each answer.
+//! The adapter: a program that makes the calls with its SDK. A line of JSON for each call, and one for each response.
 
 use anyhow::{Context, bail};
 use serde_json::{Value, json};
@@ -9,7 +9,7 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
-/// How long an answer may take: longer than the longest timeout of a case.
+/// How long a response may take: longer than the longest timeout of a case.
 const PATIENCE: Duration = Duration::from_secs(90);
 /// How long it may take to end when its input has ended.
 const FAREWELL: Duration = Duration::from_secs(15);
@@ -61,7 +61,7 @@ impl Adapter {
         drop(self.child.wait());
     }
 
-    /// Sends a call; gives the number by which its answer is known.
+    /// Sends a call; gives the number by which its response is known.
     pub(crate) fn call(&mut self, name: &str, arguments: &Value) -> anyhow::Result<u64> {
         let id = self.next;
         self.next += 1;
@@ -71,7 +71,7 @@ impl Adapter {
         Ok(id)
     }
 
-    /// The answer to a call.
+    /// The response to a call.
     pub(crate) fn answer(&mut self, id: u64) -> anyhow::Result<Value> {
         let end = Instant::now() + PATIENCE;
         loop {

@@ -26,7 +26,7 @@ pub(crate) struct Case {
     pub(crate) steps: Vec<Step>,
 }
 
-/// What is wanted of an answer.
+/// What is wanted of a response.
 #[derive(Clone, Debug)]
 pub(crate) enum Wanted {
     Gives(Value),
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_word_is_refused() {
+    fn an_unknown_word_is_rejected() {
         let text = r#"{"groups": [{"group": "g", "cases": [{"name": "c", "steps": [{"call": "tail", "give": 1}]}]}]}"#;
         let error = format!("{:#}", parse(text).expect_err("`give` is no word"));
         assert!(error.contains("`give`"), "{error}");

@@ -100,7 +100,7 @@ impl Cluster {
             let to = self.status(if own { OWN } else { OWN + 1 })?["member"].as_str()?.to_owned();
             let dir = self.dev.directory().join(format!("dev-{leader}"));
             let dir = dir.to_str()?;
-            // Where it is refused, the next look tries again.
+            // Where it is rejected, the next look tries again.
             drop(self.run(&["admin", "transfer-leader", "--data-dir", dir, "--to", &to], Path::new("")));
             None
         })

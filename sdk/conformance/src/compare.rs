@@ -1,4 +1,4 @@
-//! Whether an answer is the one that a case wants: only what the case names is compared.
+//! Whether a response is the one that a case wants: only what the case names is compared.
 //!
 //! | wanted | matches |
 //! |---|---|

@@ -6,7 +6,7 @@
 //! | `{"$times": 3, "of": V}` in a list | V three times, with `{i}` in its texts as 0, 1 and 2 |
 //! | `{"$fields": 2, "name": "h{f}", "of": V}` | an object with the fields `h0` and `h1`, each V |
 //! | `{n}` in a text | the number of a repeated call, from 0 |
-//! | `"$x"`, `"$x+1"`, `"$x-1"` | a value that an answer gave, or a number computed with it |
+//! | `"$x"`, `"$x+1"`, `"$x-1"` | a value that a response gave, or a number computed with it |
 
 use crate::compare::Names;
 use anyhow::{Context, bail};

@@ -71,7 +71,7 @@ fn one(case: &Case, cluster: &mut Cluster, adapter: &mut Adapter) -> anyhow::Res
     Ok(())
 }
 
-/// A call that was sent, and what its answer must be.
+/// A call that was sent, and what its response must be.
 struct Sent {
     id: u64,
     name: String,

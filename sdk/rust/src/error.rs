@@ -182,7 +182,7 @@ fn describe(status: &Status) -> String {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CheckpointError {
-    /// The member refused, or could not be reached in time.
+    /// The member rejected, or could not be reached in time.
     #[error(transparent)]
     Request(#[from] RequestError),
     /// The state could not be read or written by this process.

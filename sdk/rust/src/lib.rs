@@ -122,7 +122,7 @@ pub struct Client {
     /// How long a request is tried.
     timeout: Duration,
     appender: append::Appender,
-    /// The highest index that this client has seen: in an acknowledgement, an entry or an answer.
+    /// The highest index that this client has seen: in an acknowledgement, an entry or a response.
     seen: Arc<AtomicU64>,
     events: events::EventSender,
     binding: Arc<Binding>,

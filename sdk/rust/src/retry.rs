@@ -11,7 +11,7 @@ pub(crate) const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum time of one attempt, so that a call to a member that hangs is repeated.
 pub(crate) const TRY: Duration = Duration::from_secs(10);
-/// A member may need longer than this for an answer.
+/// A member may need longer than this for a response.
 const SHORT: Duration = Duration::from_secs(1);
 /// A live member sends something on each stream every 10 s. After this much silence it counts as dead.
 pub(crate) const SILENCE: Duration = Duration::from_secs(30);
@@ -43,7 +43,7 @@ where
             Ok(answer) => return Ok(answer.into_inner()),
             Err(status) => RequestError::from_status(&status),
         };
-        // The last try may be too short for an answer. Then the one before says what is wrong.
+        // The last try may be too short for a response. Then the one before says what is wrong.
         let error = previous.take().filter(|_| error.is_late && left < SHORT).unwrap_or(error);
         let wait = error.retry_after.unwrap_or(pause);
         if !error.is_resumable() || Instant::now() + wait >= deadline {

@@ -57,7 +57,7 @@ impl Watching {
             Some(stream) => stream,
             empty => {
                 let mut request = Request::new(WatchRoleRequest {});
-                // The timeout is for the beginning of the answer; the stream itself has no end.
+                // The timeout is for the beginning of the response; the stream itself has no end.
                 request.set_timeout(TRY);
                 let mut service = ClusterClient::new(self.channel.clone());
                 let answer = service.watch_role(request).await.map_err(failed)?;

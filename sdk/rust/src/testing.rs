@@ -133,7 +133,7 @@ impl Cluster {
     /// Kills a member, as if its machine lost power.
     ///
     /// # Errors
-    /// `synod dev` refuses the fault; so with all other faults.
+    /// `synod dev` rejects the fault; so with all other faults.
     pub async fn kill(&self, member: usize) -> Result<()> {
         self.fault("kill", member).await
     }

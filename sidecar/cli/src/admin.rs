@@ -249,7 +249,7 @@ async fn change_members(options: Change, kind: Kind) -> anyhow::Result<()> {
     };
     let mut decided = true;
     loop {
-        let (waits_for, is_refused) = match propose(&options.at, &kind, request.clone()).await? {
+        let (waits_for, is_rejected) = match propose(&options.at, &kind, request.clone()).await? {
             Ok(done) if !done.in_force => {
                 ("the configuration is chosen, but not in force yet".to_owned(), false)
             }
@@ -260,8 +260,8 @@ async fn change_members(options: Change, kind: Kind) -> anyhow::Result<()> {
                 let made = done.configuration.context("the member gave no configuration")?;
                 return say_done(format_args!("configuration {} is in force", made.version));
             }
-            Err(refused) => {
-                let error = synod_client::wire::error(&refused);
+            Err(rejected) => {
+                let error = synod_client::wire::error(&rejected);
                 // A repeat of the same operation is answered with what happened.
                 let may_pass = matches!(
                     error.reason,
@@ -277,13 +277,13 @@ async fn change_members(options: Change, kind: Kind) -> anyhow::Result<()> {
                     return say_done("this member is removed");
                 }
                 if !may_pass {
-                    return Err(options.at.explain(refused));
+                    return Err(options.at.explain(rejected));
                 }
                 (error.message, matches!(error.reason, Reason::NotCaughtUp | Reason::ChangePending))
             }
         };
         // An earlier attempt may be under way, and be the change that this one waits for.
-        decided &= is_refused;
+        decided &= is_rejected;
         if Instant::now() + PAUSE >= deadline {
             let told = format!("gave up after {} s (operation {operation}): {waits_for}", options.timeout);
             return Err(if decided { anyhow::anyhow!(told) } else { Undecided(told).into() });

@@ -10,7 +10,7 @@ use synod_client::{AppendError, CheckpointError, MemberState, Reason, RequestErr
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Failed {
     /// Refused, or failed: it was not done.
-    Refused,
+    Rejected,
     /// It may have been done.
     Unknown,
     /// No member answers.
@@ -83,13 +83,13 @@ impl Failed {
             _ if error.is::<Undecided>() || error.chain().any(is_unknown) => Failed::Unknown,
             Some(call) if call.reason == Reason::OutcomeUnknown => Failed::Unknown,
             Some(call) if call.is_unanswered() => Failed::Silent,
-            _ => Failed::Refused,
+            _ => Failed::Rejected,
         }
     }
 
     pub(super) fn code(self) -> u8 {
         match self {
-            Failed::Refused => 1,
+            Failed::Rejected => 1,
             Failed::Unknown => 3,
             Failed::Silent => 4,
             Failed::Unprinted => 5,
@@ -98,7 +98,7 @@ impl Failed {
 
     fn word(self) -> &'static str {
         match self {
-            Failed::Refused => "refused",
+            Failed::Rejected => "refused",
             Failed::Unknown => "unknown",
             Failed::Silent => "unreachable",
             Failed::Unprinted => "done",

@@ -20,8 +20,8 @@ use tonic::Code;
 use tonic::codec::{BufferSettings, Codec, EncodeBuf, Encoder};
 use tonic_prost::ProstDecoder;
 
-async fn refused(cluster: &Cluster, entries: Vec<Bytes>) -> RequestError {
-    // Refusals that may be temporary are retried until the deadline.
+async fn rejected(cluster: &Cluster, entries: Vec<Bytes>) -> RequestError {
+    // Rejections that may be temporary are retried until the deadline.
     let options = AppendOptions { timeout: Some(Duration::from_secs(1)), ..AppendOptions::default() };
     match cluster.members[0].client().append_with(entries, options).await {
         Err(AppendError::NotAppended(error)) => error,
@@ -34,15 +34,15 @@ async fn refused(cluster: &Cluster, entries: Vec<Bytes>) -> RequestError {
 async fn calls_beyond_their_bounds() {
     let cluster = Cluster::of(1).await;
     let large = Bytes::from(vec![b'x'; (1 << 20) + 1]);
-    let error = refused(&cluster, vec![large]).await;
+    let error = rejected(&cluster, vec![large]).await;
     assert_eq!(error.reason, Reason::EntryTooLarge);
-    let error = refused(&cluster, vec![Bytes::from(vec![b'x'; 600 << 10]); 2]).await;
+    let error = rejected(&cluster, vec![Bytes::from(vec![b'x'; 600 << 10]); 2]).await;
     assert_eq!(error.reason, Reason::CallTooLarge);
-    let error = refused(&cluster, vec![Bytes::new(); 4_097]).await;
+    let error = rejected(&cluster, vec![Bytes::new(); 4_097]).await;
     assert_eq!(error.reason, Reason::CallTooLarge);
-    let error = refused(&cluster, vec![Bytes::from(vec![b'x'; 5 << 20])]).await;
+    let error = rejected(&cluster, vec![Bytes::from(vec![b'x'; 5 << 20])]).await;
     assert_eq!(error.reason, Reason::CallTooLarge);
-    let error = refused(&cluster, Vec::new()).await;
+    let error = rejected(&cluster, Vec::new()).await;
     assert_eq!(error.reason, Reason::EmptyCall);
     assert_eq!(error.outcome, Outcome::NotAppended);
     // Far beyond the bounds: not even decoded.
@@ -320,7 +320,7 @@ async fn data_directories() {
     assert!(stderr(&output).contains("cannot be used"), "{}", stderr(&output));
 }
 
-/// docs: reliability.md, fault 11: a full disk refuses appends with a clear error, and reads continue.
+/// docs: reliability.md, fault 11: a full disk rejects appends with a clear error, and reads continue.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn a_disk_without_room() {
@@ -334,7 +334,7 @@ async fn a_disk_without_room() {
     cluster.members[0].extra = vec!["--disk-reserve".to_owned(), u64::MAX.to_string()];
     cluster.members[0].start();
     cluster.members[0].ready().await;
-    let error = refused(&cluster, vec!["after".into()]).await;
+    let error = rejected(&cluster, vec!["after".into()]).await;
     assert_eq!(error.reason, Reason::DiskFull);
     // Regression: a repeat of an append that is in the log needs no space.
     let again = cluster.members[0].client().append_with(vec!["before".into()], key()).await.unwrap();
@@ -431,10 +431,10 @@ async fn admin_calls() {
     assert_eq!(status.configuration.map(|configuration| configuration.version), Some(1));
 }
 
-/// A name that members could not read back is refused without harm: the log continues, also after a restart.
+/// A name that members could not read back is rejected without harm: the log continues, also after a restart.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn names_are_refused_before_the_log() {
+async fn names_are_rejected_before_the_log() {
     let mut cluster = Cluster::of(3).await;
     let leader = cluster.leader().await;
     let long = "x".repeat(254);
@@ -447,8 +447,8 @@ async fn names_are_refused_before_the_log() {
         let add = ["add-learner", "--member", "00000000000000aa", "--name", name, "--timeout", "10"];
         let output = member.admin(&add);
         assert!(!output.status.success() && stderr(&output).contains(why), "{}", stderr(&output));
-        let refused = member.client().consumers().register_at(name, 0).await.unwrap_err();
-        assert!(refused.to_string().contains(why), "{refused}");
+        let rejected = member.client().consumers().register_at(name, 0).await.unwrap_err();
+        assert!(rejected.to_string().contains(why), "{rejected}");
     }
     cluster.members[leader].client().append("after").await.unwrap();
     for member in &mut cluster.members {
@@ -466,7 +466,7 @@ async fn names_are_refused_before_the_log() {
 #[ignore = "suite: process"]
 async fn an_uninitialized_member_says_so() {
     let cluster = Cluster::empty(1).await;
-    let error = refused(&cluster, vec!["early".into()]).await;
+    let error = rejected(&cluster, vec!["early".into()]).await;
     assert_eq!(error.reason, Reason::NotActive);
     assert!(error.message.contains("initialize it"), "{error}");
     let health = |path: &'static str| {

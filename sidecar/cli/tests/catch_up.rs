@@ -104,7 +104,7 @@ async fn who_falls_behind_again_and_again_gets_there() {
     }
     appends.end().await;
     is_there(late, leader).await;
-    // The last trim may still be under way.
+    // The last trim may still be in progress.
     let (has, should) = until("both read from where the log begins", || async {
         let first = first_index(leader).await;
         let (has, should) = (entries(late, first).await, entries(leader, first).await);

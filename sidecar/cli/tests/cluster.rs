@@ -55,8 +55,8 @@ async fn calls_stand_or_fall_together() {
     let many = client.append_many((0..100).map(|n| Bytes::from(format!("{n}"))).collect()).await.unwrap();
     assert_eq!((many.first_index, many.last_index), (1, 100));
     let expecting = |index| AppendOptions { expected_index: Some(index), ..patient() };
-    let refused = client.append_with(vec!["no".into()], expecting(99)).await;
-    assert!(matches!(refused, Err(AppendError::UnexpectedIndex { tail: 100 })), "{refused:?}");
+    let rejected = client.append_with(vec!["no".into()], expecting(99)).await;
+    assert!(matches!(rejected, Err(AppendError::UnexpectedIndex { tail: 100 })), "{rejected:?}");
     assert_eq!(client.append_with(vec!["yes".into()], expecting(100)).await.unwrap().first_index, 101);
     let limited = ReadOptions { limit: Some(3), ..ReadOptions::default() };
     let entries: Vec<_> = client.read(99, limited).try_collect().await.unwrap();
@@ -64,7 +64,7 @@ async fn calls_stand_or_fall_together() {
 }
 
 /// docs: reliability.md, faults 1 and 39: what was acknowledged before a kill -9 is there exactly once after
-/// it, and what was under way is retried until it is there.
+/// it, and what was in progress is retried until it is there.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_leader_loses_nothing() {
     let mut cluster = Cluster::of(3).await;
@@ -173,7 +173,7 @@ async fn members_come_and_go() {
     assert_ne!(id(fresh.member), gone_id);
 }
 
-/// docs: operator-rules.md, rule 5: a founder that waits for one whose disk is lost has promised nothing: it
+/// docs: operator-rules.md, rule 5: a bootstrap member that waits for one whose disk is lost has promised nothing: it
 /// gives up its identity, and the cluster is formed again.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]

@@ -31,8 +31,8 @@ async fn what_the_commands_print() {
     let mut lines = lines.spawn().unwrap();
     lines.stdin.take().unwrap().write_all(b"four\n\nsix").unwrap();
     assert_eq!(lines.wait_with_output().unwrap().stdout, b"4\n5\n6\n");
-    let refused = ["append", "--expected-index", "5", "late"];
-    let output = binary().args(refused).arg("--socket").arg(socket).output().unwrap();
+    let rejected = ["append", "--expected-index", "5", "late"];
+    let output = binary().args(rejected).arg("--socket").arg(socket).output().unwrap();
     assert!(stderr(&output).contains("the last index is 6"), "{}", stderr(&output));
     assert_eq!(at(socket, &["tail", "-n", "3"]), "4\tfour\n5\t\n6\tsix\n");
     let first = at(socket, &["tail", "--from", "1", "-o", "json"]);
@@ -226,7 +226,7 @@ const ASKING: [&[&str]; 11] = [
 /// docs: guides/troubleshooting.md, "Commands": a member that is paused, and a socket that is missing.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn a_silent_member_is_told_from_one_that_refuses() {
+async fn a_silent_member_is_told_from_one_that_rejects() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
     let missing = cluster.dir.path().join("missing.sock");
@@ -257,7 +257,7 @@ async fn a_silent_member_is_told_from_one_that_refuses() {
     long.wait().unwrap();
 }
 
-/// A member that takes no part in a cluster says so: within the timeout if it may join one, otherwise at once.
+/// A member that is not active in a cluster says so: within the timeout if it may join one, otherwise at once.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn a_member_that_takes_no_part_says_so() {
@@ -322,7 +322,7 @@ async fn the_last_entries_of_a_trimmed_log_are_printed() {
     assert_eq!((&error["reason"], &error["tail"]), (&"BEYOND_TAIL".into(), &ends.into()));
 }
 
-/// 1: refused, 3: outcome unknown, 4: no answer, 5: done but not printed. With `-o json` the error is JSON.
+/// 1: rejected, 3: outcome unknown, 4: no response, 5: done but not printed. With `-o json` the error is JSON.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn exit_codes_tell_how_it_ended() {

@@ -71,16 +71,16 @@ async fn positions_are_durable_and_only_advance() {
         assert_eq!((list.first_index, list.last_index), (1, 20));
     }
     consumers[0].remove("a").await.unwrap();
-    // A repeat, as after a lost answer.
+    // A repeat, as after a lost response.
     consumers[1].remove("a").await.unwrap();
     let list = consumers[2].list(Consistency::Linearizable).await.unwrap();
     assert_eq!(listed(&list.consumers), [("b", 9, 11)]);
 }
 
-/// Invalid input never reaches the log, and each refusal has a reason (docs: docs/socket.md).
+/// Invalid input never reaches the log, and each rejection has a reason (docs: docs/socket.md).
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn refusals_have_reasons() {
+async fn rejections_have_reasons() {
     let cluster = Cluster::of(1).await;
     let client = cluster.members[0].client();
     append(&client, 3).await;
@@ -98,8 +98,8 @@ async fn refusals_have_reasons() {
     assert_eq!(beyond.tail, Some(3));
     let many = futures::future::join_all((1..1_024).map(|n| consumers.register(format!("c{n}")))).await;
     assert!(many.iter().all(Result::is_ok));
-    let refused = Reason::TooManyConsumers;
-    assert_eq!(reason(consumers.register("one more").await), refused);
+    let rejected = Reason::TooManyConsumers;
+    assert_eq!(reason(consumers.register("one more").await), rejected);
     assert_eq!(consumers.register("c1").await.unwrap(), 0);
 }
 

@@ -94,14 +94,14 @@ async fn a_retry_across_a_leader_kill_is_one_entry() {
     assert_eq!(read_all(&cluster.members[other].client()).await, ["numbered", "named", "next"]);
 }
 
-/// docs: reliability.md, fault 39: retries by the SDK, with many appends under way while their member is
+/// docs: reliability.md, fault 39: retries by the SDK, with many appends in progress while their member is
 /// repeatedly killed: each entry is appended once, in the order of the calls.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_member_costs_no_append() {
     const CALLS: usize = 200;
     let mut cluster = Cluster::of(3).await;
     let client = cluster.members[0].client();
-    let mut under_way = futures::stream::FuturesOrdered::new();
+    let mut in_flight = futures::stream::FuturesOrdered::new();
     let mut indexes = Vec::new();
     for round in 0..3 {
         for n in 0..CALLS {
@@ -110,13 +110,13 @@ async fn a_killed_member_costs_no_append() {
             // The first poll determines the order of the calls.
             let mut append = Box::pin(tokio::task::unconstrained(append));
             assert!(futures::poll!(&mut append).is_pending());
-            under_way.push_back(append);
+            in_flight.push_back(append);
         }
-        indexes.push(under_way.try_next().await.unwrap().unwrap().first_index);
+        indexes.push(in_flight.try_next().await.unwrap().unwrap().first_index);
         cluster.members[0].kill();
         cluster.members[0].start();
     }
-    while let Some(appended) = under_way.try_next().await.unwrap() {
+    while let Some(appended) = in_flight.try_next().await.unwrap() {
         indexes.push(appended.first_index);
     }
     assert_eq!(indexes, (1..=3 * CALLS as u64).collect::<Vec<_>>());
@@ -125,7 +125,7 @@ async fn a_killed_member_costs_no_append() {
     assert_eq!(read_all(&client).await, expected);
 }
 
-/// docs: reliability.md, fault 40: a retry that the log no longer remembers is refused, and appends nothing.
+/// docs: reliability.md, fault 40: a retry that the log no longer remembers is rejected, and appends nothing.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn a_retry_after_expiry_is_told_so() {
@@ -153,7 +153,7 @@ async fn a_retry_after_expiry_is_told_so() {
         let error = append(member, call(session, sequence, text)).await.unwrap_err();
         assert_eq!((error.reason, error.outcome), (Reason::SessionExpired, Outcome::Unknown));
     }
-    // The SDK had nothing under way, so it opens another session by itself.
+    // The SDK had nothing in progress, so it opens another session by itself.
     let next = client.append_with(vec!["next".into()], patient()).await.unwrap();
     assert_eq!((next.first_index, next.repeated), (count + 1, false));
     let minted = next.first_index;
@@ -222,8 +222,8 @@ async fn a_closed_client_is_forgotten() {
     let member = &cluster.members[0];
     for n in 1..=2 {
         let client = member.client();
-        let under_way = client.append_with(vec!["entry".into()], patient());
-        let (appended, ()) = tokio::join!(under_way, async {
+        let in_flight = client.append_with(vec!["entry".into()], patient());
+        let (appended, ()) = tokio::join!(in_flight, async {
             tokio::task::yield_now().await;
             client.close().await;
         });
@@ -238,9 +238,9 @@ async fn a_closed_client_is_forgotten() {
     }
 }
 
-/// docs: protocol.md, "Sessions": rows contain the payload's digest; a number beyond the next one is refused.
+/// docs: protocol.md, "Sessions": rows contain the payload's digest; a number beyond the next one is rejected.
 #[tokio::test(flavor = "multi_thread")]
-async fn other_content_and_gaps_are_refused() {
+async fn other_content_and_gaps_are_rejected() {
     let cluster = Cluster::of(3).await;
     let member = &cluster.members[0];
     let session = open_session(member).await;
@@ -256,7 +256,7 @@ async fn other_content_and_gaps_are_refused() {
     let status = log(member).append(call(session, 3, "gap")).await.unwrap_err();
     let failure = v1::Failure::from_status(&status).unwrap();
     assert_eq!(failure.expected_sequence, Some(2));
-    // A refusal by the log is remembered as well: the lookup comes before the condition.
+    // A rejection by the log is remembered as well: the lookup comes before the condition.
     let late = |sequence| AppendRequest { expected_index: Some(1), ..call(session, sequence, "late") };
     for _ in 0..2 {
         let error = append(member, late(2)).await.unwrap_err();
@@ -370,8 +370,8 @@ async fn leases_are_switched_by_a_log_entry() {
         if under_lease() == before { Ok(()) } else { Err("under a lease still") }
     })
     .await;
-    let refused = member.admin(&["settings", "--election-timeout-ms", "100"]);
-    assert!(stderr(&refused).contains("ten heartbeats"), "{}", stderr(&refused));
+    let rejected = member.admin(&["settings", "--election-timeout-ms", "100"]);
+    assert!(stderr(&rejected).contains("ten heartbeats"), "{}", stderr(&rejected));
 }
 
 /// docs: reliability.md, fault 41: a read of trimmed entries fails with the index from which to continue; a

@@ -1,4 +1,4 @@
-//! Disks that are really full: appends are refused, reads and trimming continue, and nothing is lost
+//! Disks that are really full: appends are rejected, reads and trimming continue, and nothing is lost
 //! (docs: reliability.md, fault 11).
 
 use crate::common::mounts::{Filler, Mounts, free};
@@ -55,8 +55,8 @@ async fn append(member: &Member, entry: Bytes) -> Result<u64, RequestError> {
     }
 }
 
-/// Whether an append is refused for lack of space. The member may end in the meantime.
-async fn is_refused(client: Client) -> Result<bool, String> {
+/// Whether an append is rejected for lack of space. The member may end in the meantime.
+async fn is_rejected(client: Client) -> Result<bool, String> {
     match client.append("one more").await {
         Ok(_) => Ok(false),
         Err(AppendError::NotAppended(error)) if error.reason == Reason::DiskFull => Ok(true),
@@ -64,25 +64,25 @@ async fn is_refused(client: Client) -> Result<bool, String> {
     }
 }
 
-/// Appends through all members in turn until each one refuses, and returns the last index.
+/// Appends through all members in turn until each one rejects, and returns the last index.
 async fn fill(cluster: &Cluster) -> u64 {
-    let (mut last, mut refused) = (0, 0);
+    let (mut last, mut rejected) = (0, 0);
     for number in 0_u64.. {
         let member = &cluster.members[number as usize % 3];
         let mut entry = vec![b'x'; ENTRY];
         entry[..8].copy_from_slice(&number.to_le_bytes());
         match append(member, entry.into()).await {
-            Ok(index) => (last, refused) = (index, 0),
+            Ok(index) => (last, rejected) = (index, 0),
             Err(error) => {
                 assert_eq!(error.reason, Reason::DiskFull);
                 assert!(
                     error.outcome == Outcome::NotAppended && error.message.contains("make the volume larger"),
                     "{error}"
                 );
-                refused += 1;
+                rejected += 1;
             }
         }
-        if refused == 6 {
+        if rejected == 6 {
             break;
         }
     }
@@ -115,12 +115,12 @@ async fn retain(cluster: &Cluster, bytes: u64) {
     assert!(output.status.success(), "{}", stderr(&output));
 }
 
-/// docs: reliability.md, fault 11, all of it: first a warning, then refusals at every door, while
+/// docs: reliability.md, fault 11, all of it: first a warning, then rejections at every door, while
 /// reads, retention and settings continue; and appends work again when there is space, from a larger
 /// volume or from a trim.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn full_disks_refuse_appends_only() {
+async fn full_disks_reject_appends_only() {
     let mounts = Mounts::new();
     let (mut cluster, places) = cluster(&mounts, 96).await;
     // More than the disks can hold.
@@ -323,10 +323,10 @@ async fn one_disk_without_a_byte_left() {
         })
         .await;
         let member = &mut cluster.members[victim];
-        let refuses = |client: Client| async move {
-            if is_refused(client).await? { Ok(()) } else { Err("it takes appends".to_owned()) }
+        let rejects = |client: Client| async move {
+            if is_rejected(client).await? { Ok(()) } else { Err("it takes appends".to_owned()) }
         };
-        member.kept_running("it refuses appends", refuses).await;
+        member.kept_running("it refuses appends", rejects).await;
         // It starts with its reserve, and does not end again.
         let ends = member.starts - starts + usize::from(member.has_ended());
         assert!(ends <= 1 && ends == times(member, FULL) - told, "{ends} ends; {:?}", member.last_words());
@@ -335,7 +335,7 @@ async fn one_disk_without_a_byte_left() {
         assert!(read.unwrap().len() as u64 + 8 * 2 > last, "what it had is read");
         drop(filler);
         let takes = |client: Client| async move {
-            if is_refused(client).await? { Err("it is full".to_owned()) } else { Ok(()) }
+            if is_rejected(client).await? { Err("it is full".to_owned()) } else { Ok(()) }
         };
         member.kept_running("it takes appends again", takes).await;
         member.ready().await;

@@ -1,4 +1,4 @@
-//! A quorum is lost for good after the log continued beyond a checkpoint: the application's state is
+//! A quorum is lost permanently after the log continued beyond a checkpoint: the application's state is
 //! recovered as well (docs: guides/recover.md).
 
 use crate::common::{Cluster, Member, command, stderr, until};
@@ -136,9 +136,9 @@ async fn an_entry_that_nobody_reads_is_left_out_by_an_explicit_act() {
         let base = ["recover", "--from", dir.to_str().unwrap(), "--to", to.to_str().unwrap()];
         command(&[&base[..], &["--name", "new", "-o", "json"], more].concat())
     };
-    let refused = recover(&[]);
-    assert!(!refused.status.success());
-    let told = stderr(&refused);
+    let rejected = recover(&[]);
+    assert!(!rejected.status.success());
+    let told = stderr(&rejected);
     let option = told.split("add --skip ").nth(1).unwrap_or_else(|| panic!("{told}"));
     let named = option.split_whitespace().next().unwrap().trim_end_matches(':').to_owned();
     assert!(named.starts_with(&format!("{}:", slot.0)), "{told}");
@@ -234,15 +234,15 @@ async fn copies_of_different_times_begin_a_log_again() {
     assert!(entries.iter().map(|entry| entry.payload.clone()).eq(expected.map(Bytes::from)));
     assert_eq!(new.client().append(Bytes::from("on")).await.unwrap().first_index, appended + 1);
     new.terminate();
-    // A disk that its peers have fenced is refused with advice, and accepted if the user insists.
+    // A disk that its peers have fenced is rejected with advice, and accepted if the user insists.
     let fenced = &mut synod_member::storage::open(&copies[0], None).unwrap();
     let why = synod_paxos::Write::Fenced("an older copy".to_owned());
     let written = fenced.state.written.next();
     synod_paxos::Storage::commit(&mut fenced.storage, written, &mut [why].iter()).unwrap();
     drop(std::mem::replace(fenced, synod_member::storage::open(&place.join("none"), None).unwrap()));
     let to = place.join("from-all");
-    let refused = stderr(&recover(&copies, &to, &[]));
-    assert!(refused.contains("--fenced"), "{refused}");
+    let rejected = stderr(&recover(&copies, &to, &[]));
+    assert!(rejected.contains("--fenced"), "{rejected}");
     let report = shown(&recover(&copies, &to, &["--fenced"]));
     assert_eq!((&report["last_index"], &report["must_be_destroyed"]), (&json!(appended), &json!([])));
     assert_eq!(report["fenced"].as_array().unwrap().len(), 1);

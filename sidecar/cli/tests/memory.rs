@@ -20,8 +20,8 @@ const ENTRY: usize = 500_000;
 const MARKS: u64 = 32;
 /// Appends between two looks at the marks.
 const ROUNDS: usize = 50;
-/// Keyed appends under way at the same time.
-const UNDER_WAY: usize = 256;
+/// Keyed appends in progress at the same time.
+const IN_FLIGHT: usize = 256;
 const APPEND_TIMEOUT: Duration = Duration::from_secs(60);
 
 fn number(variable: &str, usual: u64) -> u64 {
@@ -94,7 +94,7 @@ async fn snapshots_that_a_forgotten_consumer_holds() {
     client.consumers().register("forgotten").await.unwrap();
     let mut appends = JoinSet::new();
     for key in 0..keys {
-        if appends.len() >= UNDER_WAY {
+        if appends.len() >= IN_FLIGHT {
             appends.join_next().await.unwrap().unwrap();
         }
         let client = client.clone();

@@ -41,7 +41,7 @@ fn curl(member: &Member, path: &str, arguments: &[&str]) {
     assert!(curl.stdout(Stdio::null()).status().unwrap().success());
 }
 
-/// Regression: refusals had no metric, a counter was a gauge, and there were neither labels nor durations.
+/// Regression: rejections had no metric, a counter was a gauge, and there were neither labels nor durations.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn calls_are_counted_by_name_and_reason() {

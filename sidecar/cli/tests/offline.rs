@@ -150,8 +150,8 @@ fn a_copy_is_whole_or_none() {
     std::fs::create_dir_all(&half).unwrap();
     let segment = "segment-0000000001.redb";
     std::fs::copy(dir.path().join(DIRECTORY).join(segment), half.join(segment)).unwrap();
-    let refused = run(&["inspect", text(other.path())]);
-    assert!(String::from_utf8(refused.stderr).unwrap().contains("holds no member"));
+    let rejected = run(&["inspect", text(other.path())]);
+    assert!(String::from_utf8(rejected.stderr).unwrap().contains("holds no member"));
     let copied = run(&["inspect", text(dir.path()), "--copy-to", text(other.path()), "-o", "json"]);
     assert_eq!(json(&copied)["last_index"], Json::from(3));
     assert!(!half.exists());
@@ -160,17 +160,17 @@ fn a_copy_is_whole_or_none() {
 
 #[test]
 #[ignore = "suite: process"]
-fn what_is_no_stopped_member_is_refused_with_a_hint() {
+fn what_is_no_stopped_member_is_rejected_with_a_hint() {
     let empty = tempfile::tempdir().unwrap();
-    let refused = run(&["inspect", text(empty.path())]);
-    assert!(String::from_utf8(refused.stderr).unwrap().contains("holds no member"));
+    let rejected = run(&["inspect", text(empty.path())]);
+    assert!(String::from_utf8(rejected.stderr).unwrap().contains("holds no member"));
     let dir = directory(&[]);
     let held = open(dir.path(), None).unwrap();
-    let refused = run(&["verify", text(dir.path())]);
-    assert!(String::from_utf8(refused.stderr).unwrap().contains("in use by another process"));
+    let rejected = run(&["verify", text(dir.path())]);
+    assert!(String::from_utf8(rejected.stderr).unwrap().contains("in use by another process"));
     drop(held);
-    let refused = run(&["inspect", text(dir.path()), "--copy-to", text(dir.path())]);
-    assert!(String::from_utf8(refused.stderr).unwrap().contains("name an empty directory"));
+    let rejected = run(&["inspect", text(dir.path()), "--copy-to", text(dir.path())]);
+    assert!(String::from_utf8(rejected.stderr).unwrap().contains("name an empty directory"));
     let copied = empty.path().join("copy");
     assert!(run(&["inspect", text(dir.path()), "--copy-to", text(&copied)]).status.success());
 }
@@ -232,8 +232,8 @@ fn a_directory_of_format_1_is_looked_at_in_a_copy() {
     let state = old_state(CLUSTER, batch(4, "four"));
     write_old(&redb::Database::create(dir.path().join(LEGACY)).unwrap(), &state);
     let before = std::fs::read(dir.path().join(LEGACY)).unwrap();
-    let refused = run(&["inspect", text(dir.path())]);
-    assert!(String::from_utf8(refused.stderr).unwrap().contains("written by an older version"));
+    let rejected = run(&["inspect", text(dir.path())]);
+    assert!(String::from_utf8(rejected.stderr).unwrap().contains("written by an older version"));
     let shown = json(&run(&["inspect", text(dir.path()), "--copy-to", text(to.path()), "-o", "json"]));
     assert_eq!((&shown["trim_through"], &shown["rows"]), (&Json::from(3), &Json::from(1)));
     assert_eq!(std::fs::read(dir.path().join(LEGACY)).unwrap(), before);
@@ -254,19 +254,19 @@ fn a_lost_quorum_is_recovered_only_with_every_attestation() {
     let missing = [MemberId(2).to_string(), MemberId(3).to_string()];
     assert_eq!(plan["must_be_destroyed"], Json::from(missing.to_vec()));
     assert!(!to.exists());
-    let refused = with(&["--destroyed", &missing[0]]);
-    assert!(String::from_utf8(refused.stderr).unwrap().contains(&missing[1]));
-    let refused = with(&["--destroyed", &missing[0], "--destroyed", &missing[1], "--destroyed", "typo"]);
-    assert!(!refused.status.success() && !to.exists());
+    let rejected = with(&["--destroyed", &missing[0]]);
+    assert!(String::from_utf8(rejected.stderr).unwrap().contains(&missing[1]));
+    let rejected = with(&["--destroyed", &missing[0], "--destroyed", &missing[1], "--destroyed", "typo"]);
+    assert!(!rejected.status.success() && !to.exists());
     let all = ["--destroyed", &missing[0], "--destroyed", &missing[1], "-o", "json"];
     // A report comes first, whatever is attested, and the recovery does what it said.
     assert_eq!(json(&with(&all))["done"], Json::from(false));
     let confirmed = |code: &str| with(&[&all[..], &["--confirm", code]].concat());
-    let refused = confirmed("0123456789abcdef");
-    assert!(String::from_utf8(refused.stderr).unwrap().contains("repeat it without") && !to.exists());
+    let rejected = confirmed("0123456789abcdef");
+    assert!(String::from_utf8(rejected.stderr).unwrap().contains("repeat it without") && !to.exists());
     let code = plan["confirm"].as_str().unwrap();
-    let refused = with(&["--confirm", code]);
-    assert!(String::from_utf8(refused.stderr).unwrap().contains(&missing[0]) && !to.exists());
+    let rejected = with(&["--confirm", code]);
+    assert!(String::from_utf8(rejected.stderr).unwrap().contains(&missing[0]) && !to.exists());
     let done = json(&confirmed(code));
     assert_eq!(done["done"], Json::from(true));
     assert_eq!(bytes(dir.path()), before);

@@ -1,5 +1,5 @@
 //! Sends random messages to every call of the socket, based on its descriptor: values at their bounds,
-//! omitted and repeated fields, and invalid bytes. Each call gets an answer with a reason, and no other call
+//! omitted and repeated fields, and invalid bytes. Each call gets a response with a reason, and no other call
 //! on the socket is affected.
 
 use crate::common::{Cluster, TIMEOUT};
@@ -249,7 +249,7 @@ fn counted(socket: &Path) -> (Channel, Arc<AtomicUsize>) {
     (Endpoint::from_static("http://synod.socket").connect_with_connector_lazy(connect), connections)
 }
 
-/// Makes a call, and returns its answers until it ends or pauses. `Err` if it failed.
+/// Makes a call, and returns its responses until it ends or pauses. `Err` if it failed.
 async fn call(
     channel: Channel,
     method: &Method,
@@ -269,7 +269,7 @@ async fn call(
     Ok(taken)
 }
 
-/// Whether the client's own timer ended the call, so that no answer of the member arrived.
+/// Whether the client's own timer ended the call, so that no response of the member arrived.
 fn is_local(status: &Status) -> bool {
     let source = std::error::Error::source(status);
     std::iter::successors(source, |error| error.source()).any(|error| error.is::<tonic::TimeoutExpired>())

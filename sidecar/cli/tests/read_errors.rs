@@ -1,5 +1,5 @@
 //! Reads that fail temporarily although no byte is damaged: no member ends because of an old row, none is
-//! marked as damaged for good, and requests are answered in the end (docs: reliability.md, fault 4).
+//! marked as damaged permanently, and requests are answered in the end (docs: reliability.md, fault 4).
 
 use crate::common::{Cluster, Member, preload, until};
 use bytes::Bytes;

@@ -1,4 +1,4 @@
-//! A quorum is lost for good, and a survivor goes on with what all survivors have, in its own process (docs:
+//! A quorum is lost permanently, and a survivor continues with what all survivors have, in its own process (docs:
 //! decisions/0090).
 
 use crate::common::{Cluster, Member, until};
@@ -59,7 +59,7 @@ fn order(cluster: &Cluster, plan: &PlanRecoveryResponse, new: uuid::Uuid) -> Rec
     }
 }
 
-fn refused<T: std::fmt::Debug>(answer: Result<T, Status>, words: &str) {
+fn rejected<T: std::fmt::Debug>(answer: Result<T, Status>, words: &str) {
     let status = answer.unwrap_err();
     assert!(status.message().contains(words), "{status:?}");
     assert_eq!(status.code(), Code::FailedPrecondition, "{status:?}");
@@ -89,7 +89,7 @@ async fn one_of_three_goes_on_alone_and_the_old_members_are_barred() {
     let ids = ids(&cluster).await;
     append(&cluster.members[0], 1..=20).await;
     let plan = asked(&cluster, &ids[..1]);
-    refused(admin(&cluster.members[0]).plan_recovery(plan).await, "nothing has to be recovered");
+    rejected(admin(&cluster.members[0]).plan_recovery(plan).await, "nothing has to be recovered");
     // A copy of a disk that is said to be destroyed.
     assert_eq!(cluster.members[2].terminate(), Some(0));
     let copied = cluster.dir.path().join("copied");
@@ -106,11 +106,11 @@ async fn one_of_three_goes_on_alone_and_the_old_members_are_barred() {
     let order = order(&cluster, &plan, new);
     let survivor = || admin(&cluster.members[0]);
     let other = RecoverRequest { digest: "0000000000000001".into(), ..order.clone() };
-    refused(survivor().recover(other).await, "look at the new report");
+    rejected(survivor().recover(other).await, "look at the new report");
     let fewer = RecoverRequest { destroyed: lost[..1].to_vec(), ..order.clone() };
-    refused(survivor().recover(fewer).await, "exactly these voters");
+    rejected(survivor().recover(fewer).await, "exactly these voters");
     let elsewhere = RecoverRequest { cluster_id: Bytes::from(vec![9; 16]), ..order.clone() };
-    refused(survivor().recover(elsewhere).await, "does not belong to cluster");
+    rejected(survivor().recover(elsewhere).await, "does not belong to cluster");
 
     let bootstrap_member = survivor().recover(order.clone()).await.unwrap().into_inner().member;
     assert_ne!(bootstrap_member, ids[0]);
@@ -135,7 +135,7 @@ async fn one_of_three_goes_on_alone_and_the_old_members_are_barred() {
     assert_eq!(config.members.iter().map(|member| member.member).collect::<Vec<_>>(), [bootstrap_member]);
     // It is started over only when it is told which log was left.
     let renew = RenewRequest { member: ids[2], ..RenewRequest::default() };
-    refused(admin(&cluster.members[2]).renew(renew.clone()).await, "takes part in its cluster");
+    rejected(admin(&cluster.members[2]).renew(renew.clone()).await, "takes part in its cluster");
     let left_cluster_id = Bytes::copy_from_slice(cluster.cluster_id.as_bytes());
     admin(&cluster.members[2]).renew(RenewRequest { left_cluster_id, ..renew }).await.unwrap();
     assert_eq!(cluster.members[2].answers().await.state(), MemberState::Uninitialized);
@@ -182,7 +182,7 @@ async fn what_only_another_survivor_has_is_kept() {
 }
 
 /// The survivor is killed later and later while it recovers. Each time it comes back with the old log or the
-/// new one, and the same request goes on from there.
+/// new one, and the same request continues from there.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn a_kill_at_any_moment_leaves_the_old_log_or_the_new_one() {
@@ -216,7 +216,7 @@ async fn a_kill_at_any_moment_leaves_the_old_log_or_the_new_one() {
     append(&cluster.members[0], 51..=51).await;
 }
 
-/// A recovery takes the memory of one more copy of the log, as it says when it refuses a log that is too large.
+/// A recovery takes the memory of one more copy of the log, as it says when it rejects a log that is too large.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn a_recovery_has_the_log_in_memory_once() {
@@ -321,7 +321,7 @@ async fn restored_copy_becomes_its_own_log(size: usize) {
         ..Greeting::default()
     };
     let frames = futures::stream::iter([PeerFrame { frame: Some(Frame::Greeting(greeting)) }]);
-    refused(peer.control(frames).await.map(drop), "runs in namespace drill");
+    rejected(peer.control(frames).await.map(drop), "runs in namespace drill");
     append(&original.members[0], 6..=8).await;
 
     let plan = planned(&drill, 0, &ids).await;

@@ -38,18 +38,18 @@ async fn appends_by_minted_keys_stand_once() {
     let leader = cluster.leader().await;
     let through = (leader + 1) % 3;
     let client = cluster.members[through].client();
-    let mut under_way = futures::stream::FuturesUnordered::new();
+    let mut in_flight = futures::stream::FuturesUnordered::new();
     for round in 0..3 {
         for n in 0..CALLS {
             let (client, text) = (client.clone(), format!("{round} {n}"));
-            under_way.push(async move { client.append_with(vec![text.into()], minted()).await });
+            in_flight.push(async move { client.append_with(vec![text.into()], minted()).await });
         }
-        under_way.try_next().await.unwrap().unwrap();
+        in_flight.try_next().await.unwrap().unwrap();
         let victim = if round == 1 { cluster.leader().await } else { through };
         cluster.members[victim].kill();
         cluster.members[victim].start();
     }
-    while under_way.try_next().await.unwrap().is_some() {}
+    while in_flight.try_next().await.unwrap().is_some() {}
     let mut counts = HashMap::new();
     for text in read_all(&client).await {
         *counts.entry(text).or_insert(0) += 1;
@@ -70,11 +70,11 @@ async fn an_append_by_a_minted_key_needs_no_session() {
     client.close().await;
     assert_eq!(member.metric("synod_session_rows"), 1);
     let conditional = AppendOptions { expected_index: Some(7), ..minted() };
-    let refused = member.client().append_with(vec!["never".into()], conditional).await.unwrap_err();
-    assert_eq!(refused.to_string(), "not appended: the last index is 1, not the expected one");
+    let rejected = member.client().append_with(vec!["never".into()], conditional).await.unwrap_err();
+    assert_eq!(rejected.to_string(), "not appended: the last index is 1, not the expected one");
 }
 
-/// The client has had no answer for so long that the log may have forgotten keys created since: the SDK
+/// The client has had no response for so long that the log may have forgotten keys created since: the SDK
 /// creates a new key.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
@@ -168,8 +168,8 @@ async fn roles_are_told_and_a_silent_member_leads_nothing() {
     // An append can use the epoch that was reported.
     let client = cluster.members[(leader + 1) % 3].client();
     let fenced = AppendOptions { fence: Some(old.fencing_epoch), ..AppendOptions::default() };
-    let refused = client.append_with(vec!["old".into()], fenced).await.unwrap_err();
-    assert!(refused.to_string().contains("FENCED"), "{refused}");
+    let rejected = client.append_with(vec!["old".into()], fenced).await.unwrap_err();
+    assert!(rejected.to_string().contains("FENCED"), "{rejected}");
     let led = AppendOptions { fence: Some(newer.fencing_epoch), ..AppendOptions::default() };
     client.append_with(vec!["new".into()], led).await.unwrap();
     cluster.members[leader].start();

@@ -117,7 +117,7 @@ async fn a_leader_is_found_over_narrow_links_with_large_values_undecided() {
     for (number, appended) in results {
         let index = match appended {
             Ok(index) => index,
-            // The outcome may be unknown, but a cluster with a quorum never refuses an append for good.
+            // The outcome may be unknown, but a cluster with a quorum never rejects an append permanently.
             Err(AppendError::OutcomeUnknown(_)) => continue,
             Err(error) => panic!("append {number}: {error}"),
         };

@@ -204,21 +204,21 @@ async fn serves_nothing(member: &Member, state: MemberState) {
         Kind::Sequential(v1::Sequential { at_least: 0 }),
         Kind::StaleBounded(v1::StaleBounded { max }),
     ];
-    let mut refusals = Vec::new();
+    let mut rejections = Vec::new();
     for kind in kinds {
         let consistency = Some(Consistency { kind: Some(kind) });
-        refusals.push(log(member).tail(TailRequest { consistency }).await.unwrap_err());
+        rejections.push(log(member).tail(TailRequest { consistency }).await.unwrap_err());
         let request = ReadRequest { from: 1, consistency, ..ReadRequest::default() };
-        refusals.push(log(member).read(request).await.unwrap_err());
+        rejections.push(log(member).read(request).await.unwrap_err());
     }
     for start in [Start::From(1), Start::FirstRetained(FirstRetained {}), Start::Now(Now {})] {
         let request = SubscribeRequest { start: Some(start), end: None };
-        refusals.push(log(member).subscribe(request).await.unwrap_err());
+        rejections.push(log(member).subscribe(request).await.unwrap_err());
     }
     let entries = vec!["entry".into()];
-    refusals.push(log(member).append(AppendRequest { entries, ..Default::default() }).await.unwrap_err());
-    refusals.push(cluster_of(member).watch_role(WatchRoleRequest {}).await.unwrap_err());
-    for status in refusals {
+    rejections.push(log(member).append(AppendRequest { entries, ..Default::default() }).await.unwrap_err());
+    rejections.push(cluster_of(member).watch_role(WatchRoleRequest {}).await.unwrap_err());
+    for status in rejections {
         let failure = Failure::from_status(&status).unwrap();
         assert_eq!((failure.reason(), failure.state()), (Reason::NotActive, state), "{status}");
     }
@@ -228,7 +228,7 @@ async fn serves_nothing(member: &Member, state: MemberState) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn every_answer_names_the_log_and_another_can_be_refused() {
+async fn every_answer_names_the_log_and_another_can_be_rejected() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
     append(member, 1).await;
@@ -245,10 +245,10 @@ async fn every_answer_names_the_log_and_another_can_be_refused() {
     for (other, why) in
         [("00000000-0000-4000-8000-000000000000", Reason::OtherLog), ("no id", Reason::Invalid)]
     {
-        let refused = log(member).tail(wanting(other)).await.unwrap_err();
-        assert_eq!(reason(&refused), why, "{refused}");
-        // A refusal is an answer, too.
-        assert_eq!(refused.metadata().get("synod-log").unwrap(), name.as_str());
+        let rejected = log(member).tail(wanting(other)).await.unwrap_err();
+        assert_eq!(reason(&rejected), why, "{rejected}");
+        // A rejection is a response, too.
+        assert_eq!(rejected.metadata().get("synod-log").unwrap(), name.as_str());
     }
     let info = cluster_of(member).server_info(ServerInfoRequest {}).await.unwrap().into_inner();
     assert_eq!(info.log, name);
@@ -283,17 +283,17 @@ async fn a_role_is_watched_across_a_change() {
         }
     };
     assert!(led.fencing_epoch > first.fencing_epoch && epochs.is_sorted(), "{epochs:?}");
-    // The previous leader may not know about its successor yet: its appends as the leader are refused, but
+    // The previous leader may not know about its successor yet: its appends as the leader are rejected, but
     // not its question who leads.
     let fenced =
         |epoch| AppendRequest { entries: vec!["led".into()], fence: Some(epoch), ..Default::default() };
     for n in [leader, next] {
-        let refused = log(&cluster.members[n]).append(fenced(first.fencing_epoch)).await.unwrap_err();
-        let failure = Failure::from_status(&refused).unwrap();
+        let rejected = log(&cluster.members[n]).append(fenced(first.fencing_epoch)).await.unwrap_err();
+        let failure = Failure::from_status(&rejected).unwrap();
         assert_eq!(
             (failure.reason(), failure.outcome()),
             (Reason::Fenced, v1::Outcome::NotAppended),
-            "{refused}"
+            "{rejected}"
         );
         assert_eq!(failure.fencing_epoch, Some(led.fencing_epoch));
         log(&cluster.members[n]).append(fenced(led.fencing_epoch)).await.unwrap();

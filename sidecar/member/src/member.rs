@@ -49,7 +49,7 @@ const LEADER_TRANSFER: Duration = Duration::from_secs(10);
 /// Time that open calls get to finish once the process is stopping.
 const DRAIN: Duration = Duration::from_secs(5);
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
-/// Time that a peer gets to answer a ping: the answer waits behind the values that a slow
+/// Time that a peer gets to answer a ping: the response waits behind the values that a slow
 /// link has not carried yet.
 const PING_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -85,9 +85,9 @@ pub struct Config {
     pub tls_dir: Option<PathBuf>,
     /// Allows the admin and peer ports on other addresses than loopback without certificates.
     pub insecure: bool,
-    /// The cluster that the disk must belong to; a disk of another cluster is refused.
+    /// The cluster that the disk must belong to; a disk of another cluster is rejected.
     pub cluster: Option<ClusterId>,
-    /// Free bytes below which appends are refused.
+    /// Free bytes below which appends are rejected.
     pub disk_reserve: u64,
     /// Election timing that replaces the log's own, for a log whose settings do not let it elect a leader.
     pub election: Option<ElectionSettings>,
@@ -426,7 +426,7 @@ impl Member {
         }
     }
 
-    /// Refuses new calls, gives open ones a few seconds to finish, stops the core and closes the disk.
+    /// Rejects new calls, gives open ones a few seconds to finish, stops the core and closes the disk.
     pub async fn stop(mut self) {
         // Remove the socket files while the listeners are open: no other process can have created its own in
         // their place yet.

@@ -88,13 +88,13 @@ impl Space {
         (self.free(), self.0.total.load(Ordering::Relaxed))
     }
 
-    /// Free bytes below which appends are refused.
+    /// Free bytes below which appends are rejected.
     pub fn reserve(&self) -> u64 {
         self.0.reserve
     }
 
-    /// Why appends are refused now; `None` if they are accepted.
-    pub fn refuses(&self) -> Option<NoRoom> {
+    /// Why appends are rejected now; `None` if they are accepted.
+    pub fn rejects(&self) -> Option<NoRoom> {
         if self.room() >= Room::Full {
             return Some(NoRoom::Own);
         }
@@ -148,7 +148,7 @@ impl Space {
         Volume { room: self.room(), free, size }
     }
 
-    /// Records the core's decision on whether appends are refused.
+    /// Records the core's decision on whether appends are rejected.
     pub(crate) fn note_decision(&self, why: Option<NoRoom>) {
         let others = match why {
             // This disk's own level is newer than the core's copy of it.
@@ -189,7 +189,7 @@ impl Space {
         }
     }
 
-    /// Removes the oldest log of a former member of this directory if appends are refused for lack of space: such
+    /// Removes the oldest log of a former member of this directory if appends are rejected for lack of space: such
     /// logs are kept only as long as nothing else needs the room. Returns whether one was removed. Blocks.
     ///
     /// # Errors
@@ -364,7 +364,7 @@ mod tests {
         assert!(!space.give_up_ballast().unwrap() && path.exists());
         let huge = Space::new(dir.path(), u64::MAX);
         huge.look();
-        assert_eq!((huge.room(), huge.refuses()), (Room::Spent, Some(NoRoom::Own)));
+        assert_eq!((huge.room(), huge.rejects()), (Room::Spent, Some(NoRoom::Own)));
         assert!(huge.give_up_ballast().unwrap() && !path.exists());
         assert!(!huge.keep_ballast() && !path.exists() && !huge.give_up_ballast().unwrap());
     }

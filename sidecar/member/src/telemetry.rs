@@ -5,12 +5,12 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use synod_paxos::system::Reply;
-use synod_paxos::{Notice, Refusal};
+use synod_paxos::{Notice, Rejection};
 
 /// Counters of a running member. Positions are not among them: they are read from the core at each scrape.
 #[derive(Debug)]
 pub struct Metrics {
-    /// Connections, calls and messages that the sockets refused or ended.
+    /// Connections, calls and messages that the sockets rejected or ended.
     pub sockets: Tally,
     /// Calls on the sockets.
     pub calls: Calls,
@@ -23,7 +23,7 @@ pub struct Metrics {
     /// Answered append calls that an earlier try had already appended.
     pub append_repeats: Counter,
     /// Append calls that certainly appended nothing.
-    pub append_refused: Counter,
+    pub append_rejected: Counter,
     /// Append calls whose outcome is unknown.
     pub append_unknown: Counter,
     /// Write batches of the core.
@@ -73,7 +73,7 @@ impl Default for Metrics {
             append_entries: Counter::default(),
             appended: Counter::default(),
             append_repeats: Counter::default(),
-            append_refused: Counter::default(),
+            append_rejected: Counter::default(),
             append_unknown: Counter::default(),
             commit_batches: Counter::default(),
             commit_seconds: Histogram::new(exponential_buckets(0.000_1, 2.0, 16)),
@@ -109,15 +109,15 @@ impl Metrics {
         }
     }
 
-    /// Counts the answer to an append.
-    pub(crate) fn count_append(&self, outcome: &Result<Reply, Refusal>) {
+    /// Counts the response to an append.
+    pub(crate) fn count_append(&self, outcome: &Result<Reply, Rejection>) {
         if matches!(outcome, Ok(Reply::Appended { repeat: true, .. })) {
             self.append_repeats.inc();
         }
         match outcome {
             Ok(_) => self.appended.inc(),
-            Err(Refusal::OutcomeUnknown) => self.append_unknown.inc(),
-            Err(_) => self.append_refused.inc(),
+            Err(Rejection::OutcomeUnknown) => self.append_unknown.inc(),
+            Err(_) => self.append_rejected.inc(),
         };
     }
 }

@@ -101,11 +101,11 @@ fn found(image: Image) -> Result<DurableState, StorageError> {
     open(&Disk::with(image)).map(|opened| shown(&opened))
 }
 
-/// Checks that a start finds what was acknowledged, with or without the complete commit that was under way.
-fn keeps(image: Image, acknowledged: &DurableState, under_way: &DurableState) {
+/// Checks that a start finds what was acknowledged, with or without the complete commit that was in progress.
+fn keeps(image: Image, acknowledged: &DurableState, in_flight: &DurableState) {
     let state = found(image).unwrap();
     assert!(
-        state == booted(acknowledged.clone()) || state == booted(under_way.clone()),
+        state == booted(acknowledged.clone()) || state == booted(in_flight.clone()),
         "neither what was acknowledged nor what was under way: {state:?}"
     );
 }
@@ -158,16 +158,16 @@ fn fails(strike: impl Fn(&Disk), mend: impl Fn(&Disk)) -> StorageError {
     let acknowledged = life.acknowledged.clone();
     strike(&life.disk);
     let error = life.append(ROWS + 1).expect_err("the disk failed");
-    let mut under_way = acknowledged.clone();
+    let mut in_flight = acknowledged.clone();
     mend(&life.disk);
     assert!(life.append(ROWS + 2).is_err(), "nothing is tried again on a handle that failed");
     drop(life.opened);
     let state = found(std::mem::take(&mut life.disk.medium().image)).unwrap();
     if let Some(row) = state.rows.get(&Slot(ROWS + 1)) {
-        under_way.rows.insert(row.slot, row.clone());
-        under_way.written = under_way.written.next();
+        in_flight.rows.insert(row.slot, row.clone());
+        in_flight.written = in_flight.written.next();
     }
-    assert!([acknowledged, under_way].map(booted).contains(&state), "{state:?}");
+    assert!([acknowledged, in_flight].map(booted).contains(&state), "{state:?}");
     error
 }
 
@@ -216,7 +216,7 @@ fn inflict(fault: DiskFault) {
             let error = fails(strike, |disk| disk.medium().fails_at = None);
             assert!(matches!(error, StorageError::Database(_) | StorageError::Unusable { .. }), "{error}");
         }
-        // The member refuses appends by then; necessary writes still succeed, in files that do not grow.
+        // The member rejects appends by then; necessary writes still succeed, in files that do not grow.
         DiskFault::Full => {
             let mut life = Life::start();
             life.disk.medium().full = true;

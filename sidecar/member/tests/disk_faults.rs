@@ -135,8 +135,8 @@ fn booted(mut state: DurableState) -> DurableState {
 }
 
 /// Opens the disk after a fault: it must contain the last acknowledged state, or the complete one
-/// that was under way.
-fn check(image: Image, acknowledged: Option<&DurableState>, under_way: Option<&DurableState>, what: &str) {
+/// that was in progress.
+fn check(image: Image, acknowledged: Option<&DurableState>, in_flight: Option<&DurableState>, what: &str) {
     let opened = match open(&Disk::with(image)) {
         Ok(opened) => opened,
         // Before the first acknowledgement, no one has heard of this member.
@@ -145,7 +145,7 @@ fn check(image: Image, acknowledged: Option<&DurableState>, under_way: Option<&D
     };
     let Some(acknowledged) = acknowledged else { return };
     let state = shown(&opened);
-    let whole = [Some(acknowledged), under_way].into_iter().flatten().cloned().map(booted);
+    let whole = [Some(acknowledged), in_flight].into_iter().flatten().cloned().map(booted);
     assert!(whole.into_iter().any(|whole| whole == state), "{what}: {state:?}");
 }
 
@@ -159,10 +159,10 @@ fn cut_everywhere(name: &str, disk: &Disk, before: Option<&DurableState>, every:
     let mut points = 0;
     for at in 0..=operations.len() {
         let acknowledged = told.states.iter().rev().find(|(by, _)| *by <= at).map(|(_, state)| state);
-        let under_way = told.states.iter().find(|(by, _)| *by > at).map(|(_, state)| state);
+        let in_flight = told.states.iter().find(|(by, _)| *by > at).map(|(_, state)| state);
         for (fault, image) in power.cuts() {
             points += 1;
-            check(image, acknowledged, under_way, &format!("{name}: cut before operation {at}, {fault}"));
+            check(image, acknowledged, in_flight, &format!("{name}: cut before operation {at}, {fault}"));
         }
         operations.get(at).into_iter().for_each(|operation| power.ask(operation));
     }
@@ -210,7 +210,7 @@ impl redb::StorageBackend for Wrapped {
 }
 
 /// Property: whatever part of the unsynced data is lost, a start finds the last acknowledged state or the
-/// complete one under way (docs: protocol.md, "Acceptor": "on disk before the answer leaves").
+/// complete one in progress (docs: protocol.md, "Acceptor": "on disk before the answer leaves").
 #[test]
 fn every_cut_leaves_what_was_acknowledged() {
     cut_everywhere("a life", &Disk::default(), None, 1);

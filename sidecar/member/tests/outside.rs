@@ -1,5 +1,5 @@
 //! Runs the corpus of the fuzz targets (`fuzz/corpus`), and slightly damaged versions of its files, through
-//! the same decoders (docs: reliability.md, fault 53: malformed input is refused before the log).
+//! the same decoders (docs: reliability.md, fault 53: malformed input is rejected before the log).
 //!
 //! `UPDATE=1 cargo test -p synod-member --test member outside::` regenerates the seeds from what a small cluster
 //! really sends and stores.

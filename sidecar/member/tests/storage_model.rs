@@ -144,9 +144,9 @@ fn batch(slot: u64, expected: Option<u64>, entries: &[&str]) -> Row {
     let origin = Origin { member: MemberId(1), incarnation: Incarnation(1), request: RequestId(1) };
     let entries = entries.iter().map(|entry| Bytes::copy_from_slice(entry.as_bytes())).collect();
     let call = |append| Call { origin, operation: Operation::Append(append) };
-    let refused = Append { expected_index: Some(Index(99)), ..Append::plain(vec![Bytes::from("never")]) };
+    let rejected = Append { expected_index: Some(Index(99)), ..Append::plain(vec![Bytes::from("never")]) };
     let added = Append { expected_index: expected.map(Index), ..Append::plain(entries) };
-    let calls = vec![call(refused), call(added)];
+    let calls = vec![call(rejected), call(added)];
     let value = Value::Batch { ballot, advance: Duration::ZERO, fields: Fields::NONE, calls }.encode();
     let checksum = row::checksum(CLUSTER, slot, ballot, &value);
     Row { slot, ballot, chosen: true, value, checksum }
@@ -170,7 +170,7 @@ fn with_log(dir: &Path) -> Opened {
     opened
 }
 
-/// docs: architecture.md, "A slot carries a batch": no-ops, configurations, refused calls and void
+/// docs: architecture.md, "A slot carries a batch": no-ops, configurations, rejected calls and void
 /// batches take no index.
 #[test]
 fn entries_are_read_by_index() {
@@ -226,7 +226,7 @@ fn a_directory_has_one_owner_and_one_cluster() {
     let error = open(dir.path(), Some(ClusterId([8; 16]))).unwrap_err();
     assert!(matches!(error, StorageError::OtherCluster { .. }), "{error}");
     let opened = open(dir.path(), Some(CLUSTER)).unwrap();
-    // The refused start changed nothing, and a boot is not a write.
+    // The rejected start changed nothing, and a boot is not a write.
     assert_eq!((opened.state.member, opened.state.written), (member, written.next()));
 }
 
@@ -240,7 +240,7 @@ fn segments(dir: &Path) -> Vec<u64> {
 }
 
 #[test]
-fn an_unknown_format_is_refused() {
+fn an_unknown_format_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     drop(open(dir.path(), None).unwrap());
     let database = redb::Database::open(segment(dir.path(), 1)).unwrap();
@@ -378,8 +378,8 @@ fn of_format_1(dir: &Path) -> DurableState {
 fn a_directory_of_format_1_is_taken_over() {
     let dir = tempfile::tempdir().unwrap();
     let mut state = of_format_1(dir.path());
-    let refused = open(dir.path(), Some(ClusterId([8; 16]))).unwrap_err();
-    assert!(matches!(refused, StorageError::OtherCluster { .. }), "{refused}");
+    let rejected = open(dir.path(), Some(ClusterId([8; 16]))).unwrap_err();
+    assert!(matches!(rejected, StorageError::OtherCluster { .. }), "{rejected}");
     assert!(dir.path().join(LEGACY).exists(), "nothing was changed");
     for _ in 0..3 {
         let opened = open(dir.path(), Some(CLUSTER)).unwrap();

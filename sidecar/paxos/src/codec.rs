@@ -127,7 +127,7 @@ impl Reader {
     }
 
     /// Reads a length of at most `bound` items, each of at least `item_bytes` bytes. A length that exceeds
-    /// the remaining bytes is refused before anything is allocated for it.
+    /// the remaining bytes is rejected before anything is allocated for it.
     pub fn length(
         &mut self,
         what: &'static str,

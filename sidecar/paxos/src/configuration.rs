@@ -77,7 +77,7 @@ pub enum Change {
         /// The learner.
         member: MemberId,
     },
-    /// Removes a voter or learner for good.
+    /// Removes a voter or learner permanently.
     Remove {
         /// The member to remove.
         member: MemberId,
@@ -110,8 +110,8 @@ impl ConfigurationEntry {
     /// Checks a requested change before it is proposed: a new member's name must follow the rule for names.
     ///
     /// # Errors
-    /// Returns an error if the name is refused.
-    pub fn validate(&self) -> Result<(), ChangeRefused> {
+    /// Returns an error if the name is rejected.
+    pub fn validate(&self) -> Result<(), ChangeRejected> {
         match &self.change {
             Change::AddLearner { name, .. } if !mutant!(UndecodableProposed) => Ok(names::check(name)?),
             Change::AddLearner { .. } | Change::Promote { .. } | Change::Remove { .. } => Ok(()),
@@ -121,7 +121,7 @@ impl ConfigurationEntry {
 
 /// Why a configuration entry has no effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ChangeRefused {
+pub enum ChangeRejected {
     /// The change is not based on the latest configuration.
     #[error("the configuration is at version {actual} now: look at it again and repeat the call")]
     VersionMoved {
@@ -237,7 +237,11 @@ impl ConfigurationHistory {
     ///
     /// # Errors
     /// Returns why the entry has no effect; it is the same on every member.
-    pub fn apply(&mut self, slot: Slot, entry: &ConfigurationEntry) -> Result<&Configuration, ChangeRefused> {
+    pub fn apply(
+        &mut self,
+        slot: Slot,
+        entry: &ConfigurationEntry,
+    ) -> Result<&Configuration, ChangeRejected> {
         let next = self.judge(slot, entry)?;
         if let Some((member, _)) = &next.removed {
             self.removed.insert(*member, slot);
@@ -280,13 +284,13 @@ impl ConfigurationHistory {
     ///
     /// # Errors
     /// Returns why it would have no effect.
-    pub fn judge(&self, slot: Slot, entry: &ConfigurationEntry) -> Result<Configuration, ChangeRefused> {
+    pub fn judge(&self, slot: Slot, entry: &ConfigurationEntry) -> Result<Configuration, ChangeRejected> {
         let latest = self.latest();
         if entry.expected_version != latest.version && !mutant!(InvalidBaseApplied) {
-            return Err(ChangeRefused::VersionMoved { actual: latest.version });
+            return Err(ChangeRejected::VersionMoved { actual: latest.version });
         }
         if slot < latest.effective_from {
-            return Err(ChangeRefused::Pending { version: latest.version });
+            return Err(ChangeRejected::Pending { version: latest.version });
         }
         let mut members = latest.members.clone();
         let mut removed = None;
@@ -296,24 +300,24 @@ impl ConfigurationHistory {
                     || self.removed.contains_key(member)
                     || *member == MemberId::NONE
                 {
-                    return Err(ChangeRefused::UsedMember(*member));
+                    return Err(ChangeRejected::UsedMember(*member));
                 }
                 if members.len() >= limits::MEMBERS {
-                    return Err(ChangeRefused::TooMany);
+                    return Err(ChangeRejected::TooMany);
                 }
                 members.insert(*member, ConfiguredMember { name: name.clone(), voter: false });
             }
             Change::Promote { member } => {
-                let configured = members.get_mut(member).ok_or(ChangeRefused::UnknownMember(*member))?;
+                let configured = members.get_mut(member).ok_or(ChangeRejected::UnknownMember(*member))?;
                 if configured.voter {
-                    return Err(ChangeRefused::AlreadyVoter(*member));
+                    return Err(ChangeRejected::AlreadyVoter(*member));
                 }
                 configured.voter = true;
             }
             Change::Remove { member } => {
-                let gone = members.remove(member).ok_or(ChangeRefused::UnknownMember(*member))?;
+                let gone = members.remove(member).ok_or(ChangeRejected::UnknownMember(*member))?;
                 if !members.values().any(|m| m.voter) {
-                    return Err(ChangeRefused::LastVoter(*member));
+                    return Err(ChangeRejected::LastVoter(*member));
                 }
                 removed = Some((*member, gone.name));
             }

@@ -1,4 +1,4 @@
-//! The first configuration, which `Initialize` sends to every founding member.
+//! The first configuration, which `Initialize` sends to every bootstrap member.
 
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::limits;
@@ -24,7 +24,7 @@ pub struct Genesis {
     pub settings: Settings,
 }
 
-/// Why a genesis is refused.
+/// Why a genesis is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GenesisError {
     /// No member, too many members, or a member with the id 0.

@@ -1,15 +1,15 @@
 //! Inputs and outputs of the core.
 
-use crate::configuration::{Change, ChangeRefused, Configuration, OperationId};
+use crate::configuration::{Change, ChangeRejected, Configuration, OperationId};
 use crate::genesis::{Genesis, GenesisError};
 use crate::messages::{Incoming, Outgoing, ViewId};
 use crate::row::Row;
-use crate::sessions::IdentityRefused;
+use crate::sessions::IdentityRejected;
 use crate::settings::SettingsError;
 use crate::space::{SpaceEvent, Volume};
 use crate::status::MemberState;
 use crate::storage::{Completed, WriteBatch};
-use crate::system::{CallRefused, Reply};
+use crate::system::{CallRejected, Reply};
 use crate::types::{Ballot, ClusterId, Digest, Incarnation, Index, MemberId, RequestId, Slot, Time};
 use crate::value::{CallError, Entry, Operation};
 use alloc::collections::BTreeSet;
@@ -39,7 +39,7 @@ pub enum Input {
     },
     /// Writes became durable.
     Persisted(Completed),
-    /// The answer to [`Output::ReadView`].
+    /// The response to [`Output::ReadView`].
     ViewRows {
         /// The view that was read.
         view: ViewId,
@@ -48,7 +48,7 @@ pub enum Input {
         /// The view has no rows after these.
         end: bool,
     },
-    /// The answer to [`Output::ReadSnapshot`].
+    /// The response to [`Output::ReadSnapshot`].
     SnapshotRead {
         /// The snapshot's slot.
         slot: Slot,
@@ -116,7 +116,7 @@ pub enum AdminCommand {
     },
     /// Change the membership.
     Change {
-        /// The cluster that the command is meant for; any other refuses it.
+        /// The cluster that the command is meant for; any other rejects it.
         cluster: ClusterId,
         /// The configuration version that the change is based on.
         expected_version: u64,
@@ -128,7 +128,7 @@ pub enum AdminCommand {
     /// Hand leadership over. Only the leader can do so, except that a member which is to lead itself asks the
     /// leader for it.
     TransferLeader {
-        /// The cluster that the command is meant for; any other refuses it.
+        /// The cluster that the command is meant for; any other rejects it.
         cluster: ClusterId,
         /// The next leader; `None` chooses the most caught-up voter.
         to: Option<MemberId>,
@@ -160,9 +160,9 @@ pub enum AdminOutcome {
     StopPrepared,
 }
 
-/// Why a request was refused. "Not appended" is certain where it says so.
+/// Why a request was rejected. "Not appended" is certain where it says so.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum Rejection {
     /// Not appended: no leader is known or reachable now.
     #[error("no leader right now: try again shortly")]
     NoLeader,
@@ -198,21 +198,21 @@ pub enum Refusal {
     /// Not appended: the call exceeds a limit.
     #[error(transparent)]
     Call(#[from] CallError),
-    /// Not appended: its session or idempotency key is refused.
+    /// Not appended: its session or idempotency key is rejected.
     #[error(transparent)]
-    Identity(#[from] IdentityRefused),
-    /// The new settings are refused.
+    Identity(#[from] IdentityRejected),
+    /// The new settings are rejected.
     #[error(transparent)]
     Settings(#[from] SettingsError),
-    /// A change of a consumer's consumer is refused.
+    /// A change of a consumer's consumer is rejected.
     #[error("{0}")]
-    Consumer(CallRefused),
+    Consumer(CallRejected),
     /// This member belongs to no cluster, or does not take part in it.
     #[error("{}", .0.explanation())]
     NotActive(MemberState),
-    /// The membership change is refused.
+    /// The membership change is rejected.
     #[error(transparent)]
-    Change(#[from] ChangeRefused),
+    Change(#[from] ChangeRejected),
     /// The learner to promote has not caught up.
     #[error("{member} has not caught up yet ({behind} slots behind): ask again")]
     NotCaughtUp {
@@ -274,18 +274,18 @@ pub enum Refusal {
     NotTransferred,
 }
 
-impl From<CallRefused> for Refusal {
-    fn from(refused: CallRefused) -> Refusal {
-        match refused {
-            CallRefused::UnexpectedIndex { tail } => Refusal::UnexpectedIndex { tail },
-            CallRefused::Fenced { epoch } => Refusal::Fenced { epoch },
-            CallRefused::Identity(why) => Refusal::Identity(why),
-            CallRefused::Call(why) => Refusal::Call(why),
-            CallRefused::Settings(why) => Refusal::Settings(why),
-            CallRefused::Compacted { .. }
-            | CallRefused::BeyondTail { .. }
-            | CallRefused::TooManyConsumers
-            | CallRefused::NoSuchConsumer { .. } => Refusal::Consumer(refused),
+impl From<CallRejected> for Rejection {
+    fn from(rejected: CallRejected) -> Rejection {
+        match rejected {
+            CallRejected::UnexpectedIndex { tail } => Rejection::UnexpectedIndex { tail },
+            CallRejected::Fenced { epoch } => Rejection::Fenced { epoch },
+            CallRejected::Identity(why) => Rejection::Identity(why),
+            CallRejected::Call(why) => Rejection::Call(why),
+            CallRejected::Settings(why) => Rejection::Settings(why),
+            CallRejected::Compacted { .. }
+            | CallRejected::BeyondTail { .. }
+            | CallRejected::TooManyConsumers
+            | CallRejected::NoSuchConsumer { .. } => Rejection::Consumer(rejected),
         }
     }
 }
@@ -336,26 +336,26 @@ pub enum Output {
         /// The last index that was trimmed.
         index: Index,
     },
-    /// The answer to [`Input::Call`].
+    /// The response to [`Input::Call`].
     CallReply {
         /// The call that is answered.
         request: RequestId,
         /// Its result.
-        outcome: Result<Reply, Refusal>,
+        outcome: Result<Reply, Rejection>,
     },
-    /// The answer to [`Input::Read`]. The applied state now covers every append acknowledged before the read.
+    /// The response to [`Input::Read`]. The applied state now covers every append acknowledged before the read.
     ReadReady {
         /// The read that is answered.
         request: RequestId,
         /// The last index that is applied at this member.
-        outcome: Result<Index, Refusal>,
+        outcome: Result<Index, Rejection>,
     },
-    /// The answer to [`Input::Admin`].
+    /// The response to [`Input::Admin`].
     AdminReply {
         /// The admin call that is answered.
         request: RequestId,
         /// Its result.
-        outcome: Result<AdminOutcome, Refusal>,
+        outcome: Result<AdminOutcome, Rejection>,
     },
     /// The leader that this member knows has changed.
     LeaderChanged {
@@ -377,7 +377,7 @@ pub struct Applied {
     pub time: Option<Time>,
     /// The application entries that the slot added to the log.
     pub entries: Vec<Entry>,
-    /// Positions, in the batch, of calls whose entries were not added because they were refused or repeated.
+    /// Positions, in the batch, of calls whose entries were not added because they were rejected or repeated.
     pub skipped: Vec<u32>,
 }
 
@@ -463,7 +463,7 @@ pub enum Notice {
         /// Whether it was received before. Repeats are counted, but logged only once.
         again: bool,
     },
-    /// A call was refused just before it was proposed, because its bytes could not be read back unchanged.
+    /// A call was rejected just before it was proposed, because its bytes could not be read back unchanged.
     NotProposed {
         /// The slot that it would have had.
         slot: Slot,

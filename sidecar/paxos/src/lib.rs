@@ -58,7 +58,7 @@ pub mod system;
 pub mod value;
 
 pub use genesis::Genesis;
-pub use io::{AdminCommand, AdminOutcome, Applied, Consistency, Input, Notice, Output, Refusal};
+pub use io::{AdminCommand, AdminOutcome, Applied, Consistency, Input, Notice, Output, Rejection};
 pub use messages::{Incoming, Message, Outgoing, SnapshotChunk};
 pub use node::Node;
 pub use row::Row;
@@ -66,7 +66,7 @@ pub use settings::{ElectionSettings, Settings};
 pub use status::Status;
 pub use storage::{Completed, DurableState, Storage, Write, WriteBatch};
 pub use synod_types as types;
-pub use system::{CallRefused, Reply, SystemState};
+pub use system::{CallRejected, Reply, SystemState};
 pub use types::{
     Ballot, ClusterId, Digest, Incarnation, Index, Instant, MemberId, RequestId, SessionId, Slot, Time,
     WriteCounter,

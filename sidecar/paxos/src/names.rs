@@ -6,7 +6,7 @@
 use crate::limits;
 use alloc::string::String;
 
-/// Why a name is refused.
+/// Why a name is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NameError {
     /// The name is empty.

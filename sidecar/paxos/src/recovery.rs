@@ -1,4 +1,4 @@
-//! Recovery from a quorum that is lost for good: the survivors' disks become the beginning of a new cluster
+//! Recovery from a quorum that is lost permanently: the survivors' disks become the beginning of a new cluster
 //! (docs: protocol.md, "Quorum lost for good").
 //!
 //! Consensus cannot tell what the lost members had chosen. A person decides to continue without them and
@@ -18,7 +18,7 @@ use alloc::vec::Vec;
 use sha2::{Digest as _, Sha256};
 use xxhash_rust::xxh3::Xxh3;
 
-/// Why a recovery from these disks is refused.
+/// Why a recovery from these disks is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecoveryError {
     /// No disk was given.
@@ -203,7 +203,7 @@ impl Plan {
     /// that were never used.
     ///
     /// # Errors
-    /// Returns an error if ids or names are refused, or if the number of members is out of bounds.
+    /// Returns an error if ids or names are rejected, or if the number of members is out of bounds.
     pub fn found(
         &self,
         cluster: ClusterId,

@@ -31,9 +31,9 @@ pub enum Outcome {
     },
 }
 
-/// Why a call with an identity was refused.
+/// Why a call with an identity was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum IdentityRefused {
+pub enum IdentityRejected {
     /// The session expired, was closed, or never existed.
     #[error("the session is not known (any more): what it had in flight may or may not have been appended")]
     SessionExpired,
@@ -189,12 +189,12 @@ impl Sessions {
         &mut self,
         wanted: Option<SessionId>,
         rules: &Rules,
-    ) -> Result<SessionId, IdentityRefused> {
+    ) -> Result<SessionId, IdentityRejected> {
         self.evict_keys(rules, 1);
         let id = wanted.unwrap_or(SessionId(self.last_id + 1));
         // Drawing the same random number twice is as unlikely as guessing one.
         if !self.sessions_fit(1, rules) || self.open.contains_key(&id) {
-            return Err(IdentityRefused::TooManySessions);
+            return Err(IdentityRejected::TooManySessions);
         }
         if wanted.is_none() {
             self.last_id = id.0;
@@ -206,14 +206,14 @@ impl Sessions {
     }
 
     /// Makes room for a new key before anything is appended with it.
-    pub(crate) fn make_room(&mut self, identity: &Identity, rules: &Rules) -> Result<(), IdentityRefused> {
+    pub(crate) fn make_room(&mut self, identity: &Identity, rules: &Rules) -> Result<(), IdentityRejected> {
         let Identity::Key { .. } = identity else { return Ok(()) };
         if !rules.keys_have_ages() {
             return Ok(());
         }
         self.evict_keys(rules, 1);
         if self.rows >= rules.limits.session_rows as usize {
-            return Err(IdentityRefused::TooManyKeys);
+            return Err(IdentityRejected::TooManyKeys);
         }
         Ok(())
     }
@@ -240,28 +240,28 @@ impl Sessions {
     }
 
     /// Looks up a call in the table, without changing it.
-    pub(crate) fn look_up(&self, append: &Append, digest: u128) -> Result<Lookup, IdentityRefused> {
+    pub(crate) fn look_up(&self, append: &Append, digest: u128) -> Result<Lookup, IdentityRejected> {
         let found = match &append.identity {
             Identity::None => return Ok(Lookup::New),
             Identity::Session { session, sequence, .. } => {
-                let session = self.open.get(session).ok_or(IdentityRefused::SessionExpired)?;
+                let session = self.open.get(session).ok_or(IdentityRejected::SessionExpired)?;
                 if *sequence == session.last + 1 {
                     return Ok(Lookup::New);
                 }
                 if *sequence > session.last {
-                    return Err(IdentityRefused::SequenceGap { expected: session.last + 1 });
+                    return Err(IdentityRejected::SequenceGap { expected: session.last + 1 });
                 }
-                *session.calls.get(sequence).ok_or(IdentityRefused::SequenceForgotten)?
+                *session.calls.get(sequence).ok_or(IdentityRejected::SequenceForgotten)?
             }
             Identity::Key { key, minted_at } => match self.row_of(key) {
                 Some(row) => row.remembered,
                 None if minted_at.is_some_and(|minted| minted < self.horizon) => {
-                    return Err(IdentityRefused::KeyExpired);
+                    return Err(IdentityRejected::KeyExpired);
                 }
                 None => return Ok(Lookup::New),
             },
         };
-        if found.digest == digest { Ok(Lookup::Repeat(found.outcome)) } else { Err(IdentityRefused::Reused) }
+        if found.digest == digest { Ok(Lookup::Repeat(found.outcome)) } else { Err(IdentityRejected::Reused) }
     }
 
     fn row_of(&self, key: &Bytes) -> Option<&KeyRow> {
@@ -301,7 +301,7 @@ impl Sessions {
                 session.calls.insert(*sequence, remembered);
                 self.rows += 1;
                 // The table stays within its limit whatever the clients do: the session forgets its oldest
-                // outcome, and a retry of that call is refused.
+                // outcome, and a retry of that call is rejected.
                 if (full && session.calls.len() > 1) || session.calls.len() > limits::SESSION_WINDOW {
                     session.calls.pop_first();
                     self.rows -= 1;

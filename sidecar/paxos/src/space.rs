@@ -19,9 +19,9 @@ pub enum Room {
     Plenty,
     /// Less than four times the reserve: time to make the volume larger or to trim.
     Low,
-    /// Less than the reserve: appends are refused.
+    /// Less than the reserve: appends are rejected.
     Full,
-    /// Less than half of the reserve: rows from peers are refused as well while they
+    /// Less than half of the reserve: rows from peers are rejected as well while they
     /// can do without this member.
     Spent,
 }
@@ -56,7 +56,7 @@ pub struct Volume {
     pub size: u64,
 }
 
-/// Reasons why appends are refused.
+/// Reasons why appends are rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NoRoom {
     /// This member's disk is full.

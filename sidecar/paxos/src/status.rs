@@ -100,7 +100,7 @@ pub struct Status {
     /// Bytes of values that wait to be written to this disk: at most [`crate::limits::ACCEPT_BACKLOG_BYTES`],
     /// plus one part that is being learnt.
     pub unwritten_bytes: usize,
-    /// Whether the disk has completed no write for five seconds, although one is under way.
+    /// Whether the disk has completed no write for five seconds, although one is in progress.
     pub disk_hangs: bool,
     /// While the end of this member's WAL is undecided: the voters that it waits for, with their names.
     pub undecided: Option<Vec<(MemberId, String)>>,

@@ -145,7 +145,7 @@ proptest! {
     }
 
     #[test]
-    fn a_flipped_or_cut_value_is_refused_or_another(value in value(), at in any::<prop::sample::Index>(), cut: bool) {
+    fn a_flipped_or_cut_value_is_rejected_or_another(value in value(), at in any::<prop::sample::Index>(), cut: bool) {
         let mut bytes = value.encode().to_vec();
         let at = at.index(bytes.len());
         if cut { bytes.truncate(at) } else { bytes[at] ^= 0x40 }

@@ -2,7 +2,7 @@
 //! slots later.
 
 use std::collections::BTreeMap;
-use synod_paxos::configuration::{Change, ChangeRefused, ConfigurationEntry, ConfigurationHistory};
+use synod_paxos::configuration::{Change, ChangeRejected, ConfigurationEntry, ConfigurationHistory};
 use synod_paxos::value::Value;
 use synod_paxos::{ClusterId, Genesis, MemberId, Slot, SystemState};
 
@@ -36,8 +36,8 @@ fn an_entry_chosen_in_slot_i_governs_from_i_plus_alpha() {
 fn a_change_on_a_stale_base_has_no_effect() {
     let mut history = history();
     history.apply(Slot(10), &entry(1, add(4))).unwrap();
-    let refused = history.apply(Slot(30), &entry(1, add(5)));
-    assert_eq!(refused.unwrap_err(), ChangeRefused::VersionMoved { actual: 2 });
+    let rejected = history.apply(Slot(30), &entry(1, add(5)));
+    assert_eq!(rejected.unwrap_err(), ChangeRejected::VersionMoved { actual: 2 });
     assert_eq!(history.latest().version, 2);
 }
 
@@ -47,7 +47,7 @@ fn a_change_while_one_is_pending_has_no_effect() {
     history.apply(Slot(10), &entry(1, add(4))).unwrap();
     assert_eq!(
         history.apply(Slot(17), &entry(2, add(5))).unwrap_err(),
-        ChangeRefused::Pending { version: 2 }
+        ChangeRejected::Pending { version: 2 }
     );
     history.apply(Slot(18), &entry(2, add(5))).unwrap();
 }
@@ -58,7 +58,7 @@ fn an_id_is_used_once() {
     history.apply(Slot(1), &entry(1, Change::Remove { member: MemberId(3) })).unwrap();
     assert_eq!(
         history.apply(Slot(20), &entry(2, add(3))).unwrap_err(),
-        ChangeRefused::UsedMember(MemberId(3))
+        ChangeRejected::UsedMember(MemberId(3))
     );
     assert_eq!(history.removed_in(MemberId(3)), Some(Slot(1)));
 }
@@ -69,7 +69,7 @@ fn the_last_voter_stays() {
     history.apply(Slot(1), &entry(1, Change::Remove { member: MemberId(1) })).unwrap();
     history.apply(Slot(20), &entry(2, Change::Remove { member: MemberId(2) })).unwrap();
     let last = history.apply(Slot(40), &entry(3, Change::Remove { member: MemberId(3) }));
-    assert_eq!(last.unwrap_err(), ChangeRefused::LastVoter(MemberId(3)));
+    assert_eq!(last.unwrap_err(), ChangeRejected::LastVoter(MemberId(3)));
 }
 
 #[test]

@@ -417,7 +417,7 @@ pub(crate) fn places(skipped: &[u32]) -> Vec<u8> {
 mod tests {
     use super::{name, seal_snapshot, unseal_snapshot};
 
-    /// Property: a sealed snapshot with any flipped bit is refused (docs: decisions/0016). A flipped bit in
+    /// Property: a sealed snapshot with any flipped bit is rejected (docs: decisions/0016). A flipped bit in
     /// the first byte once made it look like a snapshot of an earlier version, which has no checksum.
     #[test]
     fn a_flipped_bit_anywhere_breaks_the_seal() {

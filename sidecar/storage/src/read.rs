@@ -153,7 +153,7 @@ impl Moment {
     }
 
     /// Derives the mark that includes index `wanted` from its neighbours, if it is lost: the slots between
-    /// them added the entries between them. This works only if none of those calls can have been refused, and
+    /// them added the entries between them. This works only if none of those calls can have been rejected, and
     /// if no entry is in doubt.
     fn derived_mark(&mut self, wanted: Index) -> Result<Option<Found>, StorageError> {
         let (mut below, mut above): (Option<Found>, Option<Found>) = (None, None);

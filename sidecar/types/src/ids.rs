@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn other_texts_are_refused() {
+    fn other_texts_are_rejected() {
         for text in ["", "a1", "+00000000000000a", "000000000000000g", "00000000000000000"] {
             assert_eq!(text.parse::<MemberId>(), Err(ParseError::MemberId), "{text}");
         }

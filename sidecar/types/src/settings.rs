@@ -123,7 +123,7 @@ impl Default for Settings {
     }
 }
 
-/// Why settings are refused.
+/// Why settings are rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SettingsError {
     /// Election timing that is too short for a slow disk or link, or that leaves the log without a leader for

@@ -13,10 +13,10 @@
 //!
 //! | left out | why |
 //! |---|---|
-//! | copies of a message that is under way | repeats change nothing: scripts `lost_messages`, and the simulator |
+//! | copies of a message that is in progress | repeats change nothing: scripts `lost_messages`, and the simulator |
 //! | losing a message | the same as never delivering it: no rule waits for an absence |
 //! | a member that is down for a while | the same as one to which nothing is delivered; so a crash and the next start are one step |
-//! | writes under way while others act, unless asked for | what waits for a write has not been said, so it may as well be said later; a crash right before each write is a step |
+//! | writes in progress while others act, unless asked for | what waits for a write has not been said, so it may as well be said later; a crash right before each write is a step |
 //! | which life of its sender a message is of | members drop those of earlier lives; here they take them, which is more than can happen |
 //! | time | a timeout is a step that any member may take whenever it likes; only its own clock moves |
 //! | pre-voting | everyone is always willing: safety must not rest on it |
@@ -39,8 +39,8 @@
 //!
 //! | reduction | what it does | why nothing is lost by it |
 //! |---|---|---|
-//! | `mail` | throws away a Prepare or Accept below a promise on its receiver's disk, and an answer to a candidacy or leadership that is over | promises do not go back, which is a property of every search; no ballot is resumed. What such mail still does is to be answered with a Nack, or to raise the highest round that a member has *seen*: it campaigns above its own promise anyway |
-//! | `mail` | throws away what was tried, changes nothing at its receiver, is answered with nothing new, and never will be | tried on the core itself, writes included, so that a core that does act on it is seen. It stays without effect: Accepted, because a slot leaves flight once and a vote is counted once; a Promise, once its candidate's LeaderStart stands or all slots within the bound are proposed, because from then on it changes only who has promised, which matters where members get a vote (not in these cases); a Prepare at the very ballot that was promised, because what is left of it is its answer; an Accept, once nobody crashes any more, because no member forgets |
+//! | `mail` | throws away a Prepare or Accept below a promise on its receiver's disk, and a response to a candidacy or leadership that is over | promises do not go back, which is a property of every search; no ballot is resumed. What such mail still does is to be answered with a Nack, or to raise the highest round that a member has *seen*: it campaigns above its own promise anyway |
+//! | `mail` | throws away what was tried, changes nothing at its receiver, is answered with nothing new, and never will be | tried on the core itself, writes included, so that a core that does act on it is seen. It stays without effect: Accepted, because a slot leaves flight once and a vote is counted once; a Promise, once its candidate's LeaderStart stands or all slots within the bound are proposed, because from then on it changes only who has promised, which matters where members get a vote (not in these cases); a Prepare at the very ballot that was promised, because what is left of it is its response; an Accept, once nobody crashes any more, because no member forgets |
 //! | `writes` | once nobody crashes any more, what a member writes is durable before anything else happens; what it applied on the way is judged all the same | without crashes a write only makes its messages later, and these may be late anyway. Not with `--slow-disks`, which is the test of that |
 //! | `traces` | takes for one what differs in [`print`]'s `TRACES` | each serves a rule that is left out above: heartbeats, learning from others, when the system state is written |
 //! | `quiet` | tells a member that will not campaign again, and is no proposer or has proposed in every slot within the bound, apart only by its disk, its acceptor, its ballot and the votes for it, and what it applied | it never again sends a Prepare, nor an Accept that is not lost. What is masked is read by candidates, by leaders for new slots, and by clients. Two such members may still differ in their own votes *above* the bound, where nothing can be chosen: of those, not all combinations are seen. Not in `growth`, where a leader may be asked for a change |

@@ -61,7 +61,7 @@ impl Mail {
                 *has_quorum = true;
                 print.bytes(value);
             }
-            // The nonce assigns an answer to its handshake.
+            // The nonce assigns a response to its handshake.
             Message::Hello(Hello { nonce, .. }) | Message::Welcome(Welcome { nonce, .. }) => {
                 print.bytes(&nonce.to_le_bytes())
             }

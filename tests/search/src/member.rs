@@ -290,7 +290,7 @@ impl Member {
         }
     }
 
-    /// Returns the newest known incarnation of a peer, since an answer of an earlier one would be dropped.
+    /// Returns the newest known incarnation of a peer, since a response of an earlier one would be dropped.
     fn known_counters(&self, peer: MemberId) -> Counters {
         let status = self.node.status(self.now);
         let known = status.peers.iter().find(|p| p.member == peer);

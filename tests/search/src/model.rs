@@ -59,7 +59,7 @@ impl Reductions {
 pub struct Model {
     /// The bounds.
     pub bounds: Bounds,
-    /// The genesis that `Initialize` gave to the founders.
+    /// The genesis that `Initialize` gave to the bootstrap members.
     pub genesis: Genesis,
     pub(crate) disks: Vec<DurableState>,
     pub(crate) start: State,

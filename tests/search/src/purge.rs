@@ -13,7 +13,7 @@ impl Model {
         if !self.bounds.reductions.mail {
             return;
         }
-        // Whether a message is dead depends on its receiver, and on what its sender would do with the answer.
+        // Whether a message is dead depends on its receiver, and on what its sender would do with the response.
         let touched =
             |mail: &Mail| actor.is_none_or(|id| [mail.incoming().to, mail.incoming().from].contains(&id));
         let dead = |mail: &Mail| touched(mail) && self.is_dead(state, mail);
@@ -28,7 +28,7 @@ impl Model {
     }
 
     /// Whether the message is a Prepare or Accept below the promise on its receiver's disk (promises never
-    /// decrease, which every search checks), or an answer to a candidacy or leadership that is over (no
+    /// decrease, which every search checks), or a response to a candidacy or leadership that is over (no
     /// ballot is resumed).
     fn is_over(&self, state: &State, mail: &Mail) -> bool {
         let incoming = mail.incoming();
@@ -53,7 +53,7 @@ impl Model {
             return matches!(incoming.message, Message::Accept(_)) && state.crashes == 0;
         }
         match &incoming.message {
-            // The receiver has promised this ballot, so only the answer matters.
+            // The receiver has promised this ballot, so only the response matters.
             Message::Prepare(Prepare { ballot, .. }) => *ballot == seat.facts.promised,
             Message::Promise(_) => seat.settled,
             // The vote is counted, or its slot is no longer in flight.

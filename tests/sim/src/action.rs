@@ -65,7 +65,7 @@ pub enum Action {
         peer: u64,
     },
     /// A broken connection cannot be opened again, because the address refuses it.
-    Refused {
+    Rejected {
         /// The member that tries to connect.
         member: u64,
         /// The member that was at the address.

@@ -8,10 +8,10 @@ use crate::oracle::{Outcome, Violation};
 use crate::world::{Effect, World};
 use bytes::Bytes;
 use std::time::Duration;
-use synod_paxos::sessions::IdentityRefused;
+use synod_paxos::sessions::IdentityRejected;
 use synod_paxos::value::{self, Append, Entry};
 use synod_paxos::{
-    Consistency, Digest, Index, Input, MemberId, Refusal, RequestId, SessionId, Settings, limits,
+    Consistency, Digest, Index, Input, MemberId, Rejection, RequestId, SessionId, Settings, limits,
 };
 
 /// An operation that is not answered yet.
@@ -131,11 +131,14 @@ fn padded(payload: Bytes, padding: usize) -> Bytes {
     Bytes::from(filled)
 }
 
-/// Whether the answer decides the outcome of an append with an identity.
+/// Whether the response decides the outcome of an append with an identity.
 fn is_settled(outcome: &Outcome) -> bool {
     match outcome {
-        Outcome::Refused(refusal) => {
-            matches!(refusal, Refusal::UnexpectedIndex { .. } | Refusal::Identity(_) | Refusal::Call(_))
+        Outcome::Rejected(rejection) => {
+            matches!(
+                rejection,
+                Rejection::UnexpectedIndex { .. } | Rejection::Identity(_) | Rejection::Call(_)
+            )
         }
         Outcome::Unknown => false,
         Outcome::Appended(..)
@@ -189,7 +192,7 @@ impl World {
             format!("client {client} at {at:?} {request:?}, try {}: {operation:?}", open.tries)
         });
         if matches!(operation, Operation::SetConsumer { .. }) {
-            // The consumer may move before the client gets the answer.
+            // The consumer may move before the client gets the response.
             self.clients[client].consumer = None;
         }
         self.clients[client].open = Some(open);
@@ -255,13 +258,13 @@ impl World {
         Ok(())
     }
 
-    /// Updates what the client knows after an answer.
+    /// Updates what the client knows after a response.
     fn note_answer(&mut self, client: usize, open: &Open, outcome: &Outcome) {
         let state = &mut self.clients[client];
         let seen = match outcome {
             Outcome::Appended(_, last) => *last,
             Outcome::Read(index) => *index,
-            Outcome::Refused(Refusal::UnexpectedIndex { tail }) => *tail,
+            Outcome::Rejected(Rejection::UnexpectedIndex { tail }) => *tail,
             Outcome::Session(id) => {
                 state.session = Some((*id, 0));
                 Index(0)
@@ -270,12 +273,12 @@ impl World {
                 state.consumer = Some(*index);
                 Index(0)
             }
-            Outcome::Checkpoint | Outcome::Settings(_) | Outcome::Refused(_) | Outcome::Unknown => Index(0),
+            Outcome::Checkpoint | Outcome::Settings(_) | Outcome::Rejected(_) | Outcome::Unknown => Index(0),
         };
         state.seen = state.seen.max(seen);
         if let Operation::Append { identity: Some(Identity::Session { sequence, .. }), .. } = open.operation {
             match outcome {
-                Outcome::Refused(Refusal::Identity(_)) => state.session = None,
+                Outcome::Rejected(Rejection::Identity(_)) => state.session = None,
                 _ => {
                     if let Some((_, last)) = &mut state.session {
                         *last = (*last).max(sequence);
@@ -302,20 +305,20 @@ impl World {
             Outcome::Checkpoint => Rule::CheckpointSaved,
             Outcome::Settings(_) if self.raises(&open.operation) => Rule::LevelRaised,
             Outcome::Settings(_) => Rule::SettingsChanged,
-            Outcome::Refused(Refusal::NotEveryMember { .. }) => Rule::LevelHeldBack,
-            Outcome::Refused(Refusal::Settings(_)) => Rule::SettingsMoved,
-            Outcome::Refused(Refusal::Call(_)) => Rule::OutOfBounds,
-            Outcome::Refused(_) | Outcome::Unknown if read => Rule::ReadRefused,
-            Outcome::Refused(Refusal::UnexpectedIndex { .. }) => Rule::AppendUnexpected,
-            Outcome::Refused(Refusal::NotActive(_)) => Rule::AppendNotActive,
-            Outcome::Refused(Refusal::Identity(why)) => match why {
-                IdentityRefused::KeyExpired => Rule::KeyExpired,
-                IdentityRefused::TooManySessions => Rule::SessionsFull,
+            Outcome::Rejected(Rejection::NotEveryMember { .. }) => Rule::LevelHeldBack,
+            Outcome::Rejected(Rejection::Settings(_)) => Rule::SettingsMoved,
+            Outcome::Rejected(Rejection::Call(_)) => Rule::OutOfBounds,
+            Outcome::Rejected(_) | Outcome::Unknown if read => Rule::ReadRejected,
+            Outcome::Rejected(Rejection::UnexpectedIndex { .. }) => Rule::AppendUnexpected,
+            Outcome::Rejected(Rejection::NotActive(_)) => Rule::AppendNotActive,
+            Outcome::Rejected(Rejection::Identity(why)) => match why {
+                IdentityRejected::KeyExpired => Rule::KeyExpired,
+                IdentityRejected::TooManySessions => Rule::SessionsFull,
                 _ => Rule::SessionGone,
             },
-            Outcome::Refused(Refusal::QuorumFull) => Rule::AppendDiskFull,
-            Outcome::Refused(Refusal::Consumer(_)) => Rule::ConsumerRefused,
-            Outcome::Refused(_) => Rule::AppendNoLeader,
+            Outcome::Rejected(Rejection::QuorumFull) => Rule::AppendDiskFull,
+            Outcome::Rejected(Rejection::Consumer(_)) => Rule::ConsumerRejected,
+            Outcome::Rejected(_) => Rule::AppendNoLeader,
             Outcome::Unknown => Rule::AppendUnknown,
         });
     }

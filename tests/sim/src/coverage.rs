@@ -100,7 +100,7 @@ kinds! {
         LeaderStarted = "leader_started",
         /// Leader 2: an election was started.
         Campaigned = "campaigned",
-        /// Election: no answers from a quorum for an election timeout.
+        /// Election: no responses from a quorum for an election timeout.
         SteppedDownSilent = "stepped_down_without_a_quorum",
         /// Leader 7: a Nack above the current ballot.
         SteppedDownNacked = "stepped_down_on_a_nack",
@@ -150,17 +150,17 @@ kinds! {
         DamageBars = "damaged_row_bars_promises",
         /// An append was acknowledged.
         AppendAcknowledged = "append_acknowledged",
-        /// A conditional append was refused.
+        /// A conditional append was rejected.
         AppendUnexpected = "append_refused_expected_index",
         /// An append with headers was sent.
         HeadersSent = "headers_sent",
-        /// An append was refused without a leader.
+        /// An append was rejected without a leader.
         AppendNoLeader = "append_refused_no_leader",
-        /// An append was refused by a member that does not take part.
+        /// An append was rejected by a member that does not take part.
         AppendNotActive = "append_refused_not_active",
         /// An append had an unknown outcome.
         AppendUnknown = "append_outcome_unknown",
-        /// An append was refused before it reached the core, because the member's disk was full.
+        /// An append was rejected before it reached the core, because the member's disk was full.
         AppendDiskFull = "append_refused_disk_full",
         /// Full disks: a leader found that the voters that are up and have space are no quorum.
         QuorumFull = "no_quorum_with_space",
@@ -194,33 +194,33 @@ kinds! {
         KeyExpired = "key_expired",
         /// Trim: a consumer was set.
         ConsumerSet = "cursor_set",
-        /// Trim: a consumer's new position was refused.
-        ConsumerRefused = "cursor_refused",
+        /// Trim: a consumer's new position was rejected.
+        ConsumerRejected = "cursor_refused",
         /// Trim: a checkpoint was registered.
         CheckpointSaved = "checkpoint_saved",
         /// Settings: a change took effect.
         SettingsChanged = "settings_changed",
-        /// Settings: a change with an outdated base was refused.
+        /// Settings: a change with an outdated base was rejected.
         SettingsMoved = "settings_change_refused",
         /// Format level: the level was raised.
         LevelRaised = "format_level_raised",
         /// Format level: the level was not raised, because a member had not reported that it reads the next
         /// one.
         LevelHeldBack = "format_level_held_back",
-        /// Settings: a setting out of bounds was refused.
+        /// Settings: a setting out of bounds was rejected.
         OutOfBounds = "out_of_bounds_refused",
         /// Integrity: a member found that its state differs, and stopped.
         DivergenceFound = "divergence_found",
         /// Leases: a leader had a lease.
         LeaseHeld = "lease_held",
-        /// A read was refused.
-        ReadRefused = "read_refused",
+        /// A read was rejected.
+        ReadRejected = "read_refused",
         /// A subscriber's stream continued after a restart.
         StreamResumed = "stream_resumed_after_a_restart",
         /// A membership change was confirmed to the operator.
         ChangeConfirmed = "change_confirmed",
-        /// A membership change was refused.
-        ChangeRefused = "change_refused",
+        /// A membership change was rejected.
+        ChangeRejected = "change_refused",
         /// Leadership was handed over.
         Transferred = "handed_over",
         /// A stop was prepared.

@@ -156,9 +156,9 @@ impl SimDisk {
         chance: usize,
     ) -> Result<usize, Violation> {
         let writes: Vec<&Write> = syncing.iter().flat_map(WriteBatch::writes).collect();
-        let under_way = syncing.last().map(|last| (last.written(), writes.as_slice()));
+        let in_flight = syncing.last().map(|last| (last.written(), writes.as_slice()));
         let chance = self.image.state.written.0.wrapping_mul(31).wrapping_add(chance as u64);
-        let there = real.crash(&self.image.state, under_way, chance)?;
+        let there = real.crash(&self.image.state, in_flight, chance)?;
         Ok(if there { syncing.len() } else { 0 })
     }
 

@@ -38,7 +38,7 @@ kinds! {
         MisdirectedWrite = "misdirected_write",
         /// 8: a write or sync fails: the process ends, and how much of it is durable is unknown.
         FailedWrite = "failed_write",
-        /// 11: the disk is full: the member refuses appends, and writes votes to its reserve.
+        /// 11: the disk is full: the member rejects appends, and writes votes to its reserve.
         Full = "full_disk",
         /// 11: the reserve is also used up: the process ends, and restarts when there is space.
         FullBeyondReserve = "full_disk_beyond_reserve",

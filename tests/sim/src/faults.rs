@@ -50,9 +50,9 @@ kinds! {
         /// A process started on a disk that was used before.
         Restart = "restart",
         /// 1: the connection to a dead process was reset, and the next one refused.
-        Refused = "refused_connection",
+        Rejected = "refused_connection",
         /// 16: the address of a live process refused connections.
-        RefusedAlive = "refused_while_alive",
+        RejectedAlive = "refused_while_alive",
         /// 10: all members lost power together.
         PowerLoss = "power_loss",
         /// 47: a process was told to stop, handed over, and came back.

@@ -4,7 +4,7 @@ use crate::action::Operation;
 use crate::client::Open;
 use crate::oracle::Outcome;
 use serde::Serialize;
-use synod_paxos::Refusal;
+use synod_paxos::Rejection;
 
 /// An operation from call to return.
 #[derive(Debug, Serialize)]
@@ -15,13 +15,13 @@ pub struct Event {
     pub op: &'static str,
     /// The payloads of an append, and its expected last index.
     pub input: serde_json::Value,
-    /// The first and last index of an append; the last index of a read; the reason of a refusal.
+    /// The first and last index of an append; the last index of a read; the reason of a rejection.
     pub output: serde_json::Value,
     /// ok: it took effect. failed: it certainly did not. unknown: the client cannot know.
     pub outcome: &'static str,
     /// Time of the call, in simulated nanoseconds.
     pub invoke_ns: u64,
-    /// Time of the answer, in simulated nanoseconds; for an unknown outcome, when the client gave up.
+    /// Time of the response, in simulated nanoseconds; for an unknown outcome, when the client gave up.
     pub return_ns: u64,
 }
 
@@ -49,10 +49,10 @@ impl Event {
             Outcome::Checkpoint => ("ok", serde_json::Value::Null),
             Outcome::Settings(version) => ("ok", serde_json::json!({ "version": version })),
             Outcome::Consumer(index) => ("ok", serde_json::json!({ "index": index.0 })),
-            Outcome::Refused(Refusal::Identity(why)) => {
+            Outcome::Rejected(Rejection::Identity(why)) => {
                 ("unknown", serde_json::json!({ "why": why.to_string() }))
             }
-            Outcome::Refused(why) => ("failed", serde_json::json!({ "why": why.to_string() })),
+            Outcome::Rejected(why) => ("failed", serde_json::json!({ "why": why.to_string() })),
             Outcome::Unknown => ("unknown", serde_json::Value::Null),
         };
         let op = match open.operation {

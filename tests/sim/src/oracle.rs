@@ -1,4 +1,4 @@
-//! Checks every answer that a client gets. An append that timed out is *unknown*: its entries may or may not
+//! Checks every response that a client gets. An append that timed out is *unknown*: its entries may or may not
 //! be in the log.
 //!
 //! Checking a log takes almost linear time (docs: reliability.md, "Layers of testing"): each entry is at
@@ -9,9 +9,9 @@ use crate::action::Operation;
 use crate::client::Open;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
-use synod_paxos::sessions::IdentityRefused;
+use synod_paxos::sessions::IdentityRejected;
 use synod_paxos::value::Entry;
-use synod_paxos::{Applied, Index, MemberId, Refusal, Slot, Time};
+use synod_paxos::{Applied, Index, MemberId, Rejection, Slot, Time};
 
 /// The result of an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,8 +28,8 @@ pub enum Outcome {
     Checkpoint,
     /// The version of the settings in force.
     Settings(u64),
-    /// Refused, and certainly not appended.
-    Refused(Refusal),
+    /// Rejected, and certainly not appended.
+    Rejected(Rejection),
     /// The outcome is unknown.
     Unknown,
 }
@@ -48,15 +48,15 @@ pub fn violation<T>(property: &'static str, evidence: impl Into<String>) -> Resu
     Err(Violation { property, evidence: evidence.into() })
 }
 
-/// The log as members applied it, and the answers to clients.
+/// The log as members applied it, and the responses to clients.
 #[derive(Debug, Default)]
 pub struct Oracle {
     /// The entry and time at each index, from the member that applied it first.
     log: BTreeMap<Index, (Entry, Option<Time>)>,
     /// The index of each payload.
     places: BTreeMap<Bytes, Index>,
-    /// Payloads whose appends were certainly refused.
-    refused: BTreeSet<Bytes>,
+    /// Payloads whose appends were certainly rejected.
+    rejected: BTreeSet<Bytes>,
     /// The highest index in any answer.
     floor: Index,
     /// Every increase of `floor` with its time, ascending.
@@ -79,7 +79,7 @@ impl Oracle {
     ///
     /// # Errors
     /// Returns a violation if it differs from what another member applied, repeats an entry, or contains a
-    /// refused one.
+    /// rejected one.
     pub fn applied(&mut self, by: MemberId, applied: &Applied) -> Result<(), Violation> {
         for (i, entry) in applied.entries.iter().enumerate() {
             let index = applied.first.plus(i as u64);
@@ -106,7 +106,7 @@ impl Oracle {
             if let Some(other) = self.places.get(payload) {
                 return violation("no duplicates", format!("{payload:?} at {other:?} and at {index:?}"));
             }
-            if self.refused.contains(payload) {
+            if self.rejected.contains(payload) {
                 return violation("refused means not appended", format!("{payload:?} at {index:?}"));
             }
             self.log.insert(index, (entry.clone(), time));
@@ -129,10 +129,10 @@ impl Oracle {
         }
     }
 
-    /// Checks an answer to a client, or records that it gave up.
+    /// Checks a response to a client, or records that it gave up.
     ///
     /// # Errors
-    /// Returns a violation if the answer cannot be right.
+    /// Returns a violation if the response cannot be right.
     pub fn answered(&mut self, open: &Open, outcome: &Outcome, now: u64) -> Result<(), Violation> {
         self.checked += 1;
         self.judge(open, outcome)?;
@@ -154,15 +154,15 @@ impl Oracle {
             (Operation::Append { expected, .. }, Outcome::Appended(first, last)) => {
                 self.judge_append(open, &open.entries, expected.map(Index), *first, *last)?;
             }
-            (Operation::Append { .. }, Outcome::Refused(Refusal::Identity(why))) => {
-                if matches!(why, IdentityRefused::SequenceGap { .. } | IdentityRefused::Reused) {
+            (Operation::Append { .. }, Outcome::Rejected(Rejection::Identity(why))) => {
+                if matches!(why, IdentityRejected::SequenceGap { .. } | IdentityRejected::Reused) {
                     return violation("sessions remember", format!("{:?}: {why}", open.operation));
                 }
                 // The outcome of an earlier attempt is no longer known.
                 self.unknown += 1;
             }
-            (Operation::Append { expected, .. }, Outcome::Refused(refusal)) => {
-                self.judge_refusal(open, &open.entries, expected.map(Index), refusal)?;
+            (Operation::Append { expected, .. }, Outcome::Rejected(rejection)) => {
+                self.judge_rejection(open, &open.entries, expected.map(Index), rejection)?;
             }
             (Operation::Read, Outcome::Read(index)) => {
                 if *index < open.floor {
@@ -190,7 +190,7 @@ impl Oracle {
                 | Operation::SetConsumer { .. }
                 | Operation::SaveCheckpoint { .. }
                 | Operation::ChangeSettings { .. },
-                Outcome::Refused(_),
+                Outcome::Rejected(_),
             ) => {}
             (operation, outcome) => {
                 return violation("answers fit", format!("{operation:?} was answered {outcome:?}"));
@@ -226,24 +226,24 @@ impl Oracle {
         self.settle_owed()
     }
 
-    fn judge_refusal(
+    fn judge_rejection(
         &mut self,
         open: &Open,
         entries: &[Entry],
         expected: Option<Index>,
-        refusal: &Refusal,
+        rejection: &Rejection,
     ) -> Result<(), Violation> {
-        if let Refusal::UnexpectedIndex { tail } = refusal
+        if let Rejection::UnexpectedIndex { tail } = rejection
             && (expected.is_none_or(|expected| expected == *tail) || *tail < open.floor)
         {
             return violation("expected_index", format!("refused at tail {tail:?}, expected {expected:?}"));
         }
         for Entry { payload, .. } in entries {
             if let Some(index) = self.places.get(payload) {
-                let evidence = format!("{payload:?} was refused ({refusal}) and stands at {index:?}");
+                let evidence = format!("{payload:?} was refused ({rejection}) and stands at {index:?}");
                 return violation("refused means not appended", evidence);
             }
-            self.refused.insert(payload.clone());
+            self.rejected.insert(payload.clone());
         }
         Ok(())
     }

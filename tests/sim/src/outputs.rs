@@ -10,7 +10,7 @@ use synod_paxos::messages::{Learned, Message, Promise, SnapshotRequest, Welcome}
 use synod_paxos::space::SpaceEvent;
 use synod_paxos::status::MemberState;
 use synod_paxos::value::Value;
-use synod_paxos::{Applied, MemberId, Node, Notice, Output, Refusal, Reply, Slot, Write};
+use synod_paxos::{Applied, MemberId, Node, Notice, Output, Rejection, Reply, Slot, Write};
 
 impl World {
     /// Processes a member's outputs, then checks the invariants.
@@ -158,13 +158,13 @@ impl World {
                     Ok(Reply::CheckpointSaved | Reply::CheckpointReplaced) => Outcome::Checkpoint,
                     Ok(Reply::SettingsChanged(settings)) => Outcome::Settings(settings.version),
                     Ok(_) => Outcome::Unknown,
-                    Err(Refusal::OutcomeUnknown) => Outcome::Unknown,
-                    Err(refusal) => Outcome::Refused(refusal),
+                    Err(Rejection::OutcomeUnknown) => Outcome::Unknown,
+                    Err(rejection) => Outcome::Rejected(rejection),
                 };
                 self.answer(id, request, &outcome)?;
             }
             Output::ReadReady { request, outcome } => {
-                let outcome = outcome.map_or_else(Outcome::Refused, Outcome::Read);
+                let outcome = outcome.map_or_else(Outcome::Rejected, Outcome::Read);
                 self.answer(id, request, &outcome)?;
             }
             Output::AdminReply { request, outcome } => {

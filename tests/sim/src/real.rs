@@ -179,16 +179,16 @@ impl RealDisk {
     pub fn crash(
         &mut self,
         before: &DurableState,
-        under_way: Option<(WriteCounter, &[&Write])>,
+        in_flight: Option<(WriteCounter, &[&Write])>,
         chance: u64,
     ) -> Result<bool, Violation> {
         let mut power =
             Power { synced: self.power.synced.clone(), behind: std::mem::take(&mut self.power.behind) };
-        if let (Some((written, writes)), Some(opened)) = (under_way, &mut self.opened) {
+        if let (Some((written, writes)), Some(opened)) = (in_flight, &mut self.opened) {
             // If a flipped bit makes the commit fail, the files keep whatever was written.
             drop(guarded(|| opened.storage.commit(written, &mut writes.iter().copied())));
             let asked = self.disk.medium().recorded.take().unwrap_or_default();
-            // At the last position, the commit was complete and only its answer was lost.
+            // At the last position, the commit was complete and only its response was lost.
             let place = usize::try_from(chance % (asked.len() as u64 + 1)).unwrap_or(0);
             asked[..place].iter().for_each(|operation| power.ask(operation));
         }
@@ -204,7 +204,7 @@ impl RealDisk {
             Ok(())
         }));
         self.power = Power { synced: image, behind: Vec::new() };
-        let there = match under_way {
+        let there = match in_flight {
             Some((written, writes)) => self.holds(before, written, writes)?,
             None => false,
         };

@@ -68,7 +68,7 @@ fn perform(world: &mut World, pool: &mut Pool, action: &Action) -> Result<bool, 
         Action::Crash { member, kept, torn } => world.crash(id(member), *kept, *torn),
         Action::Connect { member, peer } => world.connection(id(member), id(peer), true),
         Action::Disconnect { member, peer } => world.connection(id(member), id(peer), false),
-        Action::Refused { member, peer, incarnation } => world.refused(id(member), id(peer), *incarnation),
+        Action::Rejected { member, peer, incarnation } => world.rejected(id(member), id(peer), *incarnation),
         Action::Deliver { from, to, kind, nth, again } => {
             let waiting = pool.entry((*from, *to, *kind)).or_default();
             let message = match again {

@@ -9,7 +9,7 @@ use synod_paxos::{ClusterId, Genesis, MemberId};
 pub struct Setup {
     /// The seed that the run came from.
     pub seed: u64,
-    /// The founding members.
+    /// The bootstrap members.
     pub bootstrap_members: Vec<u64>,
     /// Number of slots between a configuration entry and its effect.
     pub alpha: u32,
@@ -37,7 +37,7 @@ fn one() -> usize {
 }
 
 impl Setup {
-    /// Returns the genesis that `Initialize` sends to the founders.
+    /// Returns the genesis that `Initialize` sends to the bootstrap members.
     pub(crate) fn genesis(&self) -> Genesis {
         let mut cluster = [0; 16];
         cluster[..8].copy_from_slice(&self.seed.to_le_bytes());

@@ -185,7 +185,7 @@ impl Theme {
             Action::Disconnect { member, peer } => {
                 vec![Theme::Member(*member), Theme::Member(*peer), Theme::Trouble("disconnect")]
             }
-            Action::Refused { member, peer, .. } => {
+            Action::Rejected { member, peer, .. } => {
                 vec![Theme::Member(*member), Theme::Member(*peer), Theme::Trouble("refuse")]
             }
             Action::Crash { member, .. } => vec![Theme::Member(*member), Theme::Trouble("crash")],

@@ -35,7 +35,7 @@ use synod_paxos::configuration::Change;
 use synod_paxos::limits::Bounds;
 use synod_paxos::status::MemberState;
 use synod_paxos::{
-    AdminCommand, AdminOutcome, Genesis, Incarnation, Incoming, Input, MemberId, Node, Refusal, RequestId,
+    AdminCommand, AdminOutcome, Genesis, Incarnation, Incoming, Input, MemberId, Node, Rejection, RequestId,
     Slot, SnapshotChunk,
 };
 
@@ -71,7 +71,7 @@ pub struct World {
     pub members: BTreeMap<MemberId, Member>,
     /// The applications.
     pub clients: Vec<Client>,
-    /// Checks the answers to the clients.
+    /// Checks the responses to the clients.
     pub oracle: Oracle,
     /// Counts of faults, messages and rules.
     pub coverage: Coverage,
@@ -281,7 +281,7 @@ impl World {
         Ok(true)
     }
 
-    /// Destroys a member's volume for good.
+    /// Destroys a member's volume permanently.
     ///
     /// # Errors
     /// Returns the first violation.
@@ -309,16 +309,16 @@ impl World {
     ///
     /// # Errors
     /// Returns the first violation.
-    pub fn refused(&mut self, at: MemberId, peer: MemberId, incarnation: u64) -> Result<bool, Violation> {
+    pub fn rejected(&mut self, at: MemberId, peer: MemberId, incarnation: u64) -> Result<bool, Violation> {
         if !self.is_running(at) {
             return Ok(false);
         }
         let lives = self.members.get(&peer).filter(|m| m.node.is_some()).map(|m| m.disk.state().incarnation);
         let is_true = lives != Some(Incarnation(incarnation));
-        self.coverage.fault(if is_true { Fault::Refused } else { Fault::RefusedAlive });
+        self.coverage.fault(if is_true { Fault::Rejected } else { Fault::RejectedAlive });
         self.trace.step(self.now, 13, at.0, peer.0);
         self.trace.line(self.now, || format!("{at:?} is refused by the address of {peer:?}"));
-        self.hearing.refused(at, peer);
+        self.hearing.rejected(at, peer);
         self.input(at, Input::PeerGone { member: peer, incarnation: Incarnation(incarnation) })?;
         Ok(true)
     }
@@ -448,14 +448,14 @@ impl World {
         system.configurations.from(system.applied.next()).map(|c| c.voters().collect()).collect()
     }
 
-    /// Checks and counts an answer to an operator.
+    /// Checks and counts a response to an operator.
     ///
     /// # Errors
     /// Returns a violation if a change with an outdated base took effect.
     pub(crate) fn judge_admin(
         &mut self,
         request: RequestId,
-        outcome: &Result<AdminOutcome, Refusal>,
+        outcome: &Result<AdminOutcome, Rejection>,
     ) -> Result<(), Violation> {
         if let (Ok(AdminOutcome::Changed { configuration, .. }), Some(planned)) =
             (outcome, self.planned.get(&request))
@@ -468,12 +468,14 @@ impl World {
         Ok(())
     }
 
-    fn count_admin(&mut self, outcome: &Result<AdminOutcome, Refusal>) {
+    fn count_admin(&mut self, outcome: &Result<AdminOutcome, Rejection>) {
         match outcome {
             Ok(AdminOutcome::Changed { .. }) => self.coverage.rule(Rule::ChangeConfirmed),
             Ok(AdminOutcome::Transferred(_)) => self.coverage.rule(Rule::Transferred),
             Ok(AdminOutcome::StopPrepared) => self.coverage.rule(Rule::StopPrepared),
-            Err(Refusal::Change(_) | Refusal::NotCaughtUp { .. }) => self.coverage.rule(Rule::ChangeRefused),
+            Err(Rejection::Change(_) | Rejection::NotCaughtUp { .. }) => {
+                self.coverage.rule(Rule::ChangeRejected)
+            }
             Ok(AdminOutcome::Initialized(_) | AdminOutcome::Joined) | Err(_) => {}
         }
     }

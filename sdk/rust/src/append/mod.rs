@@ -58,7 +58,7 @@ pub struct IdempotencyKey {
 
 impl IdempotencyKey {
     /// Returns a key of 1 to 64 bytes, which must be unique to the append, such as an order number or a UUID.
-    /// An append with a key of another length is refused.
+    /// An append with a key of another length is rejected.
     pub fn new(key: impl Into<Bytes>) -> IdempotencyKey {
         IdempotencyKey { key: key.into(), minted_at: None }
     }
@@ -140,7 +140,7 @@ enum Attempt {
     },
     /// The request was not sent, so a retry is safe.
     NotSent(RequestError),
-    /// The request was sent, and its answer will not arrive.
+    /// The request was sent, and its response will not arrive.
     Lost(RequestError),
 }
 
@@ -358,7 +358,7 @@ impl Appender {
                     // The key was never used before, so no earlier attempt can have been appended with it.
                     Judged::Forgotten => return Err(ended(error, maybe || told != Told::Minted)),
                     Judged::Reused => return Err(AppendError::NotAppended(error)),
-                    Judged::Refused => return Err(ended(error, maybe)),
+                    Judged::Rejected => return Err(ended(error, maybe)),
                     Judged::MayPass => error,
                     Judged::Maybe => {
                         maybe = true;
@@ -430,7 +430,7 @@ enum Judged {
     /// This attempt appended nothing, and the cause may be temporary.
     MayPass,
     /// This attempt appended nothing, and a retry would not help.
-    Refused,
+    Rejected,
 }
 
 fn judge(error: &RequestError) -> Judged {
@@ -438,16 +438,16 @@ fn judge(error: &RequestError) -> Judged {
         (Reason::ExpectedIndex, Some(tail)) => Judged::UnexpectedIndex { tail },
         (Reason::KeyReused, _) => Judged::Reused,
         (Reason::KeyExpired | Reason::SequenceForgotten | Reason::SessionExpired, _) => Judged::Forgotten,
-        _ if error.ends_client() => Judged::Refused,
+        _ if error.ends_client() => Judged::Rejected,
         // The member's version does not know the call.
-        _ if error.code == Code::Unimplemented => Judged::Refused,
+        _ if error.code == Code::Unimplemented => Judged::Rejected,
         _ if error.outcome != Outcome::NotAppended => Judged::Maybe,
         (Reason::Backpressure | Reason::SequenceGap | Reason::TooManySessions, _) => Judged::MayPass,
         // The member may be about to join its cluster. On Kubernetes one that was removed or fenced gets a new place
         // in it within seconds.
         (Reason::NotActive, _) => Judged::MayPass,
         _ if error.code == Code::Unavailable => Judged::MayPass,
-        _ => Judged::Refused,
+        _ => Judged::Rejected,
     }
 }
 

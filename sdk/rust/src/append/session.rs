@@ -37,7 +37,7 @@ use tokio::time::{Duration, Instant};
 #[cfg(test)]
 mod tests;
 
-/// An impossible index: a call that expects it is always refused when it is applied.
+/// An impossible index: a call that expects it is always rejected when it is applied.
 const NEVER: u64 = u64::MAX;
 /// Timeout of a filler at the member.
 const FILLER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -96,11 +96,11 @@ impl Call {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Flow {
     Open,
-    /// After a failure, waits for the answers to all attempts in flight.
+    /// After a failure, waits for the responses to all attempts in flight.
     Draining,
 }
 
-/// What to do after an answer.
+/// What to do after a response.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Next {
     /// Continue with the calls that are ready.
@@ -183,7 +183,7 @@ impl Ordered {
     pub(super) fn not_opened(&mut self, error: RequestError) -> bool {
         let may_pass = match judge(&error) {
             Judged::MayPass | Judged::Maybe => true,
-            Judged::Refused | Judged::Reused | Judged::Forgotten | Judged::UnexpectedIndex { .. } => false,
+            Judged::Rejected | Judged::Reused | Judged::Forgotten | Judged::UnexpectedIndex { .. } => false,
         };
         if !may_pass {
             for job in self.waiting.drain(..) {
@@ -254,13 +254,13 @@ impl Ordered {
                 return self.waiting.pop_front();
             }
             let size = u32::try_from(job.content.bytes()).unwrap_or(u32::MAX).min(IN_FLIGHT_BYTES);
-            // Without a permit, the call waits until an answer frees one.
+            // Without a permit, the call waits until a response frees one.
             let permit = self.bytes.clone().try_acquire_many_owned(size).ok()?;
             return self.waiting.pop_front().map(|job| Job { permit: Some(permit), ..job });
         }
     }
 
-    /// Handles the answer to an attempt.
+    /// Handles the response to an attempt.
     pub(super) fn answered(&mut self, sequence: u64, attempt: Attempt, now: Instant) -> Next {
         let at = sequence.checked_sub(self.first).and_then(|at| usize::try_from(at).ok());
         let Some(call) = at.and_then(|at| self.calls.get_mut(at)) else { return Next::GoOn };
@@ -294,7 +294,7 @@ impl Ordered {
                     error
                 }
                 Judged::Forgotten => return self.settle(sequence, Err(AppendError::OutcomeUnknown(error))),
-                Judged::Refused => {
+                Judged::Rejected => {
                     let maybe = call.maybe;
                     call.end(Err(ended(error.clone(), maybe)));
                     error
@@ -307,7 +307,7 @@ impl Ordered {
             },
         };
         let hint = error.retry_after;
-        // An answer at the deadline is final for the caller, even if it suggests a retry.
+        // A response at the deadline is final for the caller, even if it suggests a retry.
         if call.caller.as_ref().is_some_and(|caller| caller.deadline <= now) {
             let maybe = call.maybe;
             call.end(Err(ended(error.clone(), maybe)));

@@ -26,7 +26,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of queued commands that are handled together.
 const COMMANDS: usize = 128;
 
-/// Who waits for the answer to a tag.
+/// Who waits for the response to a tag.
 enum Waiting {
     Loose(oneshot::Sender<Attempt>),
     Ordered(u64),
@@ -182,7 +182,7 @@ impl Pump {
             self.ordered = Ordered::new();
             tokio::spawn(async move {
                 close_session(channel, session).await;
-                // A receiver that no longer waits does not need the answer.
+                // A receiver that no longer waits does not need the response.
                 for done in closing {
                     let _ = done.send(());
                 }

@@ -282,7 +282,7 @@ impl Checkpoints {
             Err(CheckpointError::Request(error)) => error,
             done => return done,
         };
-        // The state may have arrived completely, although the answer was lost.
+        // The state may have arrived completely, although the response was lost.
         let mut pause = FIRST_PAUSE;
         while let Some(wanted) = whole {
             if !self.goes_on(&error, &timeout, &mut pause, 0).await {
@@ -378,7 +378,7 @@ impl Checkpoints {
     where
         R: AsyncRead + Unpin,
     {
-        // If the member no longer accepts parts, the answer to the call says why.
+        // If the member no longer accepts parts, the response to the call says why.
         let say = |part| parts.send(SaveCheckpointRequest { part: Some(part) });
         let (index, mut length, mut digest) = (begin.index, begin.offset, Sha256::new());
         if say(Part::Begin(begin)).await.is_err() {
@@ -401,7 +401,7 @@ impl Checkpoints {
         let whole =
             whole.get_or_insert_with(|| Checkpoint { index, length, digest: digest.finalize().into() });
         let digest = Bytes::copy_from_slice(&whole.digest);
-        // If the state is now shorter than when its digest was computed, the member refuses it.
+        // If the state is now shorter than when its digest was computed, the member rejects it.
         drop(say(Part::Finish(SaveFinish { length: whole.length, digest })).await);
         timeout.note_length(length);
         (self.observer)(Progress::Replicating);

@@ -72,7 +72,7 @@ pub(super) struct Shown {
 
 /// What was asked for cannot be done.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Refused {
+pub(super) enum Rejected {
     /// There is no such member.
     #[error("there is no member {number}: the members are 0 to {last}")]
     NoMember {
@@ -103,11 +103,11 @@ pub(super) enum Refused {
 }
 
 impl Member {
-    fn signal(&self, number: usize, signal: Signal) -> Result<(), Refused> {
+    fn signal(&self, number: usize, signal: Signal) -> Result<(), Rejected> {
         let child = self.child.as_ref().and_then(Child::id);
         let process = child.and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
-        let process = process.ok_or(Refused::State { number, is: "does not run" })?;
-        kill_process(process, signal).map_err(|error| Refused::System { number, source: error.into() })
+        let process = process.ok_or(Rejected::State { number, is: "does not run" })?;
+        kill_process(process, signal).map_err(|error| Rejected::System { number, source: error.into() })
     }
 }
 
@@ -165,7 +165,7 @@ impl Cluster {
     }
 
     /// Returns the number of a member. Of several that claim to lead, the one with the newest epoch is the leader.
-    pub(super) async fn resolve(&self, target: Target) -> Result<usize, Refused> {
+    pub(super) async fn resolve(&self, target: Target) -> Result<usize, Rejected> {
         let role = match target {
             Target::Number(number) => return Ok(number),
             Target::Leader => Role::Leader,
@@ -178,7 +178,7 @@ impl Cluster {
                 client.timeout(ROLE_TIMEOUT).status().await.ok().filter(|status| status.role == role);
             found = found.max(status.map(|status| (status.fencing_epoch, member.number)));
         }
-        found.map(|(_, number)| number).ok_or(Refused::NoRole(target))
+        found.map(|(_, number)| number).ok_or(Rejected::NoRole(target))
     }
 
     fn socket(&self, number: usize) -> PathBuf {
@@ -213,25 +213,26 @@ impl Cluster {
         command.process_group(0).kill_on_drop(true).stdin(std::process::Stdio::null()).spawn()
     }
 
-    fn member(&self, number: usize) -> Result<&Mutex<Member>, Refused> {
+    fn member(&self, number: usize) -> Result<&Mutex<Member>, Rejected> {
         let last = self.members.len() - 1;
-        self.members.get(number).ok_or(Refused::NoMember { number, last })
+        self.members.get(number).ok_or(Rejected::NoMember { number, last })
     }
 
     /// Carries a fault out.
-    pub(super) async fn hurt(&self, number: usize, action: Action) -> Result<(), Refused> {
+    pub(super) async fn hurt(&self, number: usize, action: Action) -> Result<(), Rejected> {
         let mut member = self.member(number)?.lock().await;
         match action {
             Action::Kill => {
-                let mut child = member.child.take().ok_or(Refused::State { number, is: "does not run" })?;
+                let mut child = member.child.take().ok_or(Rejected::State { number, is: "does not run" })?;
                 member.is_paused = false;
-                child.kill().await.map_err(|source| Refused::System { number, source })?;
+                child.kill().await.map_err(|source| Rejected::System { number, source })?;
             }
             Action::Start if member.child.is_some() => {
-                return Err(Refused::State { number, is: "runs already" });
+                return Err(Rejected::State { number, is: "runs already" });
             }
             Action::Start => {
-                member.child = Some(self.spawn(number).map_err(|source| Refused::System { number, source })?);
+                member.child =
+                    Some(self.spawn(number).map_err(|source| Rejected::System { number, source })?);
             }
             Action::Pause => {
                 member.signal(number, Signal::STOP)?;

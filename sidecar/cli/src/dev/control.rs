@@ -1,6 +1,6 @@
 //! Faults on command: HTTP on the cluster's control socket, for any program, and the commands that use it.
 
-use super::cluster::{Action, Cluster, Refused};
+use super::cluster::{Action, Cluster, Rejected};
 use super::{Fault, Member, Target};
 use anyhow::{Context, bail};
 use axum::Router;
@@ -95,9 +95,9 @@ async fn apply(cluster: &Cluster, target: &str, action: Action) -> Response {
         Err(why) => why,
     };
     let code = match &why {
-        Refused::NoMember { .. } => StatusCode::NOT_FOUND,
-        Refused::State { .. } | Refused::NoRole(_) => StatusCode::CONFLICT,
-        Refused::System { .. } => StatusCode::INTERNAL_SERVER_ERROR,
+        Rejected::NoMember { .. } => StatusCode::NOT_FOUND,
+        Rejected::State { .. } | Rejected::NoRole(_) => StatusCode::CONFLICT,
+        Rejected::System { .. } => StatusCode::INTERNAL_SERVER_ERROR,
     };
     (code, format!("{why}\n")).into_response()
 }

@@ -18,7 +18,7 @@ const FIRST: u8 = 10;
 /// How often addresses are looked for.
 const TRIES: usize = 64;
 /// Pieces that are under way on a slow link, each way.
-const UNDER_WAY: usize = 256;
+const IN_FLIGHT: usize = 256;
 const PIECE: usize = 16 << 10;
 
 /// A member's links to all others.
@@ -155,7 +155,7 @@ async fn carry(
     (one, other): (usize, usize),
     links: &watch::Receiver<Vec<Link>>,
 ) -> io::Result<()> {
-    let (pieces, mut due) = mpsc::channel::<(Instant, Vec<u8>)>(UNDER_WAY);
+    let (pieces, mut due) = mpsc::channel::<(Instant, Vec<u8>)>(IN_FLIGHT);
     let reading = async move {
         loop {
             let mut piece = Vec::with_capacity(PIECE);

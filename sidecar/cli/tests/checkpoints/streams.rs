@@ -1,4 +1,4 @@
-//! Saves and fetches through the socket: complete, interrupted and refused.
+//! Saves and fetches through the socket: complete, interrupted and rejected.
 
 use super::{
     MIB, append, begin, call, chunk, digest, fetched, files, finish, has_all, listed, reason, save_parts,
@@ -172,7 +172,7 @@ async fn a_cut_fetch_goes_on() {
 /// Limits and order of a Save; invalid input never reaches the log (docs: docs/socket.md).
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn refusals_have_reasons() {
+async fn rejections_have_reasons() {
     let mut cluster = Cluster::of(1).await;
     let client = cluster.members[0].client();
     append(&client, 20).await;

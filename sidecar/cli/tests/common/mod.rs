@@ -68,7 +68,7 @@ pub async fn until<T, E: std::fmt::Debug, F: Future<Output = Result<T, E>>>(
     }
 }
 
-/// The status of a ready member, or else its answer.
+/// The status of a ready member, or else its response.
 pub async fn is_ready(client: Client) -> Result<StatusResponse, String> {
     match synod_client::wire::status(&client).await {
         Ok(status) if status.ready => Ok(status),

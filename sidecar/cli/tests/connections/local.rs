@@ -124,7 +124,7 @@ async fn bodies_that_stop() {
                 let Some((response, mut body)) = raw.call("Append", false).await else { break };
                 let mut bytes = prefix(4 << 20);
                 bytes.resize(16 << 10, 7);
-                // The member may already have refused the call.
+                // The member may already have rejected the call.
                 drop(body.send_data(bytes.freeze(), false));
                 held.push((tokio::spawn(outcome(response)), body));
             }
@@ -174,7 +174,7 @@ async fn answers_that_are_not_taken() {
             }
         }
         assert!(held.len() > STREAMS, "{}", held.len());
-        // Each call was answered, and the answer is not read; or it was refused.
+        // Each call was answered, and the response is not read; or it was rejected.
         let mut answers = Vec::new();
         for response in held {
             answers.extend(response.await);
@@ -246,7 +246,7 @@ async fn silent_connections_delay_no_stop() {
     held.join_all().await;
 }
 
-/// Idle connections make room for others. If none is idle, the next one is refused at once.
+/// Idle connections make room for others. If none is idle, the next one is rejected at once.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn idle_connections_make_room() {
@@ -260,7 +260,7 @@ async fn idle_connections_make_room() {
         idle.push(client);
     }
     let mut busy = Vec::new();
-    let refused = loop {
+    let rejected = loop {
         let mut log = LogClient::new(tonic_channel(&member.socket).await);
         match log.subscribe(SubscribeRequest { start: Some(Start::From(1)), end: None }).await {
             Ok(pages) => busy.push((log, pages)),
@@ -268,18 +268,18 @@ async fn idle_connections_make_room() {
         }
         assert!(busy.len() < 1_000);
     };
-    assert_eq!(refused.code(), Code::ResourceExhausted, "{refused}");
-    assert!(refused.message().contains("connections"), "{refused}");
+    assert_eq!(rejected.code(), Code::ResourceExhausted, "{rejected}");
+    assert!(rejected.message().contains("connections"), "{rejected}");
     assert!(member.metric("synod_socket_connections_displaced_total") > 0);
     assert!(member.metric("synod_socket_connections_refused_total") > 0);
     drop(busy.pop());
     until("there is room again", || async { member.client().status().await }).await;
 }
 
-/// Users that are not allowed are refused, and their connections do not stay open.
+/// Users that are not allowed are rejected, and their connections do not stay open.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn strangers_are_refused() {
+async fn strangers_are_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let mut member = Member::new(dir.path(), "n0");
     let stranger = rustix::process::getuid().as_raw() + 1;

@@ -268,7 +268,7 @@ async fn a_segment_waits_for_a_descriptor() {
     assert!(member.metric("synod_descriptor_waits_total") > 0);
 }
 
-/// The number of reads that wait for a read point is limited, and further ones are refused. When the waiting
+/// The number of reads that wait for a read point is limited, and further ones are rejected. When the waiting
 /// ones end, reads work again.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
@@ -291,11 +291,11 @@ async fn reads_that_wait() {
         let mut log = log.clone();
         waiting.spawn(async move { log.read(waits).await.map(drop) });
     }
-    let refused = match waiting.join_next().await {
+    let rejected = match waiting.join_next().await {
         Some(Ok(Err(status))) => status,
         ended => panic!("one more is refused: {ended:?}"),
     };
-    assert!(refused.message().contains("1024 reads are under way"), "{refused}");
+    assert!(rejected.message().contains("1024 reads are under way"), "{rejected}");
     drop(waiting);
     let request = ReadRequest { from: 1, ..ReadRequest::default() };
     let page = until("reads go on", || async { other.clone().read(request).await }).await.into_inner();

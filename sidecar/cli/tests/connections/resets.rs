@@ -14,7 +14,7 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
 /// `POST http://a/`, by the indexes of the static table (RFC 7541, appendix A).
 const HEADERS: [u8; 6] = [0x83, 0x86, 0x84, 0x01, 0x01, b'a'];
 
-/// Sends the frames of a call for each id, waits for an answer to a ping after each hundred, and fails if the member
+/// Sends the frames of a call for each id, waits for a response to a ping after each hundred, and fails if the member
 /// ends the connection.
 async fn stays_open(calls: u32, frames: impl Fn(u32, &mut Vec<u8>)) {
     let cluster = Cluster::of(1).await;
@@ -29,7 +29,7 @@ async fn stays_open(calls: u32, frames: impl Fn(u32, &mut Vec<u8>)) {
     }
 }
 
-/// Reads frames until the answer to a ping.
+/// Reads frames until the response to a ping.
 async fn pinged(stream: &mut UnixStream, ping: u32) {
     loop {
         let mut head = [0; 9];
@@ -58,7 +58,7 @@ async fn cancelled_calls_end_no_others() {
 }
 
 /// By default the library ends a connection with the 1,024th call that the member resets, however long it has
-/// been open. The member resets a call if the client still sends after the answer, or requests more than a
+/// been open. The member resets a call if the client still sends after the response, or requests more than a
 /// window can hold.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]

@@ -139,17 +139,17 @@ async fn every_request_is_described_and_answers_as_described() {
         let parameters = operation["parameters"].as_array().unwrap().iter();
         for told in parameters.filter(|told| told["in"] == "query") {
             if told["required"] == true {
-                let refused = curl(socket, &real, &arguments).await;
-                assert_eq!(refused.reason(), (400, "INVALID"), "{method} {path}");
-                assert!(refused.body["detail"].as_str().unwrap().contains(" is missing: "), "{refused:?}");
+                let rejected = curl(socket, &real, &arguments).await;
+                assert_eq!(rejected.reason(), (400, "INVALID"), "{method} {path}");
+                assert!(rejected.body["detail"].as_str().unwrap().contains(" is missing: "), "{rejected:?}");
             }
-            // Not a number: the request is refused for that, and has no other effect.
+            // Not a number: the request is rejected for that, and has no other effect.
             let name = told["name"].as_str().unwrap();
             let query = if query.is_empty() { "?".to_owned() } else { format!("{query}&") };
-            let refused = curl(socket, &format!("{real}{query}{name}=x"), &arguments).await;
-            refused.reason();
-            assert!(!refused.body["detail"].as_str().unwrap().contains("; known: "), "{refused:?}");
-            assert!(refused.body["detail"].as_str().unwrap().contains(name), "{name}: {refused:?}");
+            let rejected = curl(socket, &format!("{real}{query}{name}=x"), &arguments).await;
+            rejected.reason();
+            assert!(!rejected.body["detail"].as_str().unwrap().contains("; known: "), "{rejected:?}");
+            assert!(rejected.body["detail"].as_str().unwrap().contains(name), "{name}: {rejected:?}");
         }
     }
 }

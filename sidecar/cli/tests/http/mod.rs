@@ -20,7 +20,7 @@ mod states;
 const SPOKEN: [&str; 2] = ["--http1.1", "--http2-prior-knowledge"];
 const JSON: [&str; 2] = ["-H", "content-type: application/json"];
 
-/// An answer to curl: status, media type, and the body as JSON.
+/// A response to curl: status, media type, and the body as JSON.
 #[derive(Debug, PartialEq)]
 struct Told {
     status: u16,
@@ -160,11 +160,11 @@ async fn headers_go_in_and_come_out() {
     assert_eq!(curl(socket, "/v1/entries", &keyed("synod-header-n: 2")).await.reason(), (409, "KEY_REUSED"));
 }
 
-/// docs: socket.md, "Log id": every answer names it, also a refusal, and a call that demands
-/// another log is refused.
+/// docs: socket.md, "Log id": every response names it, also a rejection, and a call that demands
+/// another log is rejected.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn another_log_is_refused() {
+async fn another_log_is_rejected() {
     const OTHER: &str = "00000000-0000-4000-8000-000000000000";
     let cluster = Cluster::of(1).await;
     let socket = &cluster.members[0].socket;
@@ -208,9 +208,9 @@ async fn a_key_makes_many_tries_one_append() {
     let other = curl(socket, "/v1/entries", &["-H", "Idempotency-Key: a", "-d", "other"]).await;
     assert_eq!(other.reason(), (409, "KEY_REUSED"));
     for spoken in SPOKEN {
-        let refused = curl(socket, "/v1/entries?expected_index=7", &[spoken, "-d", "x"]).await;
-        assert_eq!(refused.reason(), (412, "EXPECTED_INDEX"));
-        assert_eq!((&refused.body["outcome"], &refused.body["tail"]), (&json!("NOT_APPENDED"), &json!(1)));
+        let rejected = curl(socket, "/v1/entries?expected_index=7", &[spoken, "-d", "x"]).await;
+        assert_eq!(rejected.reason(), (412, "EXPECTED_INDEX"));
+        assert_eq!((&rejected.body["outcome"], &rejected.body["tail"]), (&json!("NOT_APPENDED"), &json!(1)));
     }
     let taken = done(socket, "/v1/entries?expected_index=1", &["-d", "x"]).await;
     assert_eq!(taken["first_index"], 2);

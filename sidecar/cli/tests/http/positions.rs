@@ -161,7 +161,7 @@ async fn a_member_of_no_cluster_says_so() {
 /// Only allowed users may use the socket: others get the same error as over gRPC.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn other_users_are_refused() {
+async fn other_users_are_rejected() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("peers"), "").unwrap();
     let mut member = Member::new(dir.path(), "n0");
@@ -215,13 +215,13 @@ async fn untaken_answers_make_room() {
     }
     let before = descriptors(member);
     let ended = || member.metric("synod_socket_answers_ended_total");
-    let refused = || member.metric("synod_socket_answers_refused_total");
+    let rejected = || member.metric("synod_socket_answers_refused_total");
     let mut held = Vec::new();
-    while refused() == 0 {
+    while rejected() == 0 {
         assert!(held.len() < 100, "more than 20 MiB are held");
         let mut stream = UnixStream::connect(&member.socket).await.unwrap();
         stream.write_all(b"GET /v1/entries?from=1&limit=1 HTTP/1.1\r\nhost: a\r\n\r\n").await.unwrap();
-        // The answer has begun, or the call was refused.
+        // The response has begun, or the call was rejected.
         tokio::time::timeout(TIMEOUT, stream.readable()).await.expect("something comes").unwrap();
         held.push(stream);
     }

@@ -1,5 +1,5 @@
 //! Requests that schemathesis generates from the OpenAPI document: valid ones, ones at the bounds, invalid
-//! ones, and sequences of them. Every request must get an answer, which must match the document and must not
+//! ones, and sequences of them. Every request must get a response, which must match the document and must not
 //! be an internal error.
 
 use super::*;

@@ -127,7 +127,7 @@ async fn a_cut_upload_goes_on() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn what_is_no_state_is_refused() {
+async fn what_is_no_state_is_rejected() {
     let cluster = with_entries().await;
     let socket = &cluster.members[0].socket;
     let wrong = digest(b"other");

@@ -24,10 +24,10 @@ pub(crate) fn root() -> PathBuf {
         .to_owned()
 }
 
-/// The body of an answer over HTTP.
+/// The body of a response over HTTP.
 pub(crate) fn get(address: SocketAddr, path: &str) -> std::io::Result<String> {
     let mut stream = TcpStream::connect(address)?;
-    // HTTP/1.0: the answer is not chunked, and ends with the connection.
+    // HTTP/1.0: the response is not chunked, and ends with the connection.
     write!(stream, "GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n")?;
     let mut text = String::new();
     stream.read_to_string(&mut text)?;

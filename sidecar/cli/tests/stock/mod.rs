@@ -1,5 +1,5 @@
 //! Stock gRPC clients, used as in their documentation and with default options, against real members: each
-//! one appends, reads a refusal, and follows the log across a killed leader.
+//! one appends, reads a rejection, and follows the log across a killed leader.
 
 mod documented;
 
@@ -9,7 +9,7 @@ use std::process::Stdio;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
-/// Whether refusals carry a `google.rpc.Status` in their details, from which each library
+/// Whether rejections carry a `google.rpc.Status` in their details, from which each library
 /// then reads the reason.
 const DETAILS: bool = true;
 /// The reason for an append whose condition does not hold.
@@ -79,8 +79,8 @@ fn target(path: &Path) -> String {
 async fn works(mut cluster: Cluster, leader: usize, mut writer: Program, mut reader: Program) {
     assert_eq!(writer.ask("append first").await, "appended 1");
     let reason = if DETAILS { REASON } else { "" };
-    let refused = writer.ask("refused").await;
-    assert_eq!(refused.trim_end(), format!("refused FAILED_PRECONDITION {reason}").trim_end());
+    let rejected = writer.ask("refused").await;
+    assert_eq!(rejected.trim_end(), format!("refused FAILED_PRECONDITION {reason}").trim_end());
     reader.tell("subscribe 1").await;
     assert_eq!(reader.answer().await, "entry 1 first");
     for number in 2..=20 {
@@ -183,10 +183,11 @@ async fn go_grpcurl() {
     let (mut cluster, leader, follower) = cluster().await;
     let program = installed("go", &[]).await;
     let socket = cluster.members[follower].socket.clone();
-    let refused = grpcurl(&program, &socket, "Append", r#"{"entries": ["aGk="], "expected_index": 1000000}"#);
-    let refused = refused.await.unwrap_err();
-    assert!(refused.contains("FailedPrecondition"), "{refused}");
-    assert!(!DETAILS || refused.contains(&format!(r#""reason": "{REASON}""#)), "{refused}");
+    let rejected =
+        grpcurl(&program, &socket, "Append", r#"{"entries": ["aGk="], "expected_index": 1000000}"#);
+    let rejected = rejected.await.unwrap_err();
+    assert!(rejected.contains("FailedPrecondition"), "{rejected}");
+    assert!(!DETAILS || rejected.contains(&format!(r#""reason": "{REASON}""#)), "{rejected}");
     let mut following = grpcurl_command(&program, &socket, "Subscribe", r#"{"from": 1}"#);
     let mut following = following.stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(following.stdout.take().unwrap()).lines();

@@ -38,9 +38,9 @@ async fn admin_status(
     let mut admin = AdminClient::new(channel);
     let answer = admin.status(StatusRequest {}).await;
     answer.map(drop).map_err(|status| status.to_string())?;
-    // Every call passes the same check; this one passes it and is refused for another reason.
-    let refused = admin.renew(RenewRequest { member: 1, ..RenewRequest::default() }).await.unwrap_err();
-    assert!(refused.message().contains("NOT_RENEWABLE"), "{refused}");
+    // Every call passes the same check; this one passes it and is rejected for another reason.
+    let rejected = admin.renew(RenewRequest { member: 1, ..RenewRequest::default() }).await.unwrap_err();
+    assert!(rejected.message().contains("NOT_RENEWABLE"), "{rejected}");
     Ok(())
 }
 
@@ -57,8 +57,8 @@ async fn members_trust_their_own_cluster_only() {
 
     // Who may use the admin port.
     admin_status(&ours, addresses[0], "operator").await.unwrap();
-    let refused = admin_status(&ours, addresses[0], "member/n1").await.unwrap_err();
-    assert!(refused.contains("operator only"), "{refused}");
+    let rejected = admin_status(&ours, addresses[0], "member/n1").await.unwrap_err();
+    assert!(rejected.contains("operator only"), "{rejected}");
     assert!(admin_status(&theirs, addresses[0], "operator").await.is_err());
 
     // With the right certificate it becomes a member.

@@ -217,13 +217,13 @@ impl Torture {
         self.cluster.members[victim].kept_running("it is ready", is_ready).await;
     }
 
-    /// Leaves too little space on two disks: appends are refused everywhere, reads are answered, and
+    /// Leaves too little space on two disks: appends are rejected everywhere, reads are answered, and
     /// everything continues when there is space.
     pub(crate) async fn fill_all(&mut self, load: &Load) {
         let fillers: Vec<_> =
             self.cluster.members[1..].iter().map(|m| Filler::new(&m.data_dir, RESERVE / 4 * 3)).collect();
         self.report.full_disks += fillers.len() as u64;
-        load.is_refused().await;
+        load.is_rejected().await;
         for member in &self.cluster.members {
             let tail = || async { member.client().tail(synod_client::Consistency::Linearizable).await };
             until("reads go on", tail).await;

@@ -1,4 +1,4 @@
-//! Writers that put load on the cluster, and the check of every member's log against their answers.
+//! Writers that put load on the cluster, and the check of every member's log against their responses.
 
 use super::readers::{Known, Seen};
 use crate::common::{Member, until};
@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 
 /// Time limit of an append, in which the cluster must recover.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(30);
-/// Pause after a refused append.
+/// Pause after a rejected append.
 const REFUSED_PAUSE: Duration = Duration::from_millis(20);
 
 /// The content of `target/torture/report.json`.
@@ -49,13 +49,13 @@ pub(crate) struct Report {
     pub(crate) seconds: u64,
 }
 
-/// The answer to one call of a writer.
+/// The response to one call of a writer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Told {
     /// At this index.
     Acknowledged(u64),
     /// Certainly not appended.
-    Refused,
+    Rejected,
     Unknown,
 }
 
@@ -64,7 +64,7 @@ pub(crate) struct Load {
     writers: Vec<JoinHandle<Vec<Told>>>,
     stop: Arc<AtomicBool>,
     acknowledged: Arc<AtomicU64>,
-    refused: Arc<AtomicU64>,
+    rejected: Arc<AtomicU64>,
     pub(crate) known: Arc<Known>,
     pub(crate) history: History,
 }
@@ -90,7 +90,7 @@ async fn write(
     history: History,
 ) -> Vec<Told> {
     let options = || AppendOptions { timeout: Some(APPEND_TIMEOUT), ..AppendOptions::default() };
-    let [acknowledged, refused] = counts;
+    let [acknowledged, rejected] = counts;
     let mut told = Vec::new();
     while !stop.load(Ordering::Relaxed) {
         // Sizes that fill pages in different ways, and occasionally one that needs several.
@@ -105,13 +105,13 @@ async fn write(
             Err(AppendError::OutcomeUnknown(_)) => Told::Unknown,
             Err(AppendError::NotAppended(error)) => {
                 if error.reason == Reason::DiskFull {
-                    refused.fetch_add(1, Ordering::Relaxed);
+                    rejected.fetch_add(1, Ordering::Relaxed);
                 }
-                Told::Refused
+                Told::Rejected
             }
             Err(error @ AppendError::UnexpectedIndex { .. }) => panic!("nobody asked for an index: {error}"),
         });
-        if told.last() == Some(&Told::Refused) {
+        if told.last() == Some(&Told::Rejected) {
             tokio::time::sleep(REFUSED_PAUSE).await;
         }
     }
@@ -122,15 +122,15 @@ impl Load {
     /// Starts this many writers, distributed over the members.
     pub(crate) fn start(members: &[Member], writers: usize) -> Load {
         let stop = Arc::new(AtomicBool::new(false));
-        let (acknowledged, refused) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
+        let (acknowledged, rejected) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
         let (known, history) = (Arc::new(Known::default()), History::default());
         let start = |writer: usize| {
             let client = members[writer % members.len()].client();
-            let counts = [acknowledged.clone(), refused.clone()];
+            let counts = [acknowledged.clone(), rejected.clone()];
             tokio::spawn(write(client, writer, stop.clone(), counts, known.clone(), history.clone()))
         };
         let writers = (0..writers).map(start).collect();
-        Load { writers, stop, acknowledged, refused, known, history }
+        Load { writers, stop, acknowledged, rejected, known, history }
     }
 
     /// Number of acknowledged entries so far.
@@ -147,11 +147,11 @@ impl Load {
         .await;
     }
 
-    /// Waits until a writer is refused because disks are full.
-    pub(crate) async fn is_refused(&self) {
-        let before = self.refused.load(Ordering::Relaxed);
+    /// Waits until a writer is rejected because disks are full.
+    pub(crate) async fn is_rejected(&self) {
+        let before = self.rejected.load(Ordering::Relaxed);
         until("appends are refused", || async {
-            if self.refused.load(Ordering::Relaxed) > before { Ok(()) } else { Err(before) }
+            if self.rejected.load(Ordering::Relaxed) > before { Ok(()) } else { Err(before) }
         })
         .await;
     }
@@ -166,7 +166,7 @@ impl Load {
         Ended { told, known: self.known }
     }
 
-    /// Stops the writers and checks every member's log. Returns the number of refused calls.
+    /// Stops the writers and checks every member's log. Returns the number of rejected calls.
     pub(crate) async fn judge(self, members: &[Member], report: &mut Report) -> u64 {
         self.end().await.judge(members, report).await
     }
@@ -175,14 +175,14 @@ impl Load {
 /// An entry that does not come from the writers.
 pub(crate) const BESIDE: &[u8] = b"beside the load";
 
-/// The answers that the writers of a run received.
+/// The responses that the writers of a run received.
 pub(crate) struct Ended {
     told: Vec<Vec<Told>>,
     known: Arc<Known>,
 }
 
 impl Ended {
-    /// Reads and checks every member's log; all logs must be equal. Returns the number of refused calls.
+    /// Reads and checks every member's log; all logs must be equal. Returns the number of rejected calls.
     pub(crate) async fn judge(&self, members: &[Member], report: &mut Report) -> u64 {
         let told = &self.told;
         let count = |is: fn(&Told) -> bool| told.iter().flatten().filter(|told| is(told)).count() as u64;
@@ -201,13 +201,13 @@ impl Ended {
             report.duplicated += read.duplicated;
             report.reordered += read.reordered;
             report.lost += report.acknowledged - read.found;
-            assert_eq!(read.refused, 0, "{}: what was refused for certain is in the log", member.name);
+            assert_eq!(read.rejected, 0, "{}: what was refused for certain is in the log", member.name);
             digests.push((read.digest.finish(), read.last));
         }
         assert!(digests.windows(2).all(|pair| pair[0] == pair[1]), "the logs differ: {digests:?}");
         // This includes the checks of the logs that were just read.
         report.readers = self.known.seen();
-        count(|told| *told == Told::Refused)
+        count(|told| *told == Told::Rejected)
     }
 }
 
@@ -223,7 +223,7 @@ struct OneLog<'a> {
     found: u64,
     duplicated: u64,
     reordered: u64,
-    refused: u64,
+    rejected: u64,
 }
 
 impl OneLog<'_> {
@@ -238,7 +238,7 @@ impl OneLog<'_> {
             found: 0,
             duplicated: 0,
             reordered: 0,
-            refused: 0,
+            rejected: 0,
         }
     }
 
@@ -271,7 +271,7 @@ impl OneLog<'_> {
                 self.reordered += u64::from(index != self.last || !in_order);
                 self.newest[writer] = Some(call);
             }
-            Told::Refused => self.refused += 1,
+            Told::Rejected => self.rejected += 1,
             Told::Unknown => {}
         }
     }

@@ -52,7 +52,7 @@ fn save(name: &str, report: &impl Serialize) {
 }
 
 /// Property: an acknowledged append is in every member's log, once, at its index and in its writer's order,
-/// and a certainly refused one is in none, whatever happened to processes and disks (docs: protocol.md, first
+/// and a certainly rejected one is in none, whatever happened to processes and disks (docs: protocol.md, first
 /// paragraph). No reader sees less than it was promised, the history is linearizable, and no member exceeds its
 /// memory limit.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

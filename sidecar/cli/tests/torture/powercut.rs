@@ -116,7 +116,7 @@ impl PowerCut {
         }
     }
 
-    /// Checks every log against the answers that the writers received.
+    /// Checks every log against the responses that the writers received.
     pub(crate) async fn judge(self, ended: &Ended) -> Cuts {
         let mut report = self.report;
         ended.judge(&self.cluster.members, &mut report.load).await;

@@ -124,13 +124,13 @@ async fn calls_are_in_their_callers_traces() {
         ..AppendRequest::default()
     };
     log(member).append(traced(append(Some(9)), "01")).await.unwrap_err();
-    let refused = collector.has(&["Log.Append"]).await.remove("Log.Append").unwrap();
-    assert_eq!((&refused["traceId"], &refused["parentSpanId"]), (&TRACE.into(), &CALLER.into()));
+    let rejected = collector.has(&["Log.Append"]).await.remove("Log.Append").unwrap();
+    assert_eq!((&rejected["traceId"], &rejected["parentSpanId"]), (&TRACE.into(), &CALLER.into()));
     // SERVER; ERROR.
-    assert_eq!((refused["kind"].as_u64(), refused["status"]["code"].as_u64()), (Some(2), Some(2)));
-    assert_eq!(attributes(&refused)["synod.reason"], "EXPECTED_INDEX");
-    assert_eq!(attributes(&refused["resource"])["service.name"], "synod-sidecar");
-    assert_eq!(attributes(&refused["resource"])["service.instance.id"], "n0");
+    assert_eq!((rejected["kind"].as_u64(), rejected["status"]["code"].as_u64()), (Some(2), Some(2)));
+    assert_eq!(attributes(&rejected)["synod.reason"], "EXPECTED_INDEX");
+    assert_eq!(attributes(&rejected["resource"])["service.name"], "synod-sidecar");
+    assert_eq!(attributes(&rejected["resource"])["service.instance.id"], "n0");
     // A call without a trace, or with an unsampled one, makes no span; the same holds over HTTP.
     log(member).tail(TailRequest::default()).await.unwrap();
     log(member).tail(traced(TailRequest::default(), "00")).await.unwrap();

@@ -59,7 +59,7 @@ async fn level(cluster: &Cluster, n: usize) -> Option<u32> {
     cluster.members[n].answers().await.settings.and_then(|settings| settings.format_level)
 }
 
-/// Tries an append with a header through a follower; an error contains the reason of the refusal.
+/// Tries an append with a header through a follower; an error contains the reason of the rejection.
 async fn append_with_header(cluster: &Cluster) -> Result<(), Option<Reason>> {
     let member = &cluster.members[(cluster.leader().await + 1) % 3];
     let entry = NewEntry::new(crate::torture::load::BESIDE).header("traceparent", "00-1-2-01");
@@ -118,8 +118,8 @@ async fn a_rolling_upgrade_goes_up_and_back_down_under_load() {
         Ok(())
     })
     .await;
-    let refused = raise(&cluster, 2).await.unwrap_err();
-    assert!(refused.contains("run this version on every member") && refused.contains(&old), "{refused}");
+    let rejected = raise(&cluster, 2).await.unwrap_err();
+    assert!(rejected.contains("run this version on every member") && rejected.contains(&old), "{rejected}");
     check(&mut cluster).await;
 
     roll(&mut cluster, &load, None).await;
@@ -148,11 +148,11 @@ async fn a_rolling_upgrade_goes_up_and_back_down_under_load() {
     let mut report = Report::default();
     let ended = load.end().await;
     readers.end().await;
-    let refused = ended.judge(&cluster.members, &mut report).await;
+    let rejected = ended.judge(&cluster.members, &mut report).await;
     println!("{report:?}");
     assert!(report.acknowledged > 300, "{report:?}");
     assert_eq!((report.lost, report.duplicated, report.reordered), (0, 0, 0), "{report:?}");
-    assert_eq!((report.unknown, refused), (0, 0), "no append fails: {report:?}");
+    assert_eq!((report.unknown, rejected), (0, 0), "no append fails: {report:?}");
     let seen = report.readers;
     assert!(seen.reads > 0 && (seen.stale, seen.holes, seen.differing) == (0, 0, 0), "{seen:?}");
     for member in &mut cluster.members {

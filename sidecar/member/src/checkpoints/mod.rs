@@ -116,7 +116,7 @@ pub enum Error {
     /// No reachable member has it.
     #[error("no member that can be reached has the checkpoint whole: {0}")]
     NobodyHasIt(String),
-    /// The core did not answer, or refused.
+    /// The core did not answer, or rejected.
     #[error(transparent)]
     Unanswered(#[from] Unanswered),
     /// This member belongs to no cluster.

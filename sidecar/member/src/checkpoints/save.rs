@@ -11,7 +11,7 @@ use std::time::Duration;
 use synod_paxos::configuration::Configuration;
 use synod_paxos::status::MemberState;
 use synod_paxos::value::{Checkpoint, Operation};
-use synod_paxos::{Consistency, Digest, Index, MemberId, Refusal, Reply};
+use synod_paxos::{Consistency, Digest, Index, MemberId, Rejection, Reply};
 use synod_proto::peer::v1::HoldCheckpointRequest;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
@@ -223,7 +223,7 @@ impl Checkpoints {
         let handle = self.0.shared.handle();
         let reply = tokio::select! {
             named = handle.call_and_wait(Operation::SaveCheckpoint(checkpoint), None) => named?,
-            () = self.0.shared.stopped() => return Err(Unanswered::Refused(Refusal::OutcomeUnknown).into()),
+            () = self.0.shared.stopped() => return Err(Unanswered::Rejected(Rejection::OutcomeUnknown).into()),
         };
         // Not an error: equal states may be serialized differently, as maps without an order are.
         if reply == Reply::CheckpointReplaced {

@@ -23,7 +23,7 @@ const PART_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// Number of abandoned parts that may wait to be resumed: each crash of an application during an upload can leave one.
 const PARTS: usize = 4;
 /// Age at which a complete checkpoint that the log has never named becomes a candidate for removal: until
-/// then its entry may be under way.
+/// then its entry may be in progress.
 pub(super) const PENDING_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 /// Files of checkpoints, and who writes which of them. Functions that touch files block.
@@ -207,7 +207,7 @@ impl Store {
     /// does not name them.
     ///
     /// A complete checkpoint at or behind the newest named index stays if the log has not named it yet: this
-    /// member may have told another one that it has it, and the entry that names it may be under way or not
+    /// member may have told another one that it has it, and the entry that names it may be in progress or not
     /// applied here yet. A checkpoint that the log named once and no longer names, because another state was
     /// saved at its index, is removed at once; if it is saved again, [`Store::expect`] resets that.
     pub(super) fn sweep(&self, named: &[Checkpoint]) -> Vec<Name> {

@@ -105,7 +105,7 @@ impl Drop for Open {
 }
 
 /// Whether the member works on a call, or waits for its caller: to send the rest of the request, or
-/// to read the answer.
+/// to read the response.
 #[derive(Clone, Debug)]
 pub(super) struct Work(Arc<Working>);
 
@@ -160,7 +160,7 @@ struct State {
     admitted: usize,
     admitted_by: HashMap<Source, usize>,
     cut: u64,
-    refused: u64,
+    rejected: u64,
     displaced: u64,
 }
 
@@ -182,8 +182,8 @@ pub struct Usage {
     pub admitted: usize,
     /// Waiting connections that were closed for a newer one.
     pub cut: u64,
-    /// Connections that were refused admission because there was no free place.
-    pub refused: u64,
+    /// Connections that were rejected admission because there was no free place.
+    pub rejected: u64,
     /// Admitted connections without an open call that were closed for a newer one.
     pub displaced: u64,
 }
@@ -204,7 +204,7 @@ impl Table {
             waiting: state.waiting_unknown + state.waiting_known,
             admitted: state.admitted,
             cut: state.cut,
-            refused: state.refused,
+            rejected: state.rejected,
             displaced: state.displaced,
         }
     }
@@ -250,7 +250,7 @@ impl Table {
     fn admit(&self, id: u64) -> Result<(), Crowded> {
         let mut state = self.state.lock();
         let Some(Held { source, is_known, waiting, .. }) = state.held.get(&id) else {
-            // The connection was closed in the meantime, and its answer is lost anyway.
+            // The connection was closed in the meantime, and its response is lost anyway.
             return Ok(());
         };
         let (source, is_known) = (*source, *is_known);
@@ -268,7 +268,7 @@ impl Table {
         if let Some(crowded) = crowded {
             let by = matches!(crowded, Crowded::Source(_)).then_some(source);
             if !state.displace_idle(by) {
-                state.refused += 1;
+                state.rejected += 1;
                 return Err(crowded);
             }
         }
@@ -433,7 +433,7 @@ mod tests {
         let (late, _waiting) = table.enter(host(9), false);
         assert_eq!(late.ticket().admit(), Err(Crowded::All(4)));
         drop((busy, open, late, places));
-        assert_eq!(table.usage(), Usage { admitted: 0, refused: 1, ..usage });
+        assert_eq!(table.usage(), Usage { admitted: 0, rejected: 1, ..usage });
     }
 
     fn host(last: u8) -> Source {
@@ -491,7 +491,7 @@ mod tests {
         let outcomes: Vec<_> = places.iter().map(|(place, _)| place.ticket().admit()).collect();
         assert_eq!(outcomes, [Ok(()), Ok(()), Ok(()), Err(Crowded::Source(3))]);
         drop(places);
-        assert_eq!(table.usage(), Usage { refused: 1, ..Usage::default() });
+        assert_eq!(table.usage(), Usage { rejected: 1, ..Usage::default() });
     }
 
     #[test]

@@ -3,7 +3,7 @@
 //! A client of a Unix socket has no host to name. gRPC's C core (Python, Ruby, PHP, C++) sends the
 //! percent-encoded path, Java sends the path itself. The `http` crate accepts neither as an authority, and
 //! resets the stream before any handler sees it. No handler here reads the authority, so its bytes can be
-//! changed: [`Authorities`] follows the frames of a connection as they are read, and replaces the refused
+//! changed: [`Authorities`] follows the frames of a connection as they are read, and replaces the rejected
 //! bytes of that one field in place.
 //!
 //! No byte is added or removed, so lengths, padding and flow control remain valid, and both ends keep the
@@ -160,7 +160,7 @@ enum At {
         is_name: bool,
     },
     Text(Text),
-    /// Behind something invalid: the server refuses the block.
+    /// Behind something invalid: the server rejects the block.
     Broken,
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A caller never waits for a share, because that would hold up the other calls of its connection. A new
 //! share replaces the oldest one of the connection that holds most; if the new share is for that connection
-//! itself, it is refused.
+//! itself, it is rejected.
 
 use super::stall_detector::{PIECE, Wire};
 use futures::task::AtomicWaker;
@@ -30,7 +30,7 @@ pub(super) enum Why {
 /// Signals to one task that its work must end.
 #[derive(Debug, Default)]
 pub(super) struct Cut {
-    /// 0 while the work may go on.
+    /// 0 while the work may continue.
     why: AtomicU8,
     waker: AtomicWaker,
     /// The connection whose transport may still hold results of the work.
@@ -102,7 +102,7 @@ pub(super) struct Fair {
     timeout: Option<Duration>,
     state: Mutex<State>,
     ended: Counter,
-    refused: Counter,
+    rejected: Counter,
 }
 
 impl Fair {
@@ -110,10 +110,10 @@ impl Fair {
     pub(super) fn new(
         (most, most_lingering): (usize, usize),
         timeout: Option<Duration>,
-        (ended, refused): (&Counter, &Counter),
+        (ended, rejected): (&Counter, &Counter),
     ) -> Arc<Fair> {
-        let (ended, refused) = (ended.clone(), refused.clone());
-        Arc::new(Fair { most, most_lingering, timeout, state: Mutex::default(), ended, refused })
+        let (ended, rejected) = (ended.clone(), rejected.clone());
+        Arc::new(Fair { most, most_lingering, timeout, state: Mutex::default(), ended, rejected })
     }
 
     /// Takes a share of `amount` for a connection. `cut` fires when the share must be given back.
@@ -135,7 +135,7 @@ impl Fair {
                     state.end_oldest(id);
                 }
                 _ => {
-                    self.refused.inc();
+                    self.rejected.inc();
                     return Err(Full);
                 }
             }
@@ -163,11 +163,11 @@ impl Fair {
         }
     }
 
-    /// The amount held, and the numbers of ended and refused shares so far.
+    /// The amount held, and the numbers of ended and rejected shares so far.
     #[cfg(test)]
     fn usage(&self) -> (usize, u64, u64) {
         let used = self.state.lock().used;
-        (used, self.ended.get(), self.refused.get())
+        (used, self.ended.get(), self.rejected.get())
     }
 }
 
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn more_than_there_is_is_refused() {
+    fn more_than_there_is_is_rejected() {
         let fair = fair(None);
         assert_eq!(fair.take(1, 11, &Arc::default()).map(drop), Err(Full));
         assert_eq!(fair.usage(), (0, 0, 1));

@@ -1,7 +1,7 @@
 //! Counts the fields of a protobuf message before it is decoded.
 //!
 //! An entry without a payload takes two bytes on the wire and dozens in memory. No valid message has enough
-//! fields for this to matter, so a message that does is refused while its bytes arrive.
+//! fields for this to matter, so a message that does is rejected while its bytes arrive.
 
 /// A kind of message whose fields are counted: how many it may have, and which of them are messages that
 /// are counted as well.

@@ -24,7 +24,7 @@ type ByCall = [(&'static str, &'static str); 1];
 pub struct Calls {
     /// Calls that have ended, by call and reason.
     pub answered: Family<ByReason, Counter>,
-    /// Seconds until a call was answered; for a stream, until the answer began.
+    /// Seconds until a call was answered; for a stream, until the response began.
     pub seconds: Family<ByCall, Histogram, fn() -> Histogram>,
     /// Calls that have not ended.
     pub open: Gauge,
@@ -56,7 +56,7 @@ impl Calls {
     }
 }
 
-/// How calls are named, and how the reason is read from an answer. Both give one of a few fixed labels,
+/// How calls are named, and how the reason is read from a response. Both give one of a few fixed labels,
 /// whatever the request contains.
 #[derive(Clone, Debug)]
 pub struct Observed {
@@ -64,7 +64,7 @@ pub struct Observed {
     pub calls: Calls,
     /// Returns the name of a call; the flag says whether it came over gRPC.
     pub name: fn(&Parts, bool) -> &'static str,
-    /// Returns the reason in an answer's headers or trailers; `None` if they do not yet say
+    /// Returns the reason in a response's headers or trailers; `None` if they do not yet say
     /// how the call ends.
     pub reason: fn(&HeaderMap, &Extensions) -> Option<&'static str>,
 }
@@ -93,7 +93,7 @@ pub(super) struct Seen {
 }
 
 impl Seen {
-    /// Handles the headers of the answer.
+    /// Handles the headers of the response.
     pub(super) fn answered(&mut self, headers: &HeaderMap, extensions: &Extensions) {
         self.observed.calls.time(self.call, self.began);
         if let Some(reason) = (self.observed.reason)(headers, extensions) {
@@ -101,7 +101,7 @@ impl Seen {
         }
     }
 
-    /// Handles the end of the answer.
+    /// Handles the end of the response.
     pub(super) fn trailers(&mut self, trailers: &HeaderMap) {
         let reason = (self.observed.reason)(trailers, &Extensions::new());
         self.end(reason.unwrap_or(DONE));

@@ -17,7 +17,7 @@ pub use admission::{Crowded, Source, Table, Usage};
 pub(crate) use metrics::DONE;
 pub use metrics::{Calls, Observed};
 pub use request_body::{
-    Budgets, CALLS, Explain, INCOMING, InHand, OUTGOING, PLAIN_BODY, Refused, Tally, Weight,
+    Budgets, CALLS, Explain, INCOMING, InHand, OUTGOING, PLAIN_BODY, Rejected, Tally, Weight,
 };
 pub use serve::{Plain, Terms, serve};
 pub use stream::{Accept, Caller, Connection, Incoming};

@@ -21,27 +21,27 @@ use tonic::codegen::http::Version;
 pub const CALLS: usize = 8_192;
 /// Largest total size of incomplete messages of all connections together, in bytes.
 pub const INCOMING: usize = 48 << 20;
-/// Largest total size of answers that callers have not read yet, of all connections together, in bytes.
+/// Largest total size of responses that callers have not read yet, of all connections together, in bytes.
 pub const OUTGOING: usize = 20 << 20;
 /// Time in which a message must be complete.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time in which a caller must read an answer.
+/// Time in which a caller must read a response.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 /// Length of the prefix of a gRPC message in bytes: the compression flag and the length.
 const PREFIX: usize = 5;
-/// Largest size for which a message is counted, in bytes: the service that reads it refuses a longer one.
+/// Largest size for which a message is counted, in bytes: the service that reads it rejects a longer one.
 const LARGEST: usize = 8 << 20;
 /// Largest body of a request that is not a gRPC call, in bytes.
 pub const PLAIN_BODY: usize = 4 << 20;
 /// Unit in which a body of unknown length is counted, in bytes.
 const PIECE: usize = 64 << 10;
-/// Largest total size of answers that were ended in favour of others and stay in memory until their
+/// Largest total size of responses that were ended in favour of others and stay in memory until their
 /// connection ends, in bytes.
 const OUTGOING_ENDED: usize = 8 << 20;
 
-/// Reasons why a connection or a call is refused before a service sees it.
+/// Reasons why a connection or a call is rejected before a service sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refused {
+pub enum Rejected {
     /// There is no place for the connection.
     #[error(transparent)]
     Connection(#[from] super::Crowded),
@@ -75,31 +75,31 @@ pub enum Refused {
     Body,
 }
 
-/// Converts a refusal to the status that the services would return.
-pub type Explain = fn(Refused) -> Status;
+/// Converts a rejection to the status that the services would return.
+pub type Explain = fn(Rejected) -> Status;
 
-/// Counts what a member's sockets refused, and what they ended because it took too long or
+/// Counts what a member's sockets rejected, and what they ended because it took too long or
 /// others needed the room.
 #[derive(Clone, Debug, Default)]
 pub struct Tally {
     /// Connections that found no place.
-    pub connections_refused: Counter,
+    pub connections_rejected: Counter,
     /// Connections without an open call that were closed to make room for others.
     pub connections_displaced: Counter,
     /// Connections that read nothing from the socket while others needed the memory, or the member stopped.
     pub connections_stalled: Counter,
     /// Calls that were ended to make room for those of others.
     pub calls_ended: Counter,
-    /// Calls that were refused because the limit was reached.
-    pub calls_refused: Counter,
+    /// Calls that were rejected because the limit was reached.
+    pub calls_rejected: Counter,
     /// Messages that were not complete in time, or were ended to make room for others.
     pub messages_ended: Counter,
-    /// Messages that were refused for lack of memory.
-    pub messages_refused: Counter,
+    /// Messages that were rejected for lack of memory.
+    pub messages_rejected: Counter,
     /// Answers that were not read in time, or were ended to make room for others.
     pub answers_ended: Counter,
-    /// Answers that were refused for lack of memory.
-    pub answers_refused: Counter,
+    /// Answers that were rejected for lack of memory.
+    pub answers_rejected: Counter,
 }
 
 /// The budgets for what the calls of a member's sockets hold in memory.
@@ -118,9 +118,9 @@ pub struct Budgets {
 impl Budgets {
     /// Unused budgets.
     pub fn new(explain: Explain, tally: &Tally) -> Budgets {
-        let calls = (&tally.calls_ended, &tally.calls_refused);
-        let incoming = (&tally.messages_ended, &tally.messages_refused);
-        let outgoing = (&tally.answers_ended, &tally.answers_refused);
+        let calls = (&tally.calls_ended, &tally.calls_rejected);
+        let incoming = (&tally.messages_ended, &tally.messages_rejected);
+        let outgoing = (&tally.answers_ended, &tally.answers_rejected);
         Budgets {
             calls: Fair::new((CALLS, CALLS / 4), None, calls),
             incoming: Fair::new((INCOMING, INCOMING), Some(MESSAGE_TIMEOUT), incoming),
@@ -144,7 +144,7 @@ impl Budgets {
     }
 }
 
-/// What an answer holds that is in memory before its caller reads any of it, until all of it is read. A
+/// What a response holds that is in memory before its caller reads any of it, until all of it is read. A
 /// service puts it into the extensions of its response.
 #[derive(Clone, Debug)]
 pub struct Weight {
@@ -154,7 +154,7 @@ pub struct Weight {
     pub place: Option<Arc<OwnedSemaphorePermit>>,
 }
 
-/// What an answer holds until it is counted. A service puts it into the extensions of its response.
+/// What a response holds until it is counted. A service puts it into the extensions of its response.
 #[derive(Clone, Debug)]
 pub struct InHand(pub Arc<SemaphorePermit<'static>>);
 
@@ -198,14 +198,16 @@ impl<B> Counted<B> {
         budgets: &Budgets,
         connection: u64,
         path: &str,
-    ) -> Result<Counted<B>, Refused> {
+    ) -> Result<Counted<B>, Rejected> {
         let cut = Arc::<Cut>::default();
         // The messages of a stream arrive whenever the client has something to send, so the wait for
         // one is not bounded.
         let is_stream = path.ends_with("/AppendStream") || path.ends_with("/Save");
         let first = match is_stream {
             true => None,
-            false => Some(budgets.incoming.take(connection, PREFIX, &cut).map_err(|Full| Refused::Incoming)?),
+            false => {
+                Some(budgets.incoming.take(connection, PREFIX, &cut).map_err(|Full| Rejected::Incoming)?)
+            }
         };
         Ok(Counted {
             body,
@@ -228,14 +230,16 @@ impl<B> Counted<B> {
     }
 
     /// The body of a request that is not a gRPC call.
-    pub(super) fn plain(body: B, budgets: &Budgets, connection: u64) -> Result<Counted<B>, Refused>
+    pub(super) fn plain(body: B, budgets: &Budgets, connection: u64) -> Result<Counted<B>, Rejected>
     where
         B: Body,
     {
         let cut = Arc::<Cut>::default();
         let first = match body.is_end_stream() {
             true => None,
-            false => Some(budgets.incoming.take(connection, PREFIX, &cut).map_err(|Full| Refused::Incoming)?),
+            false => {
+                Some(budgets.incoming.take(connection, PREFIX, &cut).map_err(|Full| Rejected::Incoming)?)
+            }
         };
         Ok(Counted {
             body,
@@ -283,15 +287,15 @@ impl<B> Counted<B> {
         self
     }
 
-    fn count_plain(&mut self, seen: usize) -> Result<(), Refused> {
-        // A client that gets its answer while it still sends may take that for a broken connection: a body
+    fn count_plain(&mut self, seen: usize) -> Result<(), Rejected> {
+        // A client that gets its response while it still sends may take that for a broken connection: a body
         // that is slightly too large is read to its end and discarded.
         if seen > 2 * PLAIN_BODY {
-            return Err(Refused::Body);
+            return Err(Rejected::Body);
         }
         while self.pieces.len() * PIECE < seen.min(PLAIN_BODY) {
             let piece = self.budgets.incoming.take(self.connection, PIECE, &self.cut);
-            self.pieces.push(piece.map_err(|Full| Refused::Incoming)?);
+            self.pieces.push(piece.map_err(|Full| Rejected::Incoming)?);
         }
         self.message = Message::Plain(seen);
         Ok(())
@@ -309,7 +313,7 @@ impl<B> Counted<B> {
     }
 
     /// Counts the bytes that have arrived.
-    fn count(&mut self, mut bytes: &[u8]) -> Result<(), Refused> {
+    fn count(&mut self, mut bytes: &[u8]) -> Result<(), Rejected> {
         while let Some((byte, rest)) = bytes.split_first() {
             match &mut self.message {
                 Message::Plain(seen) => {
@@ -326,7 +330,7 @@ impl<B> Counted<B> {
                         let length = u32::from_be_bytes(length) as usize;
                         let held =
                             self.budgets.incoming.take(self.connection, length.min(LARGEST), &self.cut);
-                        self.held = Some(held.map_err(|Full| Refused::Incoming)?);
+                        self.held = Some(held.map_err(|Full| Rejected::Incoming)?);
                         let fields = (compressed == 0).then(|| Fields::new(self.shape));
                         self.message = Message::Payload(length, fields);
                     }
@@ -334,7 +338,7 @@ impl<B> Counted<B> {
                 Message::Payload(left, fields) => {
                     let (now, rest) = bytes.split_at(bytes.len().min(*left));
                     if let Some(fields) = fields {
-                        fields.take(now).map_err(|_| Refused::Entries)?;
+                        fields.take(now).map_err(|_| Rejected::Entries)?;
                     }
                     *left -= now.len();
                     bytes = rest;
@@ -348,7 +352,7 @@ impl<B> Counted<B> {
         Ok(())
     }
 
-    fn refuse(&mut self, why: Refused) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+    fn reject(&mut self, why: Rejected) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         self.ended = true;
         self.release();
         Poll::Ready(Some(Err((self.budgets.explain)(why))))
@@ -370,9 +374,9 @@ where
             return Poll::Ready(None);
         }
         if let Poll::Ready(why) = self.cut.poll(context) {
-            return self.refuse(match why {
-                Why::Crowded => Refused::Incoming,
-                Why::Late => Refused::Late,
+            return self.reject(match why {
+                Why::Crowded => Rejected::Incoming,
+                Why::Late => Rejected::Late,
             });
         }
         let polled = Pin::new(&mut self.body).poll_frame(context);
@@ -385,7 +389,7 @@ where
             Poll::Ready(Some(Err(error))) => {
                 return Poll::Ready(Some(Err(Status::from_error(Box::new(error)))));
             }
-            Poll::Ready(None) if self.is_too_large() => return self.refuse(Refused::Body),
+            Poll::Ready(None) if self.is_too_large() => return self.reject(Rejected::Body),
             Poll::Ready(None) if self.says_end && !self.body.is_end_stream() => {
                 self.ended = true;
                 self.release();
@@ -403,7 +407,7 @@ where
         match counted {
             Ok(()) if self.is_too_large() => Poll::Ready(Some(Ok(Frame::data(Bytes::new())))),
             Ok(()) => Poll::Ready(Some(Ok(frame))),
-            Err(why) => self.refuse(why),
+            Err(why) => self.reject(why),
         }
     }
 

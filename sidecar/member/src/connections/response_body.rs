@@ -1,10 +1,10 @@
-//! The bodies of answers, which count against a budget until they have left memory
+//! The bodies of responses, which count against a budget until they have left memory
 //! (docs: reliability.md, "Bounds").
 
 use super::admission::{Open, Work};
 use super::fair_share::{Cut, Full, Held};
 use super::metrics::Seen;
-use super::request_body::{Budgets, Refused, Weight};
+use super::request_body::{Budgets, Rejected, Weight};
 use super::stall_detector::{PIECE, Wire};
 use bytes::Bytes;
 use http_body::{Body, Frame};
@@ -17,7 +17,7 @@ use tonic::codegen::http::HeaderMap;
 /// Answers up to this size, in bytes, are not counted.
 const SMALL: usize = 256;
 
-/// What a piece of an answer holds until it was written to the socket or dropped by the transport.
+/// What a piece of a response holds until it was written to the socket or dropped by the transport.
 #[derive(Clone, Debug, Default)]
 struct Rights {
     /// The call's place among the open calls.
@@ -28,7 +28,7 @@ struct Rights {
     part: Option<Arc<Held>>,
 }
 
-/// A piece of an answer. It is a copy, since a slice would keep the whole part in memory.
+/// A piece of a response. It is a copy, since a slice would keep the whole part in memory.
 struct Piece {
     bytes: Box<[u8]>,
     _rights: Rights,
@@ -40,7 +40,7 @@ impl AsRef<[u8]> for Piece {
     }
 }
 
-/// The body of an answer. Each part counts against the budget until its last piece has left memory.
+/// The body of a response. Each part counts against the budget until its last piece has left memory.
 ///
 /// The transport takes pieces before it can send them. Each piece holds its share of the budget, so
 /// that everything in memory is counted, and is small, so that little stays in the transport when
@@ -59,9 +59,9 @@ pub(super) struct Given<B> {
     ended: bool,
     /// Whether the call is not a gRPC call, so that no status can follow the body.
     is_plain: bool,
-    /// Counts the call when the answer has ended.
+    /// Counts the call when the response has ended.
     seen: Option<Seen>,
-    /// Whether the member works on the answer, or waits for the caller to take it.
+    /// Whether the member works on the response, or waits for the caller to take it.
     work: Option<Work>,
     _open: Option<Open>,
 }
@@ -92,7 +92,7 @@ impl<B> Given<B> {
         }
     }
 
-    /// Counts an answer that is in memory as a whole, if it gives its size.
+    /// Counts a response that is in memory as a whole, if it gives its size.
     pub(super) fn weighing(mut self, weight: Option<Weight>) -> Given<B> {
         if let Some(weight) = weight {
             match self.budgets.outgoing.take(self.connection, weight.bytes, &self.cut) {
@@ -103,13 +103,13 @@ impl<B> Given<B> {
         self
     }
 
-    /// Marks the answer to a request that is not a gRPC call.
+    /// Marks the response to a request that is not a gRPC call.
     pub(super) fn plain(mut self, is_plain: bool) -> Given<B> {
         self.is_plain = is_plain;
         self
     }
 
-    /// Counts the call when the answer ends.
+    /// Counts the call when the response ends.
     pub(super) fn seen(mut self, seen: Seen) -> Given<B> {
         self.seen = Some(seen);
         self
@@ -145,10 +145,10 @@ impl<B> Given<B> {
         }
     }
 
-    /// Ends the answer with a status, because there is no memory for the rest.
-    fn refuse(&mut self) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+    /// Ends the response with a status, because there is no memory for the rest.
+    fn reject(&mut self) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         self.ended = true;
-        let status = (self.budgets.explain)(Refused::Outgoing);
+        let status = (self.budgets.explain)(Rejected::Outgoing);
         if self.is_plain {
             return Poll::Ready(Some(Err(status)));
         }
@@ -176,7 +176,7 @@ impl<B: Body<Data = Bytes, Error = Status> + Unpin> Body for Given<B> {
         if self.ended {
             return Poll::Ready(None);
         }
-        let Some(body) = &mut self.body else { return self.refuse() };
+        let Some(body) = &mut self.body else { return self.reject() };
         let polled = Pin::new(body).poll_frame(context);
         self.works(polled.is_pending());
         let frame = match polled {
@@ -191,7 +191,7 @@ impl<B: Body<Data = Bytes, Error = Status> + Unpin> Body for Given<B> {
         if let Some(trailers) = frame.trailers_ref() {
             self.end(trailers);
         } else if self.body.as_ref().is_some_and(Body::is_end_stream) {
-            // The body of an answer without trailers may not be polled again at its end.
+            // The body of a response without trailers may not be polled again at its end.
             self.end(&HeaderMap::new());
         }
         let bytes = match frame.into_data() {
@@ -200,7 +200,7 @@ impl<B: Body<Data = Bytes, Error = Status> + Unpin> Body for Given<B> {
         };
         if bytes.len() > SMALL && self.rights.whole.is_none() {
             let Ok(held) = self.budgets.outgoing.take(self.connection, bytes.len(), &self.cut) else {
-                return self.refuse();
+                return self.reject();
             };
             self.rights.part = Some(Arc::new(held));
         }

@@ -3,7 +3,7 @@
 use super::admission::{Activity, Open};
 use super::fair_share::Cut;
 use super::metrics::{Observed, Seen};
-use super::request_body::{Budgets, Counted, InHand, Refused, Weight};
+use super::request_body::{Budgets, Counted, InHand, Rejected, Weight};
 use super::response_body::Given;
 use super::stall_detector::{PIECE, Wire};
 use super::{Accept, Caller, Connection, Incoming};
@@ -51,7 +51,7 @@ const LOOK: Duration = Duration::from_millis(500);
 /// Time that an idle connection gets to close at the end, and time without any progress after which a
 /// connection is dropped if only its callers are waited for.
 const GOODBYE: Duration = Duration::from_millis(200);
-/// Time that a connection gets at the end to read its answers.
+/// Time that a connection gets at the end to read its responses.
 const LAST_TAKING: Duration = Duration::from_millis(600);
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 const PING_TIMEOUT: Duration = Duration::from_secs(30);
@@ -91,7 +91,7 @@ impl Calls {
 pub struct Plain {
     /// The handlers.
     pub routes: Routes,
-    /// Formats a refusal.
+    /// Formats a rejection.
     pub problem: fn(&Status) -> Response<Body>,
     /// Whether a request's body is consumed as it arrives, whatever its length.
     pub flows: fn(&Parts) -> bool,
@@ -140,30 +140,30 @@ struct Entrance {
     /// Whether the connection is admitted.
     admitted: Arc<AtomicBool>,
     /// Signals that the connection was not admitted and must end.
-    refused: Arc<Notify>,
+    rejected: Arc<Notify>,
 }
 
 type Answer = Result<Response<Given<Body>>, Infallible>;
 
 impl Entrance {
-    /// Admits the connection at its first call, so that a refusal can be reported as the call's answer.
-    fn admit(&self) -> Result<(), Refused> {
+    /// Admits the connection at its first call, so that a rejection can be reported as the call's answer.
+    fn admit(&self) -> Result<(), Rejected> {
         if self.admitted.load(Ordering::Relaxed) {
             return Ok(());
         }
         match self.caller.uid() {
             _ if self.allowed.is_empty() => {}
             Some(uid) if self.allowed.contains(&uid) => {}
-            Some(uid) => return Err(Refused::User(uid)),
-            None => return Err(Refused::UnknownUser),
+            Some(uid) => return Err(Rejected::User(uid)),
+            None => return Err(Rejected::UnknownUser),
         }
         self.caller.admit()?;
         self.admitted.store(true, Ordering::Relaxed);
         Ok(())
     }
 
-    /// Answers a call with a refusal. The connection stays open until the answer is sent.
-    fn refuse(&self, why: Refused, (open, mut seen): (Open, Seen), plain: Option<&Plain>) -> Ready<Answer> {
+    /// Answers a call with a rejection. The connection stays open until the response is sent.
+    fn reject(&self, why: Rejected, (open, mut seen): (Open, Seen), plain: Option<&Plain>) -> Ready<Answer> {
         let status = (self.budgets.explain)(why);
         let answer = match plain {
             Some(plain) => (plain.problem)(&status),
@@ -199,12 +199,12 @@ impl hyper::service::Service<Request<hyper::body::Incoming>> for Entrance {
         let (mut parts, body) = request.into_parts();
         let seen = self.observed.begin(&mut parts, plain.is_some());
         if let Err(why) = self.admit() {
-            self.budgets.tally.connections_refused.inc();
-            self.refused.notify_one();
-            return Box::pin(self.refuse(why, (open, seen), plain.as_ref()));
+            self.budgets.tally.connections_rejected.inc();
+            self.rejected.notify_one();
+            return Box::pin(self.reject(why, (open, seen), plain.as_ref()));
         }
         let Ok(call) = self.budgets.calls.take(self.connection, 1, &cut) else {
-            return Box::pin(self.refuse(Refused::Calls, (open, seen), plain.as_ref()));
+            return Box::pin(self.reject(Rejected::Calls, (open, seen), plain.as_ref()));
         };
         parts.extensions.insert(self.caller.clone());
         let counted = match &plain {
@@ -217,7 +217,7 @@ impl hyper::service::Service<Request<hyper::body::Incoming>> for Entrance {
         let work = self.activity.work();
         let body = match counted {
             Ok(body) => body.working(work.clone()).over(parts.version),
-            Err(why) => return Box::pin(self.refuse(why, (open, seen), plain.as_ref())),
+            Err(why) => return Box::pin(self.reject(why, (open, seen), plain.as_ref())),
         };
         let is_plain = plain.is_some();
         let mut routes = plain.map_or_else(|| self.routes.clone(), |plain| plain.routes);
@@ -233,7 +233,7 @@ impl hyper::service::Service<Request<hyper::body::Incoming>> for Entrance {
                 let given = Given::new(body, &budgets, connection, (cut, wire), Some(call), Some(open));
                 given.plain(is_plain).weighing(weight).seen(seen).working(work)
             });
-            // The answer is counted from here on.
+            // The response is counted from here on.
             drop(in_hand);
             Ok(answer)
         })
@@ -260,7 +260,7 @@ fn builder(calls: Calls, takes_plain: bool) -> auto::Builder<Calls> {
         // The default, 20, ends the connection of a client that cancels many calls at once on a busy machine.
         .max_pending_accept_reset_streams(STREAMS as usize)
         // By default a connection ends with the 1,024th call that the member resets on it, for example because
-        // the client still sends after its answer. The budgets of all calls bound what such calls can use.
+        // the client still sends after its response. The budgets of all calls bound what such calls can use.
         .max_local_error_reset_streams(None)
         .max_header_list_size(HEADERS)
         .max_send_buf_size(PIECE)
@@ -288,7 +288,7 @@ impl Socket {
     {
         let Socket { routes, plain, budgets, allowed, observed, mut end } = self;
         let (calls, tally) = (Calls::default(), budgets.tally.clone());
-        let (admitted, refused) = (Arc::<AtomicBool>::default(), Arc::<Notify>::default());
+        let (admitted, rejected) = (Arc::<AtomicBool>::default(), Arc::<Notify>::default());
         let (activity, wire) = (connection.activity(), Arc::<Wire>::default());
         let connection_id = budgets.connection();
         let builder = builder(calls.clone(), plain.is_some());
@@ -304,7 +304,7 @@ impl Socket {
             activity: activity.clone(),
             observed,
             admitted: admitted.clone(),
-            refused: refused.clone(),
+            rejected: rejected.clone(),
         };
         let mut serving = pin!(builder.serve_connection(TokioIo::new(connection), entrance));
         tokio::select! {
@@ -316,7 +316,7 @@ impl Socket {
             }
             // A connection that has not identified itself loses nothing when it is closed.
             _ = end.wait_for(|end| *end) => if !admitted.load(Ordering::Relaxed) { return },
-            () = refused.notified() => {}
+            () = rejected.notified() => {}
             () = activity.displaced() => drop(tally.connections_displaced.inc()),
             () = wire.stalled() => {
                 tally.connections_stalled.inc();
@@ -325,7 +325,7 @@ impl Socket {
         }
         serving.as_mut().graceful_shutdown();
         tokio::select! {
-            // On a busy machine the time may be over before the last answer was sent: that comes first.
+            // On a busy machine the time may be over before the last response was sent: that comes first.
             biased;
             // The outcome no longer matters.
             _ = calls.serve(serving.as_mut()) => {}

@@ -19,7 +19,7 @@ pub(super) struct Wire {
     /// Number of these that have left memory.
     left: AtomicU64,
     more: Notify,
-    /// Number of pieces of answers that were created: none is created while the client reads nothing.
+    /// Number of pieces of responses that were created: none is created while the client reads nothing.
     pieces: AtomicU64,
 }
 
@@ -35,7 +35,7 @@ impl Wire {
         self.left.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Records that the transport takes a piece of an answer, which shows that it has room.
+    /// Records that the transport takes a piece of a response, which shows that it has room.
     pub(super) fn piece(&self) {
         self.pieces.fetch_add(1, Ordering::Relaxed);
     }

@@ -347,7 +347,7 @@ impl<L: Accept> Incoming<L> {
         }
     }
 
-    /// Gives a connection its place. Returns `None` while its handshake is under way.
+    /// Gives a connection its place. Returns `None` while its handshake is in progress.
     fn begin(&mut self, stream: L::Stream) -> Option<Connection<L::Stream>> {
         let (remote, uid, source) = L::origin(&stream);
         let is_known = remote.is_some_and(|remote| self.known.has(remote.ip()));

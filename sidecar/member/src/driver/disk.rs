@@ -17,7 +17,7 @@ use synod_paxos::{Completed, Row, Slot, WriteBatch, storage};
 
 /// Bytes of values in one transaction, above which the rest waits for the next one.
 const TRANSACTION_BYTES: usize = 16 << 20;
-/// Delay of the answer for a view that could not be read, because the core asks again at once.
+/// Delay of the response for a view that could not be read, because the core asks again at once.
 const AGAIN: Duration = Duration::from_millis(50);
 
 /// A write batch for the writer, with the marks that go with it.
@@ -31,7 +31,7 @@ pub(super) struct Job {
     pub(super) level: u32,
 }
 
-/// An answer of one of the threads.
+/// A response of one of the threads.
 #[derive(Debug)]
 pub(crate) enum Done {
     /// The completed writes, and the slot up to which all marks are durable.

@@ -13,7 +13,8 @@ use synod_paxos::space::Volume;
 use synod_paxos::system::Reply;
 use synod_paxos::value::{Append, Checkpoint, Logged, Operation};
 use synod_paxos::{
-    AdminCommand, AdminOutcome, Consistency, Incarnation, Incoming, Index, MemberId, Refusal, RequestId, Slot,
+    AdminCommand, AdminOutcome, Consistency, Incarnation, Incoming, Index, MemberId, Rejection, RequestId,
+    Slot,
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -28,20 +29,20 @@ const CALL_OVERHEAD: usize = 512;
 /// Time that the driver gets to answer a request that was cancelled at its deadline.
 const CANCEL_GRACE: Duration = Duration::from_secs(1);
 
-/// The log's reply to a call, or why the call was refused.
-pub type CallOutcome = Result<Reply, Refusal>;
+/// The log's reply to a call, or why the call was rejected.
+pub type CallOutcome = Result<Reply, Rejection>;
 
-/// Where the answer to a call goes.
+/// Where the response to a call goes.
 #[derive(Debug)]
 pub enum CallReply {
     /// To the caller that waits for it.
     Once(oneshot::Sender<CallOutcome>),
-    /// To a stream of answers, with the call's tag.
+    /// To a stream of responses, with the call's tag.
     Tagged(u64, mpsc::UnboundedSender<(u64, CallOutcome)>),
 }
 
 impl CallReply {
-    /// Delivers the answer; does nothing if the caller is gone.
+    /// Delivers the response; does nothing if the caller is gone.
     pub(super) fn send(self, outcome: CallOutcome) {
         match self {
             CallReply::Once(waiting) => drop(waiting.send(outcome)),
@@ -64,8 +65,8 @@ pub(crate) enum Command {
         reply: CallReply,
         permit: OwnedSemaphorePermit,
     },
-    Read(RequestId, Consistency, oneshot::Sender<Result<Index, Refusal>>),
-    Admin(RequestId, AdminCommand, oneshot::Sender<Result<AdminOutcome, Refusal>>),
+    Read(RequestId, Consistency, oneshot::Sender<Result<Index, Rejection>>),
+    Admin(RequestId, AdminCommand, oneshot::Sender<Result<AdminOutcome, Rejection>>),
     Cancel(RequestId),
     Damaged(Slot),
     DamagedSnapshot(Slot),
@@ -86,10 +87,10 @@ pub(crate) enum Command {
 /// Reasons why a request has no result.
 #[derive(Debug, thiserror::Error)]
 pub enum Unanswered {
-    /// The core refused it.
+    /// The core rejected it.
     #[error(transparent)]
-    Refused(#[from] Refusal),
-    /// The deadline passed before the answer.
+    Rejected(#[from] Rejection),
+    /// The deadline passed before the response.
     #[error("the deadline passed")]
     Deadline,
     /// The deadline passed before this member had applied what the reader has already seen.
@@ -125,7 +126,7 @@ pub(super) struct Ends {
     pub(super) healed: watch::Receiver<u64>,
 }
 
-/// Cancels the request when it is dropped before the answer came.
+/// Cancels the request when it is dropped before the response came.
 struct Waiting<'a> {
     handle: &'a Handle,
     request: RequestId,
@@ -174,13 +175,13 @@ impl Handle {
     /// Hands a call to the driver.
     ///
     /// # Errors
-    /// [`Refusal::Backpressure`] if too much is waiting: nothing was appended.
-    pub fn call(&self, operation: Operation, reply: CallReply) -> Result<RequestId, (Refusal, CallReply)> {
+    /// [`Rejection::Backpressure`] if too much is waiting: nothing was appended.
+    pub fn call(&self, operation: Operation, reply: CallReply) -> Result<RequestId, (Rejection, CallReply)> {
         let entries = operation.as_append().map(|append| &append.entries);
         let payload = entries.map_or(0, |entries| entries.iter().map(|entry| entry.size() + 64).sum());
         let size = u32::try_from((CALL_OVERHEAD + payload).min(APPENDS_IN_FLIGHT_BYTES)).unwrap_or(u32::MAX);
         let Ok(permit) = self.0.in_flight.clone().try_acquire_many_owned(size) else {
-            return Err((Refusal::Backpressure, reply));
+            return Err((Rejection::Backpressure, reply));
         };
         let request = self.request();
         self.tell(Command::Call { request, operation, reply, permit });
@@ -199,14 +200,14 @@ impl Handle {
         let (reply, answer) = oneshot::channel();
         let request = self
             .call(operation, CallReply::Once(reply))
-            .map_err(|(refusal, _)| Unanswered::Refused(refusal))?;
+            .map_err(|(rejection, _)| Unanswered::Rejected(rejection))?;
         self.wait(request, answer, deadline).await
     }
 
     async fn wait<T>(
         &self,
         request: RequestId,
-        mut answer: oneshot::Receiver<Result<T, Refusal>>,
+        mut answer: oneshot::Receiver<Result<T, Rejection>>,
         deadline: Option<Instant>,
     ) -> Result<T, Unanswered> {
         let mut waiting = Waiting { handle: self, request, answered: false };
@@ -264,7 +265,7 @@ impl Handle {
         self.wait(request, answer, Some(deadline)).await
     }
 
-    /// The core's current status. An answer also proves that the driver's loop runs.
+    /// The core's current status. A response also proves that the driver's loop runs.
     ///
     /// # Errors
     /// If the driver has stopped.
@@ -294,7 +295,7 @@ impl Handle {
         answer.await.map_err(|_| Unanswered::Stopping)
     }
 
-    /// The earlier answer to an append, if this member has applied an append that it
+    /// The earlier response to an append, if this member has applied an append that it
     /// repeats and still remembers it.
     pub async fn repeat_of(&self, append: Append) -> Option<Reply> {
         let (reply, answer) = oneshot::channel();

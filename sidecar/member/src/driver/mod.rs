@@ -48,7 +48,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 const INPUTS: usize = 1_024;
 /// Time that the disk gets to finish its writes at a stop.
 const CLOSING: Duration = Duration::from_secs(5);
-/// Writes after the notice of a healed row that may contain it: it is in the write under way,
+/// Writes after the notice of a healed row that may contain it: it is in the write in progress,
 /// or in the next one.
 const HEALING_WRITES: u32 = 3;
 
@@ -166,7 +166,7 @@ impl Driver {
         let (messages, message_queue) = mpsc::channel(INPUTS);
         let answer = {
             let commands = commands.clone();
-            // A driver that has ended needs no answer.
+            // A driver that has ended needs no response.
             move |done| drop(commands.send(Command::Disk(done)))
         };
         let (writer, writing) = disk::start_writer(storage, metrics.clone(), answer.clone())?;
@@ -217,7 +217,7 @@ impl Driver {
         self.facts.send_replace(Facts::of(&self.node));
     }
 
-    /// Runs until it is stopped or fails, then waits for the write under way, so that the disk is closed by
+    /// Runs until it is stopped or fails, then waits for the write in progress, so that the disk is closed by
     /// the time the process ends.
     ///
     /// # Errors
@@ -447,7 +447,7 @@ impl Driver {
             }
         }
         self.persist(batches);
-        // Publish what was applied before answering, so that a caller with an answer can
+        // Publish what was applied before answering, so that a caller with a response can
         // read what it refers to.
         self.window.extend(&mut applied);
         self.tell_checkpoints();

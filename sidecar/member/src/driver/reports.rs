@@ -47,7 +47,7 @@ pub struct Facts {
     pub recoveries: u32,
     /// The settings in force; `None` if the member does not know them yet.
     pub settings: Option<Settings>,
-    /// Why appends are refused for lack of disk space; `None` if they are accepted.
+    /// Why appends are rejected for lack of disk space; `None` if they are accepted.
     pub no_room: Option<NoRoom>,
 }
 

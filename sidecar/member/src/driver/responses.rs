@@ -4,23 +4,23 @@ use super::Driver;
 use super::handle::{CallOutcome, CallReply};
 use super::reports::{Application, History, Report};
 use crate::clock;
-use synod_paxos::{AdminOutcome, Index, Refusal, RequestId};
+use synod_paxos::{AdminOutcome, Index, Rejection, RequestId};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 
 /// A request that waits for the core.
 pub(super) enum Pending {
     /// The flag says whether it is an append, which is counted.
     Call(CallReply, bool, OwnedSemaphorePermit),
-    Read(oneshot::Sender<Result<Index, Refusal>>),
-    Admin(oneshot::Sender<Result<AdminOutcome, Refusal>>),
+    Read(oneshot::Sender<Result<Index, Rejection>>),
+    Admin(oneshot::Sender<Result<AdminOutcome, Rejection>>),
 }
 
 impl Pending {
-    /// Answers a request that was cancelled and for which the core had no answer.
+    /// Answers a request that was cancelled and for which the core had no response.
     pub(super) fn give_up(self) {
         match self {
-            Pending::Call(reply, ..) => reply.send(Err(Refusal::OutcomeUnknown)),
-            Pending::Read(reply) => drop(reply.send(Err(Refusal::NotConfirmed))),
+            Pending::Call(reply, ..) => reply.send(Err(Rejection::OutcomeUnknown)),
+            Pending::Read(reply) => drop(reply.send(Err(Rejection::NotConfirmed))),
             // The caller reports its own deadline.
             Pending::Admin(reply) => drop(reply),
         }
@@ -30,13 +30,13 @@ impl Pending {
 /// An outcome from the core.
 pub(super) enum Reply {
     Call(CallOutcome),
-    Read(Result<Index, Refusal>),
-    Admin(Result<AdminOutcome, Refusal>),
+    Read(Result<Index, Rejection>),
+    Admin(Result<AdminOutcome, Rejection>),
 }
 
 impl Driver {
     pub(super) fn answer(&mut self, request: RequestId, reply: Reply) {
-        // A request that was given up needs no answer.
+        // A request that was given up needs no response.
         let Some(pending) = self.pending.remove(&request) else { return };
         match (pending, reply) {
             (Pending::Call(waiting, appends, _permit), Reply::Call(outcome)) => {

@@ -101,7 +101,7 @@ impl Asked {
         let payload = Bytes::from(self.name());
         let count = if self.byte().is_multiple_of(4) { self.byte() % 40 } else { 0 };
         let headers = (0..count).map(|_| (self.name(), self.name())).collect();
-        // An entry that is refused never reaches the core.
+        // An entry that is rejected never reaches the core.
         Entry::new(payload, &headers).unwrap_or_default()
     }
 

@@ -62,7 +62,7 @@ impl Starting<'_> {
             self.health.waits(Some(why.clone()));
             tokio::select! {
                 () = self.more_space() => {}
-                Err(error) = self.refuse_all(why) => return Err(error),
+                Err(error) = self.reject_all(why) => return Err(error),
             }
             self.health.waits(None);
         }
@@ -85,7 +85,7 @@ impl Starting<'_> {
     }
 
     /// Tells the operator why the member does not start. The port and its connections close when this is dropped.
-    async fn refuse_all(&self, why: String) -> Result<(), StartError> {
+    async fn reject_all(&self, why: String) -> Result<(), StartError> {
         let Some(address) = self.config.admin_listen else { return Ok(()) };
         let tls = self.tls.cloned();
         let service = Access::of_port(tls.as_ref()).without_space(why);

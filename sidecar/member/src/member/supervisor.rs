@@ -41,7 +41,7 @@ impl Supervisor {
                     self.shared.begin_replacing();
                     finish((&mut running).await)?;
                     if !blocking(move || votes.are_all(&reader)).await? {
-                        // The next start goes on with the old log.
+                        // The next start continues with the old log.
                         return Err(StartError::Voted);
                     }
                     let (driver, member) = self.succeed().await?;
@@ -80,7 +80,7 @@ impl Supervisor {
             };
         }
         match report.status.state {
-            // A member that waits for the other founders, or for the log, has promised nothing yet.
+            // A member that waits for the other bootstrap members, or for the log, has promised nothing yet.
             MemberState::Removed | MemberState::Uninitialized | MemberState::Joining => Ok(()),
             _ => Err(format!("member {own} takes part in its cluster: remove it first, then renew its disk")),
         }

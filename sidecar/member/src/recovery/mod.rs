@@ -28,7 +28,7 @@ const OTHER_MEMORY: u64 = 128 << 20;
 
 /// Reasons why a recovery is not planned or not carried out. Nothing has changed then.
 #[derive(Debug, thiserror::Error)]
-pub enum Refused {
+pub enum Rejected {
     /// The member belongs to another cluster, or to none.
     #[error("this member does not belong to cluster {0}: look at its status again")]
     OtherCluster(ClusterId),
@@ -38,7 +38,7 @@ pub enum Refused {
     /// There is a leader.
     #[error("{0} leads the log: a quorum is there, and nothing has to be recovered")]
     Led(MemberId),
-    /// A member that is said to be lost answers.
+    /// A member that is said to be lost responses.
     #[error(
         "{0} is connected: name it among the survivors, or what only it has would be lost. If it is fenced, destroy its \
          volume (on Kubernetes, delete its claim and its pod)"
@@ -52,7 +52,7 @@ pub enum Refused {
         /// The reason.
         why: String,
     },
-    /// The core refuses these disks.
+    /// The core rejects these disks.
     #[error(transparent)]
     Disks(#[from] RecoveryError),
     /// The approval is of another plan.
@@ -87,7 +87,7 @@ pub enum Refused {
         /// The limit of this process.
         limit: u64,
     },
-    /// Another recovery is under way here.
+    /// Another recovery is in progress here.
     #[error("this member is already recovering: ask again")]
     Busy,
     /// The disk cannot be read or written.
@@ -101,10 +101,10 @@ pub enum Refused {
     Ended,
 }
 
-impl Refused {
+impl Rejected {
     /// Whether the same request may succeed a moment later.
     pub fn passes(&self) -> bool {
-        matches!(self, Refused::Busy | Refused::Unanswered(_) | Refused::Ended | Refused::Survivor { .. })
+        matches!(self, Rejected::Busy | Rejected::Unanswered(_) | Rejected::Ended | Rejected::Survivor { .. })
     }
 }
 
@@ -264,9 +264,13 @@ impl Recovery {
     /// Plans a recovery from the survivors' disks. The log does not change.
     ///
     /// # Errors
-    /// See [`Refused`].
-    pub async fn plan(&self, cluster: ClusterId, survivors: &BTreeSet<MemberId>) -> Result<Planned, Refused> {
-        let _turn = self.0.turn.try_lock().map_err(|_| Refused::Busy)?;
+    /// See [`Rejected`].
+    pub async fn plan(
+        &self,
+        cluster: ClusterId,
+        survivors: &BTreeSet<MemberId>,
+    ) -> Result<Planned, Rejected> {
+        let _turn = self.0.turn.try_lock().map_err(|_| Rejected::Busy)?;
         self.look(cluster, survivors).await
     }
 
@@ -274,15 +278,15 @@ impl Recovery {
     /// Goes on when the caller is gone. A repeat returns the same member.
     ///
     /// # Errors
-    /// See [`Refused`].
-    pub async fn recover(&self, order: Order) -> Result<MemberId, Refused> {
+    /// See [`Rejected`].
+    pub async fn recover(&self, order: Order) -> Result<MemberId, Rejected> {
         let this = self.clone();
         let task = tokio::spawn(async move { this.carry_out(order).await });
-        task.await.unwrap_or(Err(Refused::Ended))
+        task.await.unwrap_or(Err(Rejected::Ended))
     }
 
-    async fn carry_out(&self, order: Order) -> Result<MemberId, Refused> {
-        let _turn = self.0.turn.try_lock().map_err(|_| Refused::Busy)?;
+    async fn carry_out(&self, order: Order) -> Result<MemberId, Rejected> {
+        let _turn = self.0.turn.try_lock().map_err(|_| Rejected::Busy)?;
         let identity = self.0.context.shared.identity().borrow().clone();
         if identity.cluster.is_some_and(|(cluster, _)| cluster == order.new_cluster) {
             return Ok(identity.member);
@@ -290,10 +294,10 @@ impl Recovery {
         let planned = self.look(order.cluster, &order.survivors).await?;
         let found = planned.digest();
         if found != order.digest {
-            return Err(Refused::OtherPlan { approved: order.digest, found });
+            return Err(Rejected::OtherPlan { approved: order.digest, found });
         }
         if !planned.plan.missing.iter().eq(&order.destroyed) {
-            return Err(Refused::Destroyed(planned.plan.missing));
+            return Err(Rejected::Destroyed(planned.plan.missing));
         }
         let bootstrap_member = BTreeMap::from([(storage::mint_member()?, self.0.name.clone())]);
         let Planned { plan, votes, .. } = planned;
@@ -306,33 +310,33 @@ impl Recovery {
         tracing::warn!(from = %order.cluster, to = %order.new_cluster, "the log goes on without its lost quorum");
         let (reply, answer) = oneshot::channel();
         let succession = Succession { votes, reply };
-        self.0.successions.send(succession).await.map_err(|_| Refused::Ended)?;
-        answer.await.map_err(|_| Refused::Ended)
+        self.0.successions.send(succession).await.map_err(|_| Rejected::Ended)?;
+        answer.await.map_err(|_| Rejected::Ended)
     }
 
     /// Whether the new log fits beside the old one.
-    fn check_room(&self, disks: &[DurableState]) -> Result<(), Refused> {
+    fn check_room(&self, disks: &[DurableState]) -> Result<(), Rejected> {
         let space = self.0.context.shared.space();
         space.look();
         let free = space.free().saturating_sub(space.reserve());
         let rows = disks.iter().flat_map(|disk| disk.rows.values());
         let values: u64 = rows.map(|row| row.value.len() as u64 + 128).sum();
         let needed = values + values / 4;
-        if needed > free { Err(Refused::Full { needed, free }) } else { Ok(()) }
+        if needed > free { Err(Rejected::Full { needed, free }) } else { Ok(()) }
     }
 
-    async fn look(&self, cluster: ClusterId, survivors: &BTreeSet<MemberId>) -> Result<Planned, Refused> {
+    async fn look(&self, cluster: ClusterId, survivors: &BTreeSet<MemberId>) -> Result<Planned, Rejected> {
         let context = &self.0.context;
         let handle = context.shared.handle();
         let Report { status, configuration, .. } = handle.status().await?;
         if status.cluster != Some(cluster) {
-            return Err(Refused::OtherCluster(cluster));
+            return Err(Rejected::OtherCluster(cluster));
         }
         if !survivors.contains(&status.member) {
-            return Err(Refused::NotListed(status.member));
+            return Err(Rejected::NotListed(status.member));
         }
         if let Some(leader) = status.leader {
-            return Err(Refused::Led(leader.member));
+            return Err(Rejected::Led(leader.member));
         }
         check_memory(&self.0.data_dir)?;
         let reader = handle.reader();
@@ -353,7 +357,7 @@ impl Recovery {
             plan.missing.contains(member) || configured.contains_key(member) && !survivors.contains(member)
         };
         if let Some(alive) = context.linked_members().into_iter().find(is_left_out) {
-            return Err(Refused::Alive(alive));
+            return Err(Rejected::Alive(alive));
         }
         let lost_checkpoints = self.lost_checkpoints(&plan).await;
         Ok(Planned { plan, survivors: positions, lost_checkpoints, votes })
@@ -365,14 +369,14 @@ impl Recovery {
         member: MemberId,
         genesis: &Genesis,
         own: &DurableState,
-    ) -> Result<DurableState, Refused> {
+    ) -> Result<DurableState, Rejected> {
         let from = sure_through(own, genesis.cluster).next();
         disks::fetch(&self.0.context, member, genesis, from).await.map_err(|status| {
             let why = match status.code() {
                 tonic::Code::Unimplemented => "it runs an older version: restart it with this one".to_owned(),
                 _ => status.message().to_owned(),
             };
-            Refused::Survivor { member, why }
+            Rejected::Survivor { member, why }
         })
     }
 
@@ -407,15 +411,15 @@ fn within(mut disk: DurableState, own: &DurableState) -> DurableState {
     disk
 }
 
-/// Refuses a log that would not fit in the memory of this container.
-fn check_memory(data_dir: &Path) -> Result<(), Refused> {
+/// Rejects a log that would not fit in the memory of this container.
+fn check_memory(data_dir: &Path) -> Result<(), Rejected> {
     // Without a limit the file says `max`, or is missing.
     let limit = std::fs::read_to_string("/sys/fs/cgroup/memory.max").ok();
     let Some(limit) = limit.and_then(|text| text.trim().parse::<u64>().ok()) else { return Ok(()) };
     let files = std::fs::read_dir(data_dir.join(storage::DIRECTORY)).into_iter().flatten().flatten();
     let log: u64 = files.filter_map(|file| file.metadata().ok()).map(|file| file.len()).sum();
     let needed = log + OTHER_MEMORY;
-    if needed > limit { Err(Refused::Memory { needed, limit }) } else { Ok(()) }
+    if needed > limit { Err(Rejected::Memory { needed, limit }) } else { Ok(()) }
 }
 
 #[cfg(test)]

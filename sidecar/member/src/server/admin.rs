@@ -6,7 +6,7 @@
 use super::grpc::cluster;
 use super::{convert, deadline, failure};
 use crate::connections::Caller;
-use crate::recovery::{Order, Recovery, Refused, Survivor};
+use crate::recovery::{Order, Recovery, Rejected, Survivor};
 use crate::shared::Shared;
 use crate::tls::{Holder, Tls};
 use crate::transport::wire;
@@ -17,7 +17,7 @@ use synod_paxos::configuration::Change;
 use synod_paxos::settings::SettingsError;
 use synod_paxos::system::Reply;
 use synod_paxos::value::Operation;
-use synod_paxos::{AdminCommand, AdminOutcome, ClusterId, Genesis, MemberId, Refusal};
+use synod_paxos::{AdminCommand, AdminOutcome, ClusterId, Genesis, MemberId, Rejection};
 use synod_proto::admin::v1::admin_server::{Admin, AdminServer};
 use synod_proto::admin::v1::local_server::{Local, LocalServer};
 use synod_proto::admin::v1::{
@@ -51,11 +51,11 @@ impl Access {
         tls.map_or(Access::Listener, |tls| Access::Operator(Box::new(tls.clone())))
     }
 
-    /// The admin service of a member that waits for space: it refuses every call with `DISK_FULL` and this message.
+    /// The admin service of a member that waits for space: it rejects every call with `DISK_FULL` and this message.
     pub(crate) fn without_space(self, why: String) -> InterceptedService<Routes, impl Interceptor + Clone> {
         InterceptedService::new(Routes::default(), move |request: Request<()>| {
             self.check(&request)?;
-            Err(failure::status(failure::refused(Reason::DiskFull, &why)))
+            Err(failure::status(failure::rejected(Reason::DiskFull, &why)))
         })
     }
 
@@ -68,7 +68,7 @@ impl Access {
             Holder::Operator => admit(),
             Holder::Member | Holder::Stranger => {
                 let message = "the admin service is for this cluster's operator only";
-                Err(failure::status(failure::refused(Reason::NotTheOperator, message)))
+                Err(failure::status(failure::rejected(Reason::NotTheOperator, message)))
             }
         }
     }
@@ -81,7 +81,7 @@ pub struct Renewal {
     pub member: MemberId,
     /// The cluster that a recovery has replaced: the member may give up its place there, although it votes.
     pub left: Option<ClusterId>,
-    /// Receives the new id, or why the request was refused.
+    /// Receives the new id, or why the request was rejected.
     pub reply: oneshot::Sender<Result<MemberId, String>>,
 }
 
@@ -153,7 +153,7 @@ impl AdminService {
 }
 
 fn invalid(message: &str) -> Status {
-    failure::status(failure::refused(Reason::Invalid, message))
+    failure::status(failure::rejected(Reason::Invalid, message))
 }
 
 fn cluster_id_of(bytes: &[u8]) -> Result<ClusterId, Status> {
@@ -162,7 +162,7 @@ fn cluster_id_of(bytes: &[u8]) -> Result<ClusterId, Status> {
 
 fn unexpected(outcome: &AdminOutcome) -> Status {
     tracing::error!(?outcome, "the core returned an unexpected kind of answer");
-    failure::status(failure::refused(Reason::Internal, "the core returned an unexpected kind of answer"))
+    failure::status(failure::rejected(Reason::Internal, "the core returned an unexpected kind of answer"))
 }
 
 pub(super) fn genesis(request: InitializeRequest) -> Result<Genesis, Status> {
@@ -263,19 +263,19 @@ impl Admin for AdminService {
         let cluster = cluster_id_of(&cluster_id)?;
         let (Some(actual), Some(base)) = (seen.cluster, seen.settings) else {
             let message = "this member knows no settings yet: it belongs to no cluster, or waits for the log";
-            return Err(failure::status(failure::refused(Reason::NotActive, message)));
+            return Err(failure::status(failure::rejected(Reason::NotActive, message)));
         };
         if cluster != actual {
-            return Err(failed(Refusal::OtherCluster { actual }.into()));
+            return Err(failed(Rejection::OtherCluster { actual }.into()));
         }
         // Unset fields are taken from the expected version. If it is outdated, the log
-        // refuses the change anyway.
+        // rejects the change anyway.
         if base.version != expected_version {
             let moved = SettingsError::VersionMoved { actual: base.version };
-            return Err(failed(Refusal::Settings(moved).into()));
+            return Err(failed(Rejection::Settings(moved).into()));
         }
         let settings = convert::changed_settings(base, &settings.unwrap_or_default());
-        settings.validate_change(&base).map_err(|why| failed(Refusal::Settings(why).into()))?;
+        settings.validate_change(&base).map_err(|why| failed(Rejection::Settings(why).into()))?;
         let operation = Operation::ChangeSettings { expected_version, settings };
         match handle.call_and_wait(operation, Some(deadline)).await.map_err(failed)? {
             Reply::SettingsChanged(settings) => {
@@ -298,7 +298,7 @@ impl Admin for AdminService {
         self.renewals.send(Renewal { member, left, reply }).await.map_err(|_| stopping())?;
         match answer.await.map_err(|_| stopping())? {
             Ok(member) => Ok(Response::new(RenewResponse { member: member.0 })),
-            Err(why) => Err(failure::status(failure::refused(Reason::NotRenewable, why))),
+            Err(why) => Err(failure::status(failure::rejected(Reason::NotRenewable, why))),
         }
     }
 
@@ -349,14 +349,14 @@ fn survivor(survivor: &Survivor) -> synod_proto::admin::v1::Survivor {
     }
 }
 
-fn not_recovered(refused: Refused) -> Status {
-    let reason = match &refused {
-        Refused::OtherCluster(_) => Reason::OtherCluster,
-        Refused::Full { .. } => Reason::DiskFull,
-        refused if refused.passes() => Reason::Stopping,
+fn not_recovered(rejected: Rejected) -> Status {
+    let reason = match &rejected {
+        Rejected::OtherCluster(_) => Reason::OtherCluster,
+        Rejected::Full { .. } => Reason::DiskFull,
+        rejected if rejected.passes() => Reason::Stopping,
         _ => Reason::NotRenewable,
     };
-    failure::status(failure::refused(reason, refused))
+    failure::status(failure::rejected(reason, rejected))
 }
 
 #[tonic::async_trait]

@@ -229,17 +229,17 @@ fn entries(payloads: Vec<Bytes>, new: Vec<v1::NewEntry>) -> Result<Vec<Entry>, B
     }
     if !payloads.is_empty() {
         let message = "entries stand in `entries` or in `new_entries`, not in both";
-        return Err(Box::new(failure::refused(Reason::Invalid, message)));
+        return Err(Box::new(failure::rejected(Reason::Invalid, message)));
     }
     let headers: usize = new.iter().map(|entry| entry.headers.len()).sum();
     if headers > limits::CALL_HEADERS {
         let most = limits::CALL_HEADERS;
         let message = format!("a call has at most {most} headers, not {headers}: send several calls");
-        return Err(Box::new(failure::refused(Reason::CallTooLarge, message)));
+        return Err(Box::new(failure::rejected(Reason::CallTooLarge, message)));
     }
     let entry = |v1::NewEntry { payload, headers }| Entry::new(payload, &headers);
     let entries: Result<_, HeaderError> = new.into_iter().map(entry).collect();
-    entries.map_err(|error| Box::new(failure::refused(Reason::Invalid, error)))
+    entries.map_err(|error| Box::new(failure::rejected(Reason::Invalid, error)))
 }
 
 /// An entry, as a message.
@@ -272,7 +272,7 @@ pub(super) fn append(request: v1::AppendRequest) -> Result<Operation, Box<Failur
     })
 }
 
-/// The answer to an append; `None` if the core replied with another kind of answer.
+/// The response to an append; `None` if the core replied with another kind of response.
 pub(super) fn appended(reply: Reply) -> Option<v1::AppendResponse> {
     match reply {
         Reply::Appended { first, last, repeat } => {

@@ -8,7 +8,7 @@ use tonic::metadata::MetadataMap;
 /// Time limit of a call without a deadline.
 const DEFAULT: Duration = Duration::from_secs(30);
 
-/// When to answer a call: slightly before the caller's own deadline (`grpc-timeout`), because an answer that
+/// When to answer a call: slightly before the caller's own deadline (`grpc-timeout`), because a response that
 /// says what is known is worth more than the transport's bare "deadline exceeded". On a busy machine either
 /// side may be some tens of milliseconds late.
 pub(super) fn of(metadata: &MetadataMap) -> Instant {

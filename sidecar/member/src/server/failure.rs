@@ -5,12 +5,12 @@ use crate::driver::Unanswered;
 use crate::space::NoRoom;
 use crate::storage::StorageError;
 use std::time::Duration;
-use synod_paxos::configuration::ChangeRefused;
-use synod_paxos::sessions::IdentityRefused;
+use synod_paxos::configuration::ChangeRejected;
+use synod_paxos::sessions::IdentityRejected;
 use synod_paxos::settings::SettingsError;
 use synod_paxos::status::MemberState;
 use synod_paxos::value::CallError;
-use synod_paxos::{CallRefused, Index, Refusal};
+use synod_paxos::{CallRejected, Index, Rejection};
 use synod_proto::v1::{self, Failure, Reason};
 use tonic::Status;
 
@@ -22,7 +22,7 @@ const RETRY_NEXT_LEADER: Duration = Duration::from_millis(5);
 pub(super) const RETRY_BACKPRESSURE: Duration = Duration::from_millis(20);
 
 /// A failure with the given reason.
-pub fn refused(reason: Reason, message: impl ToString) -> Failure {
+pub fn rejected(reason: Reason, message: impl ToString) -> Failure {
     Failure::new(reason, message.to_string())
 }
 
@@ -33,7 +33,7 @@ pub fn status(failure: Failure) -> Status {
 
 /// The member is stopping.
 pub fn stopping() -> Failure {
-    refused(Reason::Stopping, "this member is stopping: try again in a moment").retry_after(RETRY_LEADER)
+    rejected(Reason::Stopping, "this member is stopping: try again in a moment").retry_after(RETRY_LEADER)
 }
 
 /// Converts a member's state for failures and for its status.
@@ -52,7 +52,7 @@ pub(super) fn state(state: &MemberState) -> v1::MemberState {
 /// The member does not take part in a cluster.
 pub fn not_active(state: &MemberState, why: &str) -> Failure {
     let state = self::state(state).into();
-    Failure { state, ..refused(Reason::NotActive, why) }
+    Failure { state, ..rejected(Reason::NotActive, why) }
 }
 
 /// Too little disk space for appends.
@@ -60,91 +60,91 @@ pub fn disk_full(why: NoRoom) -> Failure {
     let whose = match why {
         NoRoom::Own => "this member",
         NoRoom::Leader => "the leader",
-        NoRoom::Quorum => return refused(Reason::DiskFull, Refusal::QuorumFull),
+        NoRoom::Quorum => return rejected(Reason::DiskFull, Rejection::QuorumFull),
     };
     let message = format!("the disk of {whose} is almost full: make the volume larger or trim the log");
-    refused(Reason::DiskFull, message)
+    rejected(Reason::DiskFull, message)
 }
 
 /// A call that exceeds its bounds.
 fn call(error: &CallError) -> Failure {
     match error {
-        CallError::Empty => refused(Reason::EmptyCall, error),
+        CallError::Empty => rejected(Reason::EmptyCall, error),
         CallError::Key { .. }
         | CallError::Sequence
         | CallError::Name(_)
         | CallError::Header(_)
-        | CallError::Expiry => refused(Reason::Invalid, error),
-        CallError::Settings(_) => refused(Reason::InvalidSettings, error),
-        CallError::EntryTooLarge { .. } => refused(Reason::EntryTooLarge, error),
-        CallError::CallTooLarge { .. } => refused(Reason::CallTooLarge, error),
+        | CallError::Expiry => rejected(Reason::Invalid, error),
+        CallError::Settings(_) => rejected(Reason::InvalidSettings, error),
+        CallError::EntryTooLarge { .. } => rejected(Reason::EntryTooLarge, error),
+        CallError::CallTooLarge { .. } => rejected(Reason::CallTooLarge, error),
     }
 }
 
-fn change(error: &ChangeRefused) -> Failure {
+fn change(error: &ChangeRejected) -> Failure {
     let reason = match error {
-        ChangeRefused::VersionMoved { .. } => Reason::VersionMoved,
-        ChangeRefused::Pending { .. } => Reason::ChangePending,
-        ChangeRefused::UnknownMember(_) => Reason::UnknownMember,
-        ChangeRefused::UsedMember(_) => Reason::UsedMember,
-        ChangeRefused::AlreadyVoter(_) => Reason::AlreadyVoter,
-        ChangeRefused::LastVoter(_) => Reason::LastVoter,
-        ChangeRefused::Name(_) => Reason::InvalidName,
-        ChangeRefused::TooMany => Reason::TooManyMembers,
+        ChangeRejected::VersionMoved { .. } => Reason::VersionMoved,
+        ChangeRejected::Pending { .. } => Reason::ChangePending,
+        ChangeRejected::UnknownMember(_) => Reason::UnknownMember,
+        ChangeRejected::UsedMember(_) => Reason::UsedMember,
+        ChangeRejected::AlreadyVoter(_) => Reason::AlreadyVoter,
+        ChangeRejected::LastVoter(_) => Reason::LastVoter,
+        ChangeRejected::Name(_) => Reason::InvalidName,
+        ChangeRejected::TooMany => Reason::TooManyMembers,
     };
-    refused(reason, error)
+    rejected(reason, error)
 }
 
-fn identity(error: &IdentityRefused) -> Failure {
+fn identity(error: &IdentityRejected) -> Failure {
     let reason = match error {
-        IdentityRefused::SessionExpired => Reason::SessionExpired,
-        IdentityRefused::SequenceGap { .. } => Reason::SequenceGap,
-        IdentityRefused::SequenceForgotten => Reason::SequenceForgotten,
-        IdentityRefused::Reused => Reason::KeyReused,
-        IdentityRefused::KeyExpired => Reason::KeyExpired,
-        IdentityRefused::TooManyKeys => Reason::TooManyKeys,
-        IdentityRefused::TooManySessions => Reason::TooManySessions,
+        IdentityRejected::SessionExpired => Reason::SessionExpired,
+        IdentityRejected::SequenceGap { .. } => Reason::SequenceGap,
+        IdentityRejected::SequenceForgotten => Reason::SequenceForgotten,
+        IdentityRejected::Reused => Reason::KeyReused,
+        IdentityRejected::KeyExpired => Reason::KeyExpired,
+        IdentityRejected::TooManyKeys => Reason::TooManyKeys,
+        IdentityRejected::TooManySessions => Reason::TooManySessions,
     };
     let expected_sequence = match error {
-        IdentityRefused::SequenceGap { expected } => Some(*expected),
+        IdentityRejected::SequenceGap { expected } => Some(*expected),
         _ => None,
     };
-    Failure { expected_sequence, ..refused(reason, error) }
+    Failure { expected_sequence, ..rejected(reason, error) }
 }
 
-/// A call that the core refused.
-pub fn refusal(refusal: &Refusal) -> Failure {
-    let plain = |reason| refused(reason, refusal);
-    match refusal {
-        Refusal::NoLeader => plain(Reason::NoLeader).retry_after(RETRY_LEADER),
-        Refusal::NotConfirmed => plain(Reason::Deadline).retry_after(RETRY_LEADER),
-        Refusal::OutcomeUnknown => plain(Reason::OutcomeUnknown),
-        Refusal::UnexpectedIndex { tail } => Failure { tail: Some(tail.0), ..plain(Reason::ExpectedIndex) },
-        Refusal::Fenced { epoch } => Failure { fencing_epoch: Some(epoch.0), ..plain(Reason::Fenced) },
-        Refusal::Backpressure => plain(Reason::Backpressure).retry_after(RETRY_BACKPRESSURE),
-        Refusal::QuorumFull => plain(Reason::DiskFull),
-        Refusal::Call(error) => call(error),
-        Refusal::Identity(error) => identity(error),
-        Refusal::Settings(SettingsError::VersionMoved { .. }) => plain(Reason::VersionMoved),
-        Refusal::Settings(_) => plain(Reason::InvalidSettings),
-        Refusal::Consumer(CallRefused::Compacted { first }) => compacted(*first, None),
-        Refusal::Consumer(CallRefused::BeyondTail { tail }) => {
+/// A call that the core rejected.
+pub fn rejection(rejection: &Rejection) -> Failure {
+    let plain = |reason| rejected(reason, rejection);
+    match rejection {
+        Rejection::NoLeader => plain(Reason::NoLeader).retry_after(RETRY_LEADER),
+        Rejection::NotConfirmed => plain(Reason::Deadline).retry_after(RETRY_LEADER),
+        Rejection::OutcomeUnknown => plain(Reason::OutcomeUnknown),
+        Rejection::UnexpectedIndex { tail } => Failure { tail: Some(tail.0), ..plain(Reason::ExpectedIndex) },
+        Rejection::Fenced { epoch } => Failure { fencing_epoch: Some(epoch.0), ..plain(Reason::Fenced) },
+        Rejection::Backpressure => plain(Reason::Backpressure).retry_after(RETRY_BACKPRESSURE),
+        Rejection::QuorumFull => plain(Reason::DiskFull),
+        Rejection::Call(error) => call(error),
+        Rejection::Identity(error) => identity(error),
+        Rejection::Settings(SettingsError::VersionMoved { .. }) => plain(Reason::VersionMoved),
+        Rejection::Settings(_) => plain(Reason::InvalidSettings),
+        Rejection::Consumer(CallRejected::Compacted { first }) => compacted(*first, None),
+        Rejection::Consumer(CallRejected::BeyondTail { tail }) => {
             Failure { tail: Some(tail.0), ..plain(Reason::BeyondTail) }
         }
-        Refusal::Consumer(CallRefused::NoSuchConsumer { .. }) => plain(Reason::UnknownConsumer),
-        Refusal::Consumer(_) => plain(Reason::TooManyConsumers),
-        Refusal::NotActive(state) => not_active(state, state.explanation()),
-        Refusal::Change(error) => change(error),
-        Refusal::NotCaughtUp { .. } => plain(Reason::NotCaughtUp),
-        Refusal::NotLeader { .. } => plain(Reason::NotLeader),
-        Refusal::OtherCluster { .. } => plain(Reason::OtherCluster),
-        Refusal::OtherGenesis => plain(Reason::OtherGenesis),
-        Refusal::NotListed(_) => plain(Reason::NotListed),
-        Refusal::Genesis(_) => plain(Reason::InvalidGenesis),
-        Refusal::FormatLevel { .. } => plain(Reason::FormatLevel),
-        Refusal::NotEveryMember { .. } => plain(Reason::NotEveryMember),
-        Refusal::Unreadable => plain(Reason::Unreadable),
-        Refusal::NotTransferred => plain(Reason::NotTransferred),
+        Rejection::Consumer(CallRejected::NoSuchConsumer { .. }) => plain(Reason::UnknownConsumer),
+        Rejection::Consumer(_) => plain(Reason::TooManyConsumers),
+        Rejection::NotActive(state) => not_active(state, state.explanation()),
+        Rejection::Change(error) => change(error),
+        Rejection::NotCaughtUp { .. } => plain(Reason::NotCaughtUp),
+        Rejection::NotLeader { .. } => plain(Reason::NotLeader),
+        Rejection::OtherCluster { .. } => plain(Reason::OtherCluster),
+        Rejection::OtherGenesis => plain(Reason::OtherGenesis),
+        Rejection::NotListed(_) => plain(Reason::NotListed),
+        Rejection::Genesis(_) => plain(Reason::InvalidGenesis),
+        Rejection::FormatLevel { .. } => plain(Reason::FormatLevel),
+        Rejection::NotEveryMember { .. } => plain(Reason::NotEveryMember),
+        Rejection::Unreadable => plain(Reason::Unreadable),
+        Rejection::NotTransferred => plain(Reason::NotTransferred),
     }
 }
 
@@ -152,28 +152,28 @@ pub fn refusal(refusal: &Refusal) -> Failure {
 /// it did not answer.
 pub fn unanswered(error: &Unanswered) -> Failure {
     match error {
-        Unanswered::Refused(inner) => refusal(inner),
+        Unanswered::Rejected(inner) => rejection(inner),
         Unanswered::Deadline => {
-            refused(Reason::Deadline, "the deadline passed before this member had an answer")
+            rejected(Reason::Deadline, "the deadline passed before this member had an answer")
         }
         Unanswered::Behind { applied } => {
-            let failure = refused(Reason::Behind, error).retry_after(RETRY_LEADER);
+            let failure = rejected(Reason::Behind, error).retry_after(RETRY_LEADER);
             Failure { tail: Some(applied.0), ..failure }
         }
         Unanswered::Stopping => stopping(),
     }
 }
 
-/// An append that the core refused.
-pub fn refusal_of_append(inner: &Refusal) -> Failure {
+/// An append that the core rejected.
+pub fn rejection_of_append(inner: &Rejection) -> Failure {
     match inner {
-        Refusal::OutcomeUnknown => {
+        Rejection::OutcomeUnknown => {
             let message = "whether it was appended is not known: under a key or in a session try it again, otherwise read \
                            the log first";
-            refused(Reason::OutcomeUnknown, message)
+            rejected(Reason::OutcomeUnknown, message)
         }
-        Refusal::NoLeader => refusal(inner).retry_after(RETRY_NEXT_LEADER),
-        inner => refusal(inner),
+        Rejection::NoLeader => rejection(inner).retry_after(RETRY_NEXT_LEADER),
+        inner => rejection(inner),
     }
     .of_append()
 }
@@ -184,9 +184,9 @@ pub fn unanswered_append(error: &Unanswered) -> Failure {
         // The core received the append, and may have proposed it.
         Unanswered::Deadline => {
             let message = "the deadline passed, and whether it was appended is not known";
-            refused(Reason::OutcomeUnknown, message)
+            rejected(Reason::OutcomeUnknown, message)
         }
-        Unanswered::Refused(inner) => refusal_of_append(inner),
+        Unanswered::Rejected(inner) => rejection_of_append(inner),
         error => unanswered(error),
     }
     .of_append()
@@ -200,15 +200,15 @@ pub fn compacted(first: Index, checkpoint: Option<Index>) -> Failure {
         None => format!("{begins}: read from there"),
     };
     let checkpoint = checkpoint.map(|index| index.0);
-    Failure { first_index: Some(first.0), checkpoint, ..refused(Reason::Compacted, message) }
+    Failure { first_index: Some(first.0), checkpoint, ..rejected(Reason::Compacted, message) }
 }
 
 /// The log cannot be read.
 pub fn storage(error: &StorageError) -> Failure {
     match error {
-        error if error.is_damage() => refused(Reason::Damaged, error),
+        error if error.is_damage() => rejected(Reason::Damaged, error),
         // The error says nothing about the data on disk: another member may answer, or this one in a moment.
-        error => refused(Reason::DiskUnavailable, error).retry_after(RETRY_LEADER),
+        error => rejected(Reason::DiskUnavailable, error).retry_after(RETRY_LEADER),
     }
 }
 
@@ -221,7 +221,7 @@ mod tests {
     fn an_inactive_member_says_in_which_state_it_is() {
         let states = [MemberState::Uninitialized, MemberState::Recovering, MemberState::Removed];
         for state in states {
-            let told = refusal(&Refusal::NotActive(state.clone()));
+            let told = rejection(&Rejection::NotActive(state.clone()));
             assert_eq!(told.state(), super::state(&state));
             assert!(!told.message.is_empty());
         }

@@ -22,7 +22,7 @@ pub(crate) fn log_id(shared: &Shared) -> Option<String> {
 pub(super) fn no_log(shared: &Shared) -> Failure {
     // The member may have joined a cluster just now.
     excluded(shared)
-        .unwrap_or_else(|| failure::refused(Reason::NotActive, "this member is joining its cluster"))
+        .unwrap_or_else(|| failure::rejected(Reason::NotActive, "this member is joining its cluster"))
 }
 
 /// Checks that this member has the log `wanted`. A member without a log may be about to join that one, so it does not report
@@ -32,7 +32,10 @@ pub(super) fn check(shared: &Shared, wanted: &str) -> Result<(), Box<Failure>> {
     // Earlier versions added a dot and a counter, which applications may have stored.
     let id = wanted.split_once('.').map_or(wanted, |(id, _)| id);
     let invalid = |_| {
-        failure::refused(Reason::Invalid, format!("{wanted:?} is no log id: that of this member is {actual}"))
+        failure::rejected(
+            Reason::Invalid,
+            format!("{wanted:?} is no log id: that of this member is {actual}"),
+        )
     };
     if id.parse::<ClusterId>().map_err(invalid)? == actual {
         return Ok(());
@@ -41,7 +44,7 @@ pub(super) fn check(shared: &Shared, wanted: &str) -> Result<(), Box<Failure>> {
         "the request is for log {wanted}, but this member has log {actual}: the log was restored or created again, so \
          indexes of the old one are invalid; discard them and create a new client"
     );
-    Err(Box::new(failure::refused(Reason::OtherLog, message)))
+    Err(Box::new(failure::rejected(Reason::OtherLog, message)))
 }
 
 /// Adds the log id to every response of a service, and rejects requests for another log.

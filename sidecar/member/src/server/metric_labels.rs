@@ -1,4 +1,4 @@
-//! Names of calls and reasons of answers, for metrics and traces. Both come from small fixed
+//! Names of calls and reasons of responses, for metrics and traces. Both come from small fixed
 //! sets, whatever callers send.
 
 use super::grpc::append_stream::STREAMED;

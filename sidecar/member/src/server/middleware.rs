@@ -33,14 +33,14 @@ pub(super) fn explain(status: &Status) -> Option<Status> {
         Code::Internal => (Reason::Malformed, format!("the call cannot be read: {}", status.message())),
         _ => return None,
     };
-    Some(failure::status(failure::refused(reason, message)))
+    Some(failure::status(failure::rejected(reason, message)))
 }
 
 /// A service whose transport errors are replaced by errors with a reason.
 #[derive(Clone, Debug)]
 pub struct Explained<S> {
     service: S,
-    /// Named in every answer.
+    /// Named in every response.
     log: LogHeader,
 }
 
@@ -56,13 +56,13 @@ impl<S: NamedService> NamedService for Explained<S> {
 
 type Answer = Result<http::Response<Body>, Infallible>;
 
-/// An answer in progress. At the deadline the transport would end the call with CANCELLED and no
+/// A response in progress. At the deadline the transport would end the call with CANCELLED and no
 /// message. This future answers first, since it is polled before the transport checks its own timer,
 /// which was also started later.
 pub struct Answering<F> {
-    /// `None` if the call was refused before.
+    /// `None` if the call was rejected before.
     answer: Option<Pin<Box<F>>>,
-    refused: Option<Failure>,
+    rejected: Option<Failure>,
     log: LogHeader,
     deadline: Option<Pin<Box<Sleep>>>,
     is_append: bool,
@@ -87,18 +87,18 @@ fn explained(answer: Answer, is_append: bool) -> Answer {
 impl<F: Future<Output = Answer>> Answering<F> {
     fn new(
         answer: Option<F>,
-        refused: Option<Failure>,
+        rejected: Option<Failure>,
         log: LogHeader,
         deadline: Option<Instant>,
         is_append: bool,
     ) -> Answering<F> {
         let deadline = deadline.map(|at| Box::pin(tokio::time::sleep_until(at)));
-        Answering { answer: answer.map(Box::pin), refused, log, deadline, is_append }
+        Answering { answer: answer.map(Box::pin), rejected, log, deadline, is_append }
     }
 
     fn answer(&mut self, context: &mut Context<'_>) -> Poll<Answer> {
         let of_append = |failure: Failure| if self.is_append { failure.of_append() } else { failure };
-        if let Some(failure) = self.refused.take() {
+        if let Some(failure) = self.rejected.take() {
             return Poll::Ready(Ok(of_append(failure).to_status().into_http()));
         }
         if let Some(Poll::Ready(answer)) = self.answer.as_mut().map(|answer| answer.as_mut().poll(context)) {
@@ -110,9 +110,9 @@ impl<F: Future<Output = Answer>> Answering<F> {
         }
         let failure = if self.is_append {
             let message = "the deadline passed, and whether it was appended is not known";
-            failure::refused(Reason::OutcomeUnknown, message)
+            failure::rejected(Reason::OutcomeUnknown, message)
         } else {
-            failure::refused(Reason::Deadline, "the deadline passed before this member had an answer")
+            failure::rejected(Reason::Deadline, "the deadline passed before this member had an answer")
         };
         Poll::Ready(Ok(of_append(failure).to_status().into_http()))
     }
@@ -147,9 +147,9 @@ where
     fn call(&mut self, request: http::Request<B>) -> Self::Future {
         let is_append = request.uri().path().ends_with("Log/Append");
         let deadline = deadline::last(request.headers());
-        let refused = self.log.rejection(request.headers());
-        let answer = refused.is_none().then(|| self.service.call(request));
-        Answering::new(answer, refused, self.log.clone(), deadline, is_append)
+        let rejected = self.log.rejection(request.headers());
+        let answer = rejected.is_none().then(|| self.service.call(request));
+        Answering::new(answer, rejected, self.log.clone(), deadline, is_append)
     }
 }
 

@@ -22,7 +22,7 @@ pub use grpc::consumers::ConsumersService;
 pub use grpc::log::LogService;
 pub(crate) use validation::check_request;
 
-use crate::connections::{Caller, Calls, Crowded, Refused};
+use crate::connections::{Caller, Calls, Crowded, Rejected};
 use crate::driver::Handle;
 use crate::shared::Shared;
 use crate::space::Space;
@@ -59,7 +59,7 @@ impl Guard {
     }
 
     fn may_append(&self) -> Result<(), Box<Failure>> {
-        self.space.refuses().map_or(Ok(()), |why| Err(Box::new(failure::disk_full(why))))
+        self.space.rejects().map_or(Ok(()), |why| Err(Box::new(failure::disk_full(why))))
     }
 
     /// The right to read or to wait for a read point, until it is dropped.
@@ -67,7 +67,7 @@ impl Guard {
         self.reads.clone().try_acquire_owned().map_err(|_| {
             let message =
                 format!("{READS} reads are under way here already: take what they give, or try again");
-            let failure = failure::refused(Reason::Backpressure, message);
+            let failure = failure::rejected(Reason::Backpressure, message);
             Box::new(failure.retry_after(failure::RETRY_BACKPRESSURE))
         })
     }
@@ -76,12 +76,12 @@ impl Guard {
         self.subscribers.clone().try_acquire_owned().map_err(|_| {
             let message =
                 format!("{SUBSCRIBERS} subscriptions and role watches are open already: close some, or use another member");
-            Box::new(failure::refused(Reason::Subscribers, message))
+            Box::new(failure::rejected(Reason::Subscribers, message))
         })
     }
 }
 
-/// The earlier answer to an append that a full disk refuses, if the append repeats one in the log:
+/// The earlier response to an append that a full disk rejects, if the append repeats one in the log:
 /// that needs no space.
 async fn repeated(handle: &Handle, operation: &Operation) -> Option<AppendResponse> {
     let append = operation.as_append()?;
@@ -93,8 +93,8 @@ async fn repeated(handle: &Handle, operation: &Operation) -> Option<AppendRespon
     convert::appended(handle.repeat_of(append).await?)
 }
 
-/// Refuses calls to the log if this member takes no part in its cluster: its data may no longer be the log's,
-/// however fresh the answer would be.
+/// Rejects calls to the log if this member is not active in its cluster: its data may no longer be the log's,
+/// however fresh the response would be.
 fn active(shared: &Shared) -> Result<(), Status> {
     excluded(shared).map_or(Ok(()), |failure| Err(failure::status(failure)))
 }
@@ -108,20 +108,20 @@ fn excluded(shared: &Shared) -> Option<Failure> {
 
 /// The error for a connection that cannot be admitted.
 fn crowded(error: Crowded) -> Status {
-    failure::status(failure::refused(Reason::Connections, error.to_string()))
+    failure::status(failure::rejected(Reason::Connections, error.to_string()))
 }
 
-/// The error for what a socket refuses before a service sees it, in the same form as the services' errors.
-pub fn explain(why: Refused) -> Status {
-    let busy = failure::refused(Reason::Backpressure, why).retry_after(failure::RETRY_BACKPRESSURE);
+/// The error for what a socket rejects before a service sees it, in the same form as the services' errors.
+pub fn explain(why: Rejected) -> Status {
+    let busy = failure::rejected(Reason::Backpressure, why).retry_after(failure::RETRY_BACKPRESSURE);
     failure::status(match why {
-        Refused::Connection(_) => failure::refused(Reason::Connections, why),
-        Refused::User(_) | Refused::UnknownUser => failure::refused(Reason::Uid, why),
-        Refused::Calls | Refused::Incoming => busy,
-        // This ends an answer that has begun, so the operation may have been carried out.
-        Refused::Outgoing => Failure { outcome: Outcome::Unknown.into(), ..busy },
-        Refused::Late => failure::refused(Reason::Stalled, why),
-        Refused::Entries | Refused::Body => failure::refused(Reason::CallTooLarge, why),
+        Rejected::Connection(_) => failure::rejected(Reason::Connections, why),
+        Rejected::User(_) | Rejected::UnknownUser => failure::rejected(Reason::Uid, why),
+        Rejected::Calls | Rejected::Incoming => busy,
+        // This ends a response that has begun, so the operation may have been carried out.
+        Rejected::Outgoing => Failure { outcome: Outcome::Unknown.into(), ..busy },
+        Rejected::Late => failure::rejected(Reason::Stalled, why),
+        Rejected::Entries | Rejected::Body => failure::rejected(Reason::CallTooLarge, why),
     })
 }
 
@@ -151,9 +151,9 @@ impl tonic::service::Interceptor for Callers {
             }
             Some(uid) => {
                 let message = format!("user {uid} may not use this socket: add it to the allowed ones");
-                Err(failure::status(failure::refused(Reason::Uid, message)))
+                Err(failure::status(failure::rejected(Reason::Uid, message)))
             }
-            None => Err(failure::status(failure::refused(Reason::Uid, "the caller's user is not known"))),
+            None => Err(failure::status(failure::rejected(Reason::Uid, "the caller's user is not known"))),
         }
     }
 }

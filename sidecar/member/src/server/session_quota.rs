@@ -36,7 +36,7 @@ impl Shares {
             "this user has opened {share} sessions at this member, its share of the table: close some, or wait until they \
              expire"
         );
-        Err(Box::new(failure::refused(Reason::TooManySessions, message)))
+        Err(Box::new(failure::rejected(Reason::TooManySessions, message)))
     }
 
     pub(super) fn opened(&self, user: Option<u32>, session: SessionId) {
@@ -70,8 +70,8 @@ mod tests {
             assert!(shares.may_open(Some(1_000), &settings).is_ok());
             shares.opened(Some(1_000), SessionId(session));
         }
-        let refused = shares.may_open(Some(1_000), &settings).map_err(|failure| failure.reason());
-        assert_eq!(refused, Err(Reason::TooManySessions));
+        let rejected = shares.may_open(Some(1_000), &settings).map_err(|failure| failure.reason());
+        assert_eq!(rejected, Err(Reason::TooManySessions));
         assert!(shares.may_open(Some(1_001), &settings).is_ok());
         assert!(shares.may_open(None, &settings).is_ok());
         shares.closed(SessionId(2));

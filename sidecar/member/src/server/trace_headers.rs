@@ -7,7 +7,7 @@ use synod_proto::v1::SubscribeResponse;
 
 /// Adds the trace of an append to each of its entries. An entry keeps its own trace if it has one. Nothing is
 /// added if the trace is not sampled, the log does not support headers yet, or there is no room: an append is
-/// never refused because of its trace.
+/// never rejected because of its trace.
 pub(super) fn carried(operation: Operation, trace: Option<&Trace>, settings: Option<&Settings>) -> Operation {
     let (Some(trace), Some(settings)) = (trace, settings) else { return operation };
     if settings.format_level < Settings::TIMES || !trace.is_sampled() {

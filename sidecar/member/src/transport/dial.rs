@@ -1,7 +1,7 @@
 //! The outgoing side: one task for each address, which keeps three streams to the member at that address.
 
 use super::link::{Frames, Lanes, Link};
-use super::port_probe::refuses;
+use super::port_probe::rejects;
 use super::{
     CONNECTION_WINDOW, Contact, Context, GreetingError, Linked, PeerSource, STREAM_WINDOW, check_greeting,
 };
@@ -376,7 +376,7 @@ async fn open(
         // A fenced copy must not hold the only connection to its member id when the original returns.
         return Err(DialError::Fenced);
     }
-    // If the stream has ended in the meantime, its answers report it.
+    // If the stream has ended in the meantime, its responses report it.
     drop(greeted.send(frames));
     let incarnation = Incarnation(greeting.incarnation);
     Ok((Peer { member, incarnation, name: greeting.name, remote, process: greeting.process }, answers))
@@ -447,7 +447,7 @@ async fn connect(context: &Context, address: &str, listed: bool) -> Result<(), D
         // In a separate task, because a lost node would delay the next attempt to connect.
         let from = context.dial_from;
         let look = async move {
-            if refuses(remote, from).await {
+            if rejects(remote, from).await {
                 tracing::info!(%member, %remote, "the peer's address refuses connections");
                 handle.tell(Command::PeerGone(member, incarnation));
             }

@@ -1,4 +1,4 @@
-//! Connections between members: three outgoing streams for each peer, so that a large answer never delays a
+//! Connections between members: three outgoing streams for each peer, so that a large response never delays a
 //! heartbeat (docs: architecture.md, "synod-sidecar").
 //!
 //! Each member dials every address that it knows, and learns from the greeting who is there: an
@@ -59,7 +59,7 @@ fn greeting_of(identity: &Identity) -> Greeting {
     }
 }
 
-/// Reasons why a peer's greeting is refused.
+/// Reasons why a peer's greeting is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GreetingError {
     /// The peer uses another wire format.

@@ -13,7 +13,7 @@ const PAUSES: [Duration; 4] =
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Whether `remote` refuses connections from this member, which dials from the address `from`.
-pub(super) async fn refuses(remote: SocketAddr, from: Option<IpAddr>) -> bool {
+pub(super) async fn rejects(remote: SocketAddr, from: Option<IpAddr>) -> bool {
     for pause in PAUSES {
         tokio::time::sleep(pause).await;
         match tokio::time::timeout(TIMEOUT, dial(remote, from)).await {
@@ -41,15 +41,15 @@ mod tests {
     use tokio::net::TcpListener;
 
     #[tokio::test]
-    async fn only_a_listener_that_is_gone_refuses() {
+    async fn only_a_listener_that_is_gone_rejects() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        assert!(!refuses(address, None).await);
+        assert!(!rejects(address, None).await);
         drop(listener);
-        assert!(refuses(address, None).await);
-        assert!(refuses(address, Some("127.0.0.1".parse().unwrap())).await);
+        assert!(rejects(address, None).await);
+        assert!(rejects(address, Some("127.0.0.1".parse().unwrap())).await);
         // A local address of the other family does not prevent the check.
-        assert!(refuses(address, Some("::1".parse().unwrap())).await);
+        assert!(rejects(address, Some("::1".parse().unwrap())).await);
     }
 
     /// A dying process may close its listener after its connections.
@@ -62,7 +62,7 @@ mod tests {
             drop(listener);
             drop(accepted);
         };
-        let (refused, ()) = tokio::join!(refuses(address, None), first);
-        assert!(refused);
+        let (rejected, ()) = tokio::join!(rejects(address, None), first);
+        assert!(rejected);
     }
 }

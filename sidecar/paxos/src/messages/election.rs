@@ -12,7 +12,7 @@ pub struct ViewId(pub u64);
 /// Asks whether the receiver would promise a ballot (pre-vote).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PreVote {
-    /// Echoed in the answer.
+    /// Echoed in the response.
     pub id: u64,
     /// The ballot that the sender would raise.
     pub ballot: Ballot,
@@ -22,7 +22,7 @@ pub struct PreVote {
     pub leader_transfer: Option<Ballot>,
 }
 
-/// The answer to [`PreVote`].
+/// The response to [`PreVote`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PreVoteReply {
     /// The id of the [`PreVote`].
@@ -81,10 +81,10 @@ pub struct PromiseMore {
     pub chunk: u32,
 }
 
-/// Refuses a ballot because the sender has promised a higher one.
+/// Rejects a ballot because the sender has promised a higher one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Nack {
-    /// The refused ballot.
+    /// The rejected ballot.
     pub ballot: Ballot,
     /// The higher ballot that the sender has promised.
     pub promised: Ballot,

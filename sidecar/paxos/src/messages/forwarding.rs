@@ -9,7 +9,7 @@ use bytes::Bytes;
 pub struct Forward {
     /// The sender's id of the call.
     pub request: RequestId,
-    /// The ballot of the leader that should take the call; under any other ballot it is refused.
+    /// The ballot of the leader that should take the call; under any other ballot it is rejected.
     pub ballot: Ballot,
     /// Number of the call among those that the sender forwarded under this ballot, from 1 and without a gap.
     /// With it the leader takes a call only once, even if it is sent again after a broken connection.
@@ -46,11 +46,11 @@ pub enum ForwardOutcome {
     },
     /// The call was applied and opened this session.
     SessionOpened(SessionId),
-    /// The call was applied and refused, because the last index differs from the expected one.
+    /// The call was applied and rejected, because the last index differs from the expected one.
     UnexpectedIndex {
         /// The actual last index.
         tail: Index,
     },
     /// The leader took the call under that ballot and never proposed it: nothing was appended.
-    Refused(String),
+    Rejected(String),
 }

@@ -16,7 +16,7 @@ pub struct Counters {
 /// Asks which counters the receiver remembers of the sender; the first message after a start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hello {
-    /// Echoed in the answer, so that an answer to an earlier incarnation is not taken for this one's.
+    /// Echoed in the response, so that a response to an earlier incarnation is not taken for this one's.
     pub nonce: u64,
     /// The digest of the sender's genesis.
     pub genesis: Digest,
@@ -24,7 +24,7 @@ pub struct Hello {
     pub needs_genesis: bool,
 }
 
-/// The answer to [`Hello`]. With nonce 0, it tells a sender whose messages are dropped why that is.
+/// The response to [`Hello`]. With nonce 0, it tells a sender whose messages are dropped why that is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Welcome {
     /// The nonce of the [`Hello`].

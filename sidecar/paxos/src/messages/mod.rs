@@ -28,7 +28,7 @@ use core::fmt;
 pub enum Lane {
     /// Small, urgent messages.
     Control,
-    /// Accepts, their answers and forwarded calls.
+    /// Accepts, their responses and forwarded calls.
     Data,
     /// Promise chunks, learnt rows and snapshots.
     Bulk,

@@ -6,18 +6,18 @@ use crate::types::{Ballot, RequestId, Slot};
 /// Asks the leader for a linearizable read point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadPointRequest {
-    /// Echoed in the answer.
+    /// Echoed in the response.
     pub request: RequestId,
     /// The ballot of the leader that the request is meant for.
     pub ballot: Ballot,
 }
 
-/// The answer to [`ReadPointRequest`].
+/// The response to [`ReadPointRequest`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadPoint {
     /// The request that is answered.
     pub request: RequestId,
-    /// The slot that must be applied before the read; `None` if the request is refused.
+    /// The slot that must be applied before the read; `None` if the request is rejected.
     pub slot: Option<Slot>,
     /// The leader's chain at that slot; the previous version sends none.
     pub chain: Option<ChainPoint>,

@@ -46,7 +46,7 @@ pub struct AlreadyChosen {
 pub struct Heartbeat {
     /// The leader's ballot.
     pub ballot: Ballot,
-    /// Echoed in the answer; also the number of the read round.
+    /// Echoed in the response; also the number of the read round.
     pub sequence: u64,
     /// The end of the leader's chosen prefix.
     pub chosen_through: Slot,
@@ -69,7 +69,7 @@ pub struct Heartbeat {
     pub quorum_full: bool,
 }
 
-/// The answer to [`Heartbeat`]: the sender has promised no ballot above this one.
+/// The response to [`Heartbeat`]: the sender has promised no ballot above this one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeartbeatReply {
     /// The leader's ballot.

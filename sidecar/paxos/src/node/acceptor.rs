@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use xxhash_rust::xxh3::xxh3_128;
 
 impl Node {
-    /// Phase 1a. A repeated Prepare is answered again, since the first answer may have been lost.
+    /// Phase 1a. A repeated Prepare is answered again, since the first response may have been lost.
     pub(super) fn handle_prepare(
         &mut self,
         now: Instant,

@@ -19,12 +19,12 @@ pub(super) use forwarding::Taken;
 use super::Node;
 use super::batches::{Queue, QueuedCall};
 use super::shared::Shared;
-use crate::io::{Notice, Output, Refusal};
+use crate::io::{Notice, Output, Rejection};
 use crate::limits::{Bounds, REQUEST_ITEMS};
 use crate::messages::{ForwardOutcome, ForwardReply};
 use crate::settings::SettingsError;
 use crate::status::MemberState;
-use crate::system::{CallOutcome, CallRefused, Reply};
+use crate::system::{CallOutcome, CallRejected, Reply};
 use crate::types::{Ballot, Instant, MemberId, RequestId, Slot};
 use crate::value::{Call, Operation, Origin};
 use alloc::collections::{BTreeMap, VecDeque};
@@ -57,7 +57,7 @@ struct OwnCall {
 
 /// A forwarded call that may still be in transit.
 #[derive(Clone, Copy, Debug)]
-struct UnderWay {
+struct InFlight {
     sequence: u64,
     bytes: usize,
     sent: Instant,
@@ -78,8 +78,8 @@ pub(super) struct Appends {
     abandoned_sequences: BTreeMap<RequestId, u64>,
     abandoned_bytes: usize,
     /// Calls forwarded under that ballot that the leader is not known to have taken, oldest first.
-    under_way: VecDeque<UnderWay>,
-    under_way_bytes: usize,
+    in_flight: VecDeque<InFlight>,
+    in_flight_bytes: usize,
 }
 
 impl Appends {
@@ -109,8 +109,8 @@ impl Appends {
 
     /// Records that the leader has taken the call with this sequence number, and so all earlier ones.
     fn note_taken(&mut self, sequence: u64) {
-        while let Some(taken) = self.under_way.pop_front_if(|call| call.sequence <= sequence) {
-            self.under_way_bytes -= taken.bytes;
+        while let Some(taken) = self.in_flight.pop_front_if(|call| call.sequence <= sequence) {
+            self.in_flight_bytes -= taken.bytes;
         }
         while let Some(first) = self.abandoned.first_entry().filter(|first| *first.key() <= sequence) {
             let (request, call) = first.remove();
@@ -121,7 +121,7 @@ impl Appends {
 
     /// Records that the leader has taken the call `request` of this member.
     fn note_request_taken(&mut self, request: RequestId) {
-        if self.under_way.is_empty() && self.abandoned.is_empty() {
+        if self.in_flight.is_empty() && self.abandoned.is_empty() {
             return;
         }
         let place = self.abandoned_sequences.get(&request).copied();
@@ -142,21 +142,21 @@ impl Appends {
             return true;
         }
         let bytes = self.calls.get(&request).map_or(0, |own| own.call.payload_bytes());
-        let overhead = self.under_way.len() * REQUEST_ITEMS * bounds.item;
-        self.under_way.is_empty() || self.under_way_bytes + overhead + bytes <= bounds.pipeline
+        let overhead = self.in_flight.len() * REQUEST_ITEMS * bounds.item;
+        self.in_flight.is_empty() || self.in_flight_bytes + overhead + bytes <= bounds.pipeline
     }
 
     /// Answers forwarded and proposed calls with `refusal`, because a snapshot replaced the slots that may
     /// contain them.
-    pub(super) fn refuse_under_way(&mut self, shared: &mut Shared, refusal: &Refusal) {
-        let under_way = |own: &OwnCall| matches!(own.stage, Stage::Forwarded { .. } | Stage::Proposed(_));
+    pub(super) fn reject_in_flight(&mut self, shared: &mut Shared, rejection: &Rejection) {
+        let in_flight = |own: &OwnCall| matches!(own.stage, Stage::Forwarded { .. } | Stage::Proposed(_));
         let requests: Vec<RequestId> =
-            self.calls.iter().filter(|(_, own)| under_way(own)).map(|(r, _)| *r).collect();
+            self.calls.iter().filter(|(_, own)| in_flight(own)).map(|(r, _)| *r).collect();
         for request in requests {
             if let Some(own) = self.calls.remove(&request) {
                 self.abandon(request, &own);
             }
-            answer(shared, request, Err(refusal.clone()));
+            answer(shared, request, Err(rejection.clone()));
         }
     }
 
@@ -172,19 +172,19 @@ impl Appends {
             self.calls.iter().filter(|(_, own)| settled(own)).map(|(request, _)| *request).collect();
         for request in requests {
             self.calls.remove(&request);
-            answer(shared, request, Err(Refusal::NoLeader));
+            answer(shared, request, Err(Rejection::NoLeader));
         }
     }
 
     /// Answers all calls, because this member no longer takes part.
-    pub(super) fn refuse_all(&mut self, shared: &mut Shared, life: &MemberState) {
+    pub(super) fn reject_all(&mut self, shared: &mut Shared, life: &MemberState) {
         self.queued.clear();
         for (request, own) in core::mem::take(&mut self.calls) {
-            let refusal = match own.stage {
-                Stage::Queued | Stage::Waiting(_) => Refusal::NotActive(life.clone()),
-                Stage::Forwarded { .. } | Stage::Proposed(_) => Refusal::OutcomeUnknown,
+            let rejection = match own.stage {
+                Stage::Queued | Stage::Waiting(_) => Rejection::NotActive(life.clone()),
+                Stage::Forwarded { .. } | Stage::Proposed(_) => Rejection::OutcomeUnknown,
             };
-            answer(shared, request, Err(refusal));
+            answer(shared, request, Err(rejection));
         }
     }
 
@@ -204,7 +204,7 @@ impl Appends {
     }
 
     /// Answers a call, if it is not answered yet.
-    fn conclude(&mut self, shared: &mut Shared, request: RequestId, outcome: Result<Reply, Refusal>) {
+    fn conclude(&mut self, shared: &mut Shared, request: RequestId, outcome: Result<Reply, Rejection>) {
         if self.calls.remove(&request).is_some() {
             answer(shared, request, outcome);
         }
@@ -222,7 +222,7 @@ impl Appends {
     }
 }
 
-fn answer(shared: &mut Shared, request: RequestId, outcome: Result<Reply, Refusal>) {
+fn answer(shared: &mut Shared, request: RequestId, outcome: Result<Reply, Rejection>) {
     shared.output(Output::CallReply { request, outcome });
 }
 
@@ -235,47 +235,47 @@ impl Node {
             None => call.validate(),
         };
         if let Err(error) = within {
-            return answer(&mut self.shared, request, Err(Refusal::Call(error)));
+            return answer(&mut self.shared, request, Err(Rejection::Call(error)));
         }
         // While it joins or recovers, calls wait for their deadline.
         if !matches!(self.life, MemberState::Joining | MemberState::Recovering | MemberState::Active) {
-            return answer(&mut self.shared, request, Err(Refusal::NotActive(self.life.clone())));
+            return answer(&mut self.shared, request, Err(Rejection::NotActive(self.life.clone())));
         }
-        if let Some(refusal) = self.check_format_level(now, &call.operation) {
-            return answer(&mut self.shared, request, Err(refusal));
+        if let Some(rejection) = self.check_format_level(now, &call.operation) {
+            return answer(&mut self.shared, request, Err(rejection));
         }
         self.appends.calls.insert(request, OwnCall { call, stage: Stage::Queued });
         self.appends.queued.push_back(request);
     }
 
-    /// Refuses an operation above the log's format level. The level itself may rise only when every member
+    /// Rejects an operation above the log's format level. The level itself may rise only when every member
     /// has recently said that it can read the next one, which only the leader knows.
-    pub(super) fn check_format_level(&self, now: Instant, operation: &Operation) -> Option<Refusal> {
+    pub(super) fn check_format_level(&self, now: Instant, operation: &Operation) -> Option<Rejection> {
         let actual = self.shared.system.as_ref()?.settings.format_level;
         let needed = operation.level();
         if mutant!(LevelIgnored) {
             return None;
         }
         if needed > actual {
-            return Some(Refusal::FormatLevel { needed, actual });
+            return Some(Rejection::FormatLevel { needed, actual });
         }
         let Operation::ChangeSettings { settings, .. } = operation else { return None };
         if settings.format_level == actual {
             return None;
         }
         if settings.format_level != actual + 1 {
-            return Some(Refusal::Settings(SettingsError::FormatLevel { actual }));
+            return Some(Rejection::Settings(SettingsError::FormatLevel { actual }));
         }
         let Some(proposer) = self.proposer.as_ref().filter(|p| p.is_serving()) else {
             let leader = self.election.leader.map(|b| b.member);
-            return Some(leader.map_or(Refusal::NoLeader, |leader| Refusal::NotLeader { leader }));
+            return Some(leader.map_or(Rejection::NoLeader, |leader| Rejection::NotLeader { leader }));
         };
         // A member that is being added has not reported its level yet.
         let adding = proposer.pending_change.as_ref().map(|pending| pending.entry.change.member());
         let members = self.shared.state().configurations.latest().members.keys().copied().chain(adding);
         let level = settings.format_level;
         let mut behind = members.filter(|member| !self.reads_level(now, *member, level));
-        behind.next().map(|member| Refusal::NotEveryMember { member, level })
+        behind.next().map(|member| Rejection::NotEveryMember { member, level })
     }
 
     /// Whether `member` has recently told this leader that it can read `level`.
@@ -316,7 +316,7 @@ impl Node {
             own.stage = Stage::Waiting(leader);
             let call = own.call.clone();
             if !self.enqueue(QueuedCall { call, forwarded: false }) {
-                self.appends.conclude(&mut self.shared, request, Err(Refusal::Backpressure));
+                self.appends.conclude(&mut self.shared, request, Err(Rejection::Backpressure));
             }
         }
     }
@@ -326,22 +326,22 @@ impl Node {
         self.proposer.as_mut().filter(|p| p.is_leading()).is_some_and(|p| p.queue.add(queued))
     }
 
-    /// Refuses calls that could not be read back unchanged from a batch, so that none of them reaches the
+    /// Rejects calls that could not be read back unchanged from a batch, so that none of them reaches the
     /// log.
-    pub(super) fn refuse_unreadable(&mut self, slot: Slot, calls: Vec<Call>) {
+    pub(super) fn reject_unreadable(&mut self, slot: Slot, calls: Vec<Call>) {
         for Call { origin, .. } in calls {
             self.shared.notice(Notice::NotProposed { slot });
-            self.refuse_queued(origin, Refusal::Unreadable);
+            self.reject_queued(origin, Rejection::Unreadable);
         }
     }
 
-    /// Refuses a queued call that may no longer be proposed.
-    pub(super) fn refuse_queued(&mut self, origin: Origin, refusal: Refusal) {
+    /// Rejects a queued call that may no longer be proposed.
+    pub(super) fn reject_queued(&mut self, origin: Origin, rejection: Rejection) {
         if origin.member != self.shared.me {
             let ballot = self.proposer.as_ref().map_or(Ballot::ZERO, |proposer| proposer.ballot);
-            self.refuse_forward(origin, ballot, &refusal.to_string());
+            self.reject_forward(origin, ballot, &rejection.to_string());
         } else {
-            self.appends.conclude(&mut self.shared, origin.request, Err(refusal));
+            self.appends.conclude(&mut self.shared, origin.request, Err(rejection));
         }
     }
 
@@ -358,7 +358,7 @@ impl Node {
                     ForwardOutcome::Appended { first, last, repeat }
                 }
                 Ok(Reply::SessionOpened(session)) => ForwardOutcome::SessionOpened(session),
-                Err(CallRefused::UnexpectedIndex { tail }) => ForwardOutcome::UnexpectedIndex { tail },
+                Err(CallRejected::UnexpectedIndex { tail }) => ForwardOutcome::UnexpectedIndex { tail },
                 // The member that took the call answers it when it applies the slot.
                 Ok(_) | Err(_) => return,
             };
@@ -367,7 +367,7 @@ impl Node {
         }
         if origin.incarnation == self.shared.incarnation {
             self.appends.note_request_taken(origin.request);
-            self.appends.conclude(&mut self.shared, origin.request, result.map_err(Refusal::from));
+            self.appends.conclude(&mut self.shared, origin.request, result.map_err(Rejection::from));
         }
     }
 
@@ -375,7 +375,7 @@ impl Node {
     pub(super) fn hand_on_queue(&mut self, ballot: Ballot, queue: Queue) {
         for QueuedCall { call, forwarded } in queue.into_calls() {
             if forwarded {
-                self.refuse_forward(call.origin, ballot, "leadership moved");
+                self.reject_forward(call.origin, ballot, "leadership moved");
             } else {
                 self.appends.queue_again(call.origin.request);
             }
@@ -390,17 +390,17 @@ impl Node {
         let outcome = match own.stage {
             Stage::Queued => {
                 self.appends.compact_queue();
-                Refusal::NoLeader
+                Rejection::NoLeader
             }
             Stage::Waiting(_) => {
                 if let Some(proposer) = self.proposer.as_mut() {
                     proposer.queue.cancel(&own.call);
                 }
-                Refusal::NoLeader
+                Rejection::NoLeader
             }
             Stage::Forwarded { .. } | Stage::Proposed(_) => {
                 self.appends.abandon(request, &own);
-                Refusal::OutcomeUnknown
+                Rejection::OutcomeUnknown
             }
         };
         answer(&mut self.shared, request, Err(outcome));

@@ -1,7 +1,7 @@
 //! Calls that wait at the leader, and the batches that it forms of them.
 
 use super::Node;
-use crate::io::Refusal;
+use crate::io::Rejection;
 use crate::limits;
 use crate::settings::Settings;
 use crate::types::{Ballot, Instant, RequestId, Slot, Time};
@@ -111,18 +111,18 @@ impl Node {
         let fields = Fields::timed(self.next_entry_time());
         // Calls may have waited since they were checked: a member may have been added, the level may have
         // changed, or disks may have filled.
-        for (origin, refusal) in self.remove_rejected(now, &mut calls) {
-            self.refuse_queued(origin, refusal);
+        for (origin, rejection) in self.remove_rejected(now, &mut calls) {
+            self.reject_queued(origin, rejection);
         }
         let mut batch = Value::Batch { ballot, advance, fields, calls };
         let mut encoded = batch.encode_and_read();
         if encoded.is_none()
             && let Value::Batch { calls, .. } = &mut batch
         {
-            // The check on arrival should have refused one of the calls. Refuse only that one.
+            // The check on arrival should have rejected one of the calls. Reject only that one.
             let (good, bad) = core::mem::take(calls).into_iter().partition(Call::is_readable);
             *calls = good;
-            self.refuse_unreadable(slot, bad);
+            self.reject_unreadable(slot, bad);
             encoded = batch.encode_and_read();
         }
         let Value::Batch { calls, .. } = &batch else { return None };
@@ -131,7 +131,7 @@ impl Node {
         }
         if encoded.is_none() {
             let calls = calls.clone();
-            self.refuse_unreadable(slot, calls);
+            self.reject_unreadable(slot, calls);
             return None;
         }
         let me = self.shared.me;
@@ -151,21 +151,21 @@ impl Node {
 
     /// Removes the calls that may not be proposed: those above the log's format level, and appends that no quorum has
     /// space for.
-    fn remove_rejected(&self, now: Instant, calls: &mut Vec<Call>) -> Vec<(Origin, Refusal)> {
-        let mut refused = Vec::new();
+    fn remove_rejected(&self, now: Instant, calls: &mut Vec<Call>) -> Vec<(Origin, Rejection)> {
+        let mut rejected = Vec::new();
         let check = |call: &Call| match self.shared.space.quorum_full && call.operation.as_append().is_some()
         {
-            true => Some(Refusal::QuorumFull),
+            true => Some(Rejection::QuorumFull),
             false => self.check_format_level(now, &call.operation),
         };
         calls.retain(|call| match check(call) {
-            Some(refusal) => {
-                refused.push((call.origin, refusal));
+            Some(rejection) => {
+                rejected.push((call.origin, rejection));
                 false
             }
             None => true,
         });
-        refused
+        rejected
     }
 
     /// The time for the next entries: that of the wall clock, but not before the newest entry's, since a

@@ -189,7 +189,7 @@ impl Node {
         }
     }
 
-    /// Serves chosen values to any member of this cluster, with one answer at a time for each.
+    /// Serves chosen values to any member of this cluster, with one response at a time for each.
     pub(super) fn handle_learn_request(&mut self, now: Instant, from: MemberId, request: LearnRequest) {
         let slot = request.from;
         if self.views.learning(from) {
@@ -281,7 +281,7 @@ impl Node {
             self.catch_up.asked = None;
             self.snapshots.request(&mut self.shared, now, from);
         } else if answers && slot > trim_through && gained {
-            // Send the next request when this answer has arrived, as long as the disk keeps up.
+            // Send the next request when this response has arrived, as long as the disk keeps up.
             self.catch_up.asked = None;
             self.catch_up.next = Some(from);
             self.learn_more(now);

@@ -1,4 +1,4 @@
-//! Serving members that catch up: at a limited rate while appends go on, otherwise as fast as possible (docs:
+//! Serving members that catch up: at a limited rate while appends continue, otherwise as fast as possible (docs:
 //! protocol.md, "Snapshots, checkpoints, trim": rate-limited, off the leader where possible, each retry is
 //! faster).
 
@@ -52,7 +52,7 @@ pub(super) struct Pace {
     load: u64,
     /// Heartbeat intervals since an append was applied.
     quiet_beats: u32,
-    /// The last request that was served to each member, and until when the answer may be in transit on a slow
+    /// The last request that was served to each member, and until when the response may be in transit on a slow
     /// link. A repeat before that is ignored.
     served: BTreeMap<MemberId, (Wish, Instant)>,
     /// Maximum size of a part, if a simulation set one.
@@ -90,7 +90,7 @@ impl Pace {
         (!self.waiting.is_empty()).then_some(self.paid)
     }
 
-    /// Queues a request. Returns false if it repeats one whose answer may still be in transit.
+    /// Queues a request. Returns false if it repeats one whose response may still be in transit.
     fn add(&mut self, now: Instant, to: MemberId, wish: Wish) -> bool {
         if self.served.get(&to).is_some_and(|(last, until)| last.begins_as(wish) && now < *until) {
             return false;
@@ -111,7 +111,7 @@ impl Pace {
         self.waiting.pop_front()
     }
 
-    /// Records that `bytes` of the answer to `wish` were sent.
+    /// Records that `bytes` of the response to `wish` were sent.
     pub(super) fn note_served(
         &mut self,
         bounds: &Bounds,

@@ -58,7 +58,7 @@ pub(super) struct Disk {
     /// What is not durable: in total, the part that is not issued yet, and that of each unfinished write.
     backlog: Backlog,
     gathered: Backlog,
-    under_way: VecDeque<(u64, Backlog)>,
+    in_flight: VecDeque<(u64, Backlog)>,
     /// Size of the last system state or snapshot that was written.
     state_bytes: usize,
     /// Since when a write is unfinished without any other completing.
@@ -88,7 +88,7 @@ impl Disk {
             backlog: Backlog::default(),
             gathered: Backlog::default(),
             state_bytes: 0,
-            under_way: VecDeque::new(),
+            in_flight: VecDeque::new(),
             waiting_since: None,
             system_bytes: state.system.len(),
             value_bytes: 0,
@@ -208,7 +208,7 @@ impl Disk {
         self.accepted.push((leader, ballot, slot));
     }
 
-    /// Returns the pending writes, which are now under way. The chosen watermark and peers' counters are added to
+    /// Returns the pending writes, which are now in progress. The chosen watermark and peers' counters are added to
     /// them. Those are written alone only after a whole heartbeat interval without a write, so that the disks of
     /// an idle cluster also record them, and before a clean stop. `counts` says whether the member takes part.
     pub(super) fn flush(
@@ -242,7 +242,7 @@ impl Disk {
         let sequence = self.next_sequence;
         self.next_sequence += 1;
         self.count(Backlog { items: BATCH_ITEMS, ..Backlog::default() });
-        self.under_way.push_back((sequence, core::mem::take(&mut self.gathered)));
+        self.in_flight.push_back((sequence, core::mem::take(&mut self.gathered)));
         if real {
             self.issued_watermarks.push((sequence, self.chosen_issued));
         }
@@ -301,7 +301,7 @@ impl Disk {
             self.next_sequence
         );
         self.completed_sequence = through;
-        while let Some((_, done)) = self.under_way.pop_front_if(|(sequence, _)| *sequence <= through) {
+        while let Some((_, done)) = self.in_flight.pop_front_if(|(sequence, _)| *sequence <= through) {
             self.backlog.values -= done.values;
             self.backlog.states -= done.states;
             self.backlog.items -= done.items;

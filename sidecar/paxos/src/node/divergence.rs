@@ -34,7 +34,7 @@ impl Node {
         recent.or_else(|| self.shared.system.as_ref()?.chain_at(slot))
     }
 
-    /// The answer to a heartbeat's chain point: this member's chain there, or at its newest earlier point.
+    /// The response to a heartbeat's chain point: this member's chain there, or at its newest earlier point.
     pub(super) fn chain_point_for(&self, asked: Option<ChainPoint>) -> Option<ChainPoint> {
         let points = &self.shared.system.as_ref()?.chain_points;
         let asked = asked?.slot;
@@ -169,7 +169,7 @@ impl Node {
     }
 }
 
-/// Whether a member's last answer has another chain at the slot of `point`.
+/// Whether a member's last response has another chain at the slot of `point`.
 fn differs(proposer: &Proposer, point: ChainPoint) -> bool {
     let mut answers = proposer.progress.values().filter_map(|progress| progress.chain);
     answers.any(|held| held.slot == point.slot && held.chain != point.chain)

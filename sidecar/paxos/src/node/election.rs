@@ -310,7 +310,7 @@ impl Node {
         }
     }
 
-    /// Handles a refusal: a peer has promised a higher ballot than this member's.
+    /// Handles a rejection: a peer has promised a higher ballot than this member's.
     pub(super) fn handle_nack(&mut self, now: Instant, Nack { promised, .. }: Nack) {
         self.election.note_round(promised.round);
         if self.proposer.as_ref().is_some_and(|p| promised > p.ballot) {
@@ -330,7 +330,7 @@ impl Node {
             self.forget_leader();
         }
         self.hand_on_queue(proposer.ballot, proposer.queue);
-        self.refuse_leader_reads(proposer.reads);
+        self.reject_leader_reads(proposer.reads);
         self.fail_pending_change(proposer.pending_change);
     }
 }

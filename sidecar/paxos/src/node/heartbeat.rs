@@ -1,4 +1,4 @@
-//! A leader's heartbeats, and what it learns from the answers (docs: protocol.md, "Election under partial
+//! A leader's heartbeats, and what it learns from the responses (docs: protocol.md, "Election under partial
 //! connectivity", "Leases and reads").
 
 use super::Node;
@@ -27,7 +27,7 @@ pub(super) struct PeerProgress {
     pub(super) lease_until: Instant,
     /// The newest mark whose snapshot is on its disk.
     pub(super) snapshot_through: Slot,
-    /// The chain in its last answer.
+    /// The chain in its last response.
     pub(super) chain: Option<ChainPoint>,
     /// The newest format level that it can read; 0 until it has answered.
     pub(super) format_level: u32,
@@ -198,7 +198,7 @@ impl Node {
         let (timeout, chosen) = (self.shared.settings().timeout, self.shared.chosen_through);
         let drift = self.shared.state().settings.clock_drift_percent;
         let Some(proposer) = self.proposer.as_mut().filter(|p| p.ballot == answer.ballot) else { return };
-        // Contact counts from when the heartbeat was sent, since a late answer proves no more than that. The
+        // Contact counts from when the heartbeat was sent, since a late response proves no more than that. The
         // same applies to a lease.
         let sent = proposer.sent.get(&answer.sequence).copied();
         let progress = proposer.progress.entry(from).or_default();

@@ -6,7 +6,7 @@ use super::incarnations::Successors;
 use super::shared::Shared;
 use crate::configuration::Configuration;
 use crate::genesis::Genesis;
-use crate::io::{AdminOutcome, Notice, Output, Refusal};
+use crate::io::{AdminOutcome, Notice, Output, Rejection};
 use crate::messages::{Counters, Hello, Learned, Message, Retire, Welcome};
 use crate::row::Row;
 use crate::status::MemberState;
@@ -132,13 +132,13 @@ impl Node {
         let digest = genesis.digest();
         let outcome = match (&self.genesis, genesis.validate()) {
             (Some(held), _) if held.founds_the_same(&genesis) => Ok(AdminOutcome::Initialized(held.digest())),
-            (_, Err(error)) => Err(Refusal::Genesis(error)),
-            (Some(_), Ok(())) => Err(Refusal::OtherGenesis),
+            (_, Err(error)) => Err(Rejection::Genesis(error)),
+            (Some(_), Ok(())) => Err(Rejection::OtherGenesis),
             (None, Ok(())) if !genesis.members.contains_key(&self.shared.me) => {
-                Err(Refusal::NotListed(self.shared.me))
+                Err(Rejection::NotListed(self.shared.me))
             }
             (None, Ok(())) if self.joined.is_some_and(|j| j != (genesis.cluster, digest)) => {
-                Err(Refusal::OtherGenesis)
+                Err(Rejection::OtherGenesis)
             }
             (None, Ok(())) => {
                 self.adopt_genesis(genesis);
@@ -158,8 +158,8 @@ impl Node {
         let held = self.genesis.as_ref().map(|g| (g.cluster, g.digest())).or(self.joined);
         let outcome = match held {
             Some(held) if held == (cluster, digest) => Ok(AdminOutcome::Joined),
-            Some((actual, _)) if actual != cluster => Err(Refusal::OtherCluster { actual }),
-            Some(_) => Err(Refusal::OtherGenesis),
+            Some((actual, _)) if actual != cluster => Err(Rejection::OtherCluster { actual }),
+            Some(_) => Err(Rejection::OtherGenesis),
             None => {
                 self.joined = Some((cluster, digest));
                 self.shared.cluster = Some(cluster);
@@ -174,7 +174,7 @@ impl Node {
         self.answer_when_durable(request, outcome);
     }
 
-    fn answer_when_durable(&mut self, request: RequestId, outcome: Result<AdminOutcome, Refusal>) {
+    fn answer_when_durable(&mut self, request: RequestId, outcome: Result<AdminOutcome, Rejection>) {
         match outcome {
             Ok(outcome) => self.shared.disk.gate(Gated::Admin(request, outcome)),
             Err(_) => self.shared.output(Output::AdminReply { request, outcome }),
@@ -281,7 +281,7 @@ impl Node {
         self.handshake.superseded.clear();
         let waited = now.since(self.handshake.began);
         self.handshake.has_waited |= waited >= self.shared.settings().timeout * TIMEOUT;
-        // The members whose answers are needed may have changed: a recovering member learns newer
+        // The members whose responses are needed may have changed: a recovering member learns newer
         // configurations.
         self.try_activate();
         if !self.wants_handshake() {
@@ -349,7 +349,7 @@ impl Node {
                 Ok(full) if full.digest() == digest => {
                     let is_bootstrap_member = full.members.contains_key(&self.shared.me);
                     self.adopt_genesis(full);
-                    // A founder that was told to join still has to know that every other founder holds the genesis:
+                    // A bootstrap member that was told to join still has to know that every other bootstrap member holds the genesis:
                     // others conclude that from its vote.
                     if !is_bootstrap_member {
                         self.confirm_genesis();
@@ -395,8 +395,8 @@ impl Node {
         self.end_part("fenced");
     }
 
-    /// Ends the wait of a founder that has waited for a while and hears a candidate or a leader. That member
-    /// knows that every founder has this genesis, and a founder that has not answered yet may be lost
+    /// Ends the wait of a bootstrap member that has waited for a while and hears a candidate or a leader. That member
+    /// knows that every bootstrap member has this genesis, and a bootstrap member that has not answered yet may be lost
     /// permanently. This disk may be an old copy, so the member continues as after a restart.
     pub(super) fn hear_voter(&mut self, from: MemberId) {
         let waits = self.life == MemberState::Joining && self.genesis.is_some();
@@ -416,7 +416,7 @@ impl Node {
         }
     }
 
-    /// Activates the member if it may vote. Joining ends when every founding member has this genesis.
+    /// Activates the member if it may vote. Joining ends when every bootstrap member has this genesis.
     /// Recovering ends when every voter of every configuration in force or pending has answered, or after a
     /// wait, when a quorum including this member has. The wait is needed because the peer that remembers this
     /// disk's highest counters may be slower than a quorum (docs: decisions/0008).
@@ -455,7 +455,7 @@ impl Node {
 
     /// Whether to ignore a message because its sender was removed. Removed members may not campaign once the
     /// configuration without them is in force. As acceptors they are heard until they retire.
-    pub(super) fn is_refused_sender(&self, from: MemberId, message: &Message) -> bool {
+    pub(super) fn is_rejected_sender(&self, from: MemberId, message: &Message) -> bool {
         let campaigns = matches!(message, Message::PreVote(_) | Message::Prepare(_));
         let configurations = &self.shared.state().configurations;
         campaigns
@@ -488,8 +488,8 @@ impl Node {
     pub(super) fn end_part(&mut self, why: &'static str) {
         self.step_down(why);
         self.forget_leader();
-        self.appends.refuse_all(&mut self.shared, &self.life);
-        self.reads.refuse_all(&mut self.shared, &self.life);
-        self.membership.refuse_all(&mut self.shared, &self.life);
+        self.appends.reject_all(&mut self.shared, &self.life);
+        self.reads.reject_all(&mut self.shared, &self.life);
+        self.membership.reject_all(&mut self.shared, &self.life);
     }
 }

@@ -2,7 +2,7 @@
 
 use super::Node;
 use super::catch_up_rate::Wish;
-use crate::io::{AdminCommand, Input, Output, Refusal};
+use crate::io::{AdminCommand, Input, Output, Rejection};
 use crate::messages::{Incoming, Message};
 use crate::status::MemberState;
 use crate::storage::{Completed, Gated};
@@ -13,7 +13,7 @@ impl Node {
     pub fn handle(&mut self, now: Instant, input: Input) {
         self.clock = self.clock.max(now);
         if self.halted {
-            return self.refuse_halted(input);
+            return self.reject_halted(input);
         }
         match input {
             Input::Tick => self.tick(now),
@@ -80,7 +80,7 @@ impl Node {
             _ if self.shared.system.is_none() => return,
             _ => {}
         }
-        if self.is_refused_sender(from, &message) {
+        if self.is_rejected_sender(from, &message) {
             return self.send_chosen_position(from);
         }
         if matches!(message, Message::PreVote { .. } | Message::Heartbeat { .. }) {
@@ -168,9 +168,9 @@ impl Node {
         }
     }
 
-    /// Refuses every request after a halt.
-    fn refuse_halted(&mut self, input: Input) {
-        let why = || Refusal::NotActive(self.life.clone());
+    /// Rejects every request after a halt.
+    fn reject_halted(&mut self, input: Input) {
+        let why = || Rejection::NotActive(self.life.clone());
         match input {
             Input::Call { request, .. } => {
                 self.shared.output(Output::CallReply { request, outcome: Err(why()) });

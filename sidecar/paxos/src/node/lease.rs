@@ -89,7 +89,7 @@ pub(super) fn counted(span: Duration, drift: u32) -> Duration {
 }
 
 impl Node {
-    /// How long `candidate` must wait before it can get a promise. A hand-over lifts only the grants of the
+    /// How long `candidate` must wait before it can get a promise. A leadership transfer lifts only the grants of the
     /// ballot whose leader asked for it.
     pub(super) fn lease_wait(
         &self,

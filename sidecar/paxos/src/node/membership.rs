@@ -1,10 +1,10 @@
-//! Membership changes, retirement of removed members, and leadership hand-over (docs: protocol.md,
-//! "Configurations", "Leases and reads", hand-over).
+//! Membership changes, retirement of removed members, and leadership transfer (docs: protocol.md,
+//! "Configurations", "Leases and reads", leadership transfer).
 
 use super::Node;
 use super::shared::Shared;
-use crate::configuration::{Change, ChangeRefused, Configuration, ConfigurationEntry, OperationId};
-use crate::io::{AdminOutcome, Notice, Output, Refusal};
+use crate::configuration::{Change, ChangeRejected, Configuration, ConfigurationEntry, OperationId};
+use crate::io::{AdminOutcome, Notice, Output, Rejection};
 use crate::messages::{LeaderTransfer, Retire};
 use crate::status::MemberState;
 use crate::types::{Ballot, ClusterId, Instant, MemberId, RequestId, Slot};
@@ -20,7 +20,7 @@ pub(super) struct PendingChange {
     request: RequestId,
 }
 
-/// A hand-over in progress at the leader.
+/// A leadership transfer in progress at the leader.
 #[derive(Debug)]
 struct Transfer {
     ballot: Ballot,
@@ -32,7 +32,7 @@ struct Transfer {
     announced: bool,
 }
 
-/// The hand-over and the requests that wait for it.
+/// The leadership transfer and the requests that wait for it.
 #[derive(Debug, Default)]
 pub(super) struct Membership {
     leader_transfer: Option<Transfer>,
@@ -43,7 +43,7 @@ pub(super) struct Membership {
 }
 
 impl Membership {
-    /// Begins a hand-over, unless the same one is in progress. The target has an election timeout for it.
+    /// Begins a leadership transfer, unless the same one is in progress. The target has an election timeout for it.
     fn leader_transfer(&mut self, shared: &Shared, now: Instant, ballot: Ballot, to: MemberId) {
         if self.leader_transfer.as_ref().is_none_or(|h| h.ballot != ballot || h.to != to) {
             let deadline = now.after(shared.settings().timeout);
@@ -51,45 +51,45 @@ impl Membership {
         }
     }
 
-    /// Ends requests that have timed out. Returns whether a hand-over did.
+    /// Ends requests that have timed out. Returns whether a leadership transfer did.
     fn beat(&mut self, shared: &mut Shared, now: Instant) -> bool {
         if self.wanted.as_ref().is_some_and(|(until, _)| now >= *until) {
-            self.answer_wanted(shared, &Err(Refusal::NotTransferred));
+            self.answer_wanted(shared, &Err(Rejection::NotTransferred));
         }
         let Some(leader_transfer) = self.leader_transfer.as_mut() else { return false };
         leader_transfer.told = false;
         leader_transfer.announced = false;
         if now >= leader_transfer.deadline {
             self.leader_transfer = None;
-            self.answer_transfer(shared, |_| Err(Refusal::NotTransferred));
+            self.answer_transfer(shared, |_| Err(Rejection::NotTransferred));
         }
         self.leader_transfer.is_none()
     }
 
-    /// Answers every request for the hand-over; `outcome` gets whether the asker is stopping.
+    /// Answers every request for the leadership transfer; `outcome` gets whether the asker is stopping.
     fn answer_transfer(
         &mut self,
         shared: &mut Shared,
-        outcome: impl Fn(bool) -> Result<AdminOutcome, Refusal>,
+        outcome: impl Fn(bool) -> Result<AdminOutcome, Rejection>,
     ) {
         for (request, stopping) in core::mem::take(&mut self.transfer) {
             shared.output(Output::AdminReply { request, outcome: outcome(stopping) });
         }
     }
 
-    fn answer_wanted(&mut self, shared: &mut Shared, outcome: &Result<AdminOutcome, Refusal>) {
+    fn answer_wanted(&mut self, shared: &mut Shared, outcome: &Result<AdminOutcome, Rejection>) {
         for request in self.wanted.take().map(|(_, requests)| requests).unwrap_or_default() {
             shared.output(Output::AdminReply { request, outcome: outcome.clone() });
         }
     }
 
-    /// Refuses every request, because this member no longer takes part.
-    pub(super) fn refuse_all(&mut self, shared: &mut Shared, life: &MemberState) {
-        self.answer_wanted(shared, &Err(Refusal::NotActive(life.clone())));
-        self.answer_transfer(shared, |_| Err(Refusal::NotActive(life.clone())));
+    /// Rejects every request, because this member no longer takes part.
+    pub(super) fn reject_all(&mut self, shared: &mut Shared, life: &MemberState) {
+        self.answer_wanted(shared, &Err(Rejection::NotActive(life.clone())));
+        self.answer_transfer(shared, |_| Err(Rejection::NotActive(life.clone())));
     }
 
-    /// Completes a hand-over when the next member leads.
+    /// Completes a leadership transfer when the next member leads.
     pub(super) fn note_leader(&mut self, shared: &mut Shared, leader: MemberId) {
         if leader == shared.me {
             return self.answer_wanted(shared, &Ok(AdminOutcome::Transferred(leader)));
@@ -112,8 +112,8 @@ impl Node {
         change: Change,
     ) {
         let entry = ConfigurationEntry { expected_version, operation, change };
-        if let Err(Some(refusal)) = self.try_change(now, request, cluster, entry) {
-            self.shared.output(Output::AdminReply { request, outcome: Err(refusal) });
+        if let Err(Some(rejection)) = self.try_change(now, request, cluster, entry) {
+            self.shared.output(Output::AdminReply { request, outcome: Err(rejection) });
         }
     }
 
@@ -124,12 +124,12 @@ impl Node {
         request: RequestId,
         cluster: ClusterId,
         entry: ConfigurationEntry,
-    ) -> Result<(), Option<Refusal>> {
+    ) -> Result<(), Option<Rejection>> {
         let Some(system) = self.shared.system.as_ref().filter(|_| self.life == MemberState::Active) else {
-            return Err(Some(Refusal::NotActive(self.life.clone())));
+            return Err(Some(Rejection::NotActive(self.life.clone())));
         };
         if let Some(actual) = self.shared.cluster.filter(|actual| *actual != cluster) {
-            return Err(Some(Refusal::OtherCluster { actual }));
+            return Err(Some(Rejection::OtherCluster { actual }));
         }
         if let Some(made) = system.configurations.made_by(&entry.operation) {
             let outcome = Ok(self.changed(made.clone()));
@@ -142,29 +142,29 @@ impl Node {
         };
         if proposer.pending_change.is_some() {
             let version = system.configurations.latest().version + 1;
-            return Err(Some(Refusal::Change(ChangeRefused::Pending { version })));
+            return Err(Some(Rejection::Change(ChangeRejected::Pending { version })));
         }
-        entry.validate().map_err(|why| Some(Refusal::Change(why)))?;
+        entry.validate().map_err(|why| Some(Rejection::Change(why)))?;
         let (needed, actual) = (entry.change.level(), system.settings.format_level);
         if needed > actual {
-            return Err(Some(Refusal::FormatLevel { needed, actual }));
+            return Err(Some(Rejection::FormatLevel { needed, actual }));
         }
         system
             .configurations
             .judge(next.max(proposer.next_slot), &entry)
-            .map_err(|e| Some(Refusal::Change(e)))?;
+            .map_err(|e| Some(Rejection::Change(e)))?;
         if let Change::Promote { member } = &entry.change {
             let progress = proposer.progress.get(member);
             let ready = progress.is_some_and(|p| p.caught_up) && proposer.has_promise_of(*member);
             if !ready {
                 let durable = progress.map_or(0, |p| p.durable_through.0);
                 let behind = self.shared.chosen_through.0.saturating_sub(durable);
-                return Err(Some(Refusal::NotCaughtUp { member: *member, behind }));
+                return Err(Some(Rejection::NotCaughtUp { member: *member, behind }));
             }
             // A member that would halt at an unreadable entry must not be needed for a quorum.
             let level = system.settings.format_level;
             if !self.reads_level(now, *member, level) && !mutant!(LevelIgnored) {
-                return Err(Some(Refusal::NotEveryMember { member: *member, level }));
+                return Err(Some(Rejection::NotEveryMember { member: *member, level }));
             }
         }
         if let Some(proposer) = self.proposer.as_mut() {
@@ -173,12 +173,12 @@ impl Node {
         Ok(())
     }
 
-    /// Refuses the waiting change, because it could not be read back unchanged. It never reaches the log.
-    pub(super) fn refuse_unreadable_change(&mut self, slot: Slot) {
+    /// Rejects the waiting change, because it could not be read back unchanged. It never reaches the log.
+    pub(super) fn reject_unreadable_change(&mut self, slot: Slot) {
         let pending = self.proposer.as_mut().and_then(|proposer| proposer.pending_change.take());
         let Some(PendingChange { request, .. }) = pending else { return };
         self.shared.notice(Notice::NotProposed { slot });
-        self.shared.output(Output::AdminReply { request, outcome: Err(Refusal::Unreadable) });
+        self.shared.output(Output::AdminReply { request, outcome: Err(Rejection::Unreadable) });
     }
 
     fn changed(&self, configuration: Configuration) -> AdminOutcome {
@@ -191,7 +191,7 @@ impl Node {
     pub(super) fn apply_configuration(
         &mut self,
         operation: OperationId,
-        result: Result<Configuration, ChangeRefused>,
+        result: Result<Configuration, ChangeRejected>,
     ) {
         self.shared.disk.note_system_changed();
         if let Ok(configuration) = &result {
@@ -209,7 +209,7 @@ impl Node {
         let Some(pending) = proposer.pending_change.take() else { return };
         let outcome = match result {
             Ok(configuration) => Ok(self.changed(configuration)),
-            Err(refused) => Err(Refusal::Change(refused)),
+            Err(rejected) => Err(Rejection::Change(rejected)),
         };
         self.shared.output(Output::AdminReply { request: pending.request, outcome });
     }
@@ -218,8 +218,8 @@ impl Node {
     /// outcome from the log.
     pub(super) fn fail_pending_change(&mut self, pending: Option<PendingChange>) {
         let Some(pending) = pending else { return };
-        let refusal = if pending.slot.is_some() { Refusal::OutcomeUnknown } else { Refusal::NoLeader };
-        self.shared.output(Output::AdminReply { request: pending.request, outcome: Err(refusal) });
+        let rejection = if pending.slot.is_some() { Rejection::OutcomeUnknown } else { Rejection::NoLeader };
+        self.shared.output(Output::AdminReply { request: pending.request, outcome: Err(rejection) });
     }
 
     /// Whether the member that `configuration` removed may retire. Every slot in which it voted must be
@@ -263,8 +263,8 @@ impl Node {
         cluster: ClusterId,
         to: Option<MemberId>,
     ) {
-        let refusal = match self.shared.cluster {
-            Some(actual) if actual != cluster => Some(Refusal::OtherCluster { actual }),
+        let rejection = match self.shared.cluster {
+            Some(actual) if actual != cluster => Some(Rejection::OtherCluster { actual }),
             _ if self.proposer.as_ref().is_some_and(|p| p.is_leading()) => None,
             _ => match self.election.leader.filter(|_| to == Some(self.shared.me)) {
                 Some(leader) if leader.member != self.shared.me => {
@@ -273,8 +273,8 @@ impl Node {
                 _ => Some(self.not_leading()),
             },
         };
-        if let Some(refusal) = refusal {
-            return self.shared.output(Output::AdminReply { request, outcome: Err(refusal) });
+        if let Some(rejection) = rejection {
+            return self.shared.output(Output::AdminReply { request, outcome: Err(rejection) });
         }
         if to == Some(self.shared.me) {
             let outcome = Ok(AdminOutcome::Transferred(self.shared.me));
@@ -283,16 +283,16 @@ impl Node {
         self.begin_leader_transfer(now, to, Some((request, false)));
     }
 
-    /// Refuses what only the leader can do.
-    fn not_leading(&self) -> Refusal {
+    /// Rejects what only the leader can do.
+    fn not_leading(&self) -> Rejection {
         let elsewhere = self.election.leader.map(|b| b.member).filter(|m| *m != self.shared.me);
-        elsewhere.map_or(Refusal::NoLeader, |leader| Refusal::NotLeader { leader })
+        elsewhere.map_or(Rejection::NoLeader, |leader| Rejection::NotLeader { leader })
     }
 
     /// Asks the leader to hand over to this member. Whoever requests this may be unable to reach the leader.
     fn want_to_lead(&mut self, now: Instant, request: RequestId, leader: Ballot) {
         if !self.may_campaign(now, Some(leader)) {
-            let outcome = Err(Refusal::NotTransferred);
+            let outcome = Err(Rejection::NotTransferred);
             return self.shared.output(Output::AdminReply { request, outcome });
         }
         // The leader gives its successor one election timeout, and may first have to finish its slots.
@@ -325,7 +325,7 @@ impl Node {
             .or_else(|| if to.is_some() { None } else { self.best_successor(|_| true) });
         let Some(to) = target else {
             if let Some((request, _)) = asker {
-                self.shared.output(Output::AdminReply { request, outcome: Err(Refusal::NotTransferred) });
+                self.shared.output(Output::AdminReply { request, outcome: Err(Rejection::NotTransferred) });
             }
             return;
         };
@@ -355,7 +355,7 @@ impl Node {
         })
     }
 
-    /// Whether a hand-over is in progress; meanwhile this member proposes nothing new.
+    /// Whether a leadership transfer is in progress; meanwhile this member proposes nothing new.
     pub(super) fn is_transferring(&self) -> bool {
         let ballot = self.proposer.as_ref().map(|p| p.ballot);
         self.membership.leader_transfer.as_ref().is_some_and(|h| Some(h.ballot) == ballot)
@@ -385,7 +385,7 @@ impl Node {
         }
     }
 
-    /// After a hand-over that timed out, a voter continues to lead. A removed leader steps down: it can propose
+    /// After a leadership transfer that timed out, a voter continues to lead. A removed leader steps down: it can propose
     /// nothing, its heartbeats prevent an election, and its successor may be unable to campaign.
     pub(super) fn beat_membership(&mut self, now: Instant) {
         let timed_out = self.membership.beat(&mut self.shared, now);
@@ -414,7 +414,7 @@ impl Node {
         LeaderTransfer { ballot }: LeaderTransfer,
     ) {
         if let Some(proposer) = self.proposer.as_ref().filter(|p| p.is_leading() && p.ballot == ballot) {
-            // Nothing is proposed during a hand-over, so a member that is far behind gets none.
+            // Nothing is proposed during a leadership transfer, so a member that is far behind gets none.
             if proposer.progress.get(&from).is_some_and(|p| p.caught_up) {
                 self.begin_leader_transfer(now, Some(from), None);
             }

@@ -18,7 +18,7 @@
 //! | `phase_one` | collecting promises, asking again |
 //! | `proposer` | recovery, LeaderStart, the steady state |
 //! | `batches` | calls that wait at the leader, and batches of them |
-//! | `pipeline` | how much is under way to each follower |
+//! | `pipeline` | how much is in progress to each follower |
 //! | `heartbeat` | a leader's life signs and what it knows of its peers |
 //! | `learner` | what is chosen, and applying it |
 //! | `catch_up` | fetching chosen values |
@@ -31,7 +31,7 @@
 //! | `retention` | marks and trims |
 //! | `chains` | the chain at recent slots |
 //! | `divergence` | comparing chains |
-//! | `membership` | changes, retirement, hand-over |
+//! | `membership` | changes, retirement, leadership transfer |
 //! | `own_disk` | a leader that leaves its slow disk |
 //! | `space` | full disks: rejecting appends, and what a member without space stores |
 //! | `disk` | the persist-before-send gate |

@@ -95,7 +95,7 @@ impl Node {
         self.feed(now, member);
     }
 
-    /// Repeats Accepts that the slowest link would have delivered by now, with time for the answer.
+    /// Repeats Accepts that the slowest link would have delivered by now, with time for the response.
     pub(super) fn resend_late(&mut self, now: Instant, member: MemberId) {
         let timeout = self.shared.settings().heartbeat * 2;
         let Some(proposer) = self.proposer.as_mut() else { return };

@@ -322,7 +322,7 @@ impl Node {
             }
             match value {
                 Some(value) => self.propose(now, value),
-                None => self.refuse_unreadable_change(slot),
+                None => self.reject_unreadable_change(slot),
             }
             return true;
         }

@@ -9,7 +9,7 @@ use super::Node;
 use super::proposer::Proposer;
 use super::shared::Shared;
 use crate::configuration::Configuration;
-use crate::io::{Consistency, Output, Refusal};
+use crate::io::{Consistency, Output, Rejection};
 use crate::messages::{ReadPoint, ReadPointRequest};
 use crate::status::MemberState;
 use crate::types::{Ballot, Incarnation, Instant, MemberId, RequestId, Slot};
@@ -36,7 +36,7 @@ pub(super) struct Reads {
 }
 
 impl Reads {
-    /// Request ids include the incarnation, so that a late answer to an earlier one matches no request.
+    /// Request ids include the incarnation, so that a late response to an earlier one matches no request.
     pub(super) fn new(incarnation: Incarnation) -> Reads {
         Reads { last_request: if mutant!(NamesReused) { 0 } else { incarnation.0 << 40 }, ..Reads::default() }
     }
@@ -67,7 +67,7 @@ impl Reads {
         request
     }
 
-    /// Puts the reads of a refused or lost request into the next one.
+    /// Puts the reads of a rejected or lost request into the next one.
     fn ask_again(&mut self) {
         self.asked = None;
         self.last_request += 1;
@@ -132,20 +132,20 @@ impl Reads {
             || self.asking.remove(&request)
             || self.points.remove(&request).is_some_and(|point| self.ready_at.remove(&(point, request)));
         if found {
-            let refusal = if leader.is_some() { Refusal::NotConfirmed } else { Refusal::NoLeader };
-            shared.output(Output::ReadReady { request, outcome: Err(refusal) });
+            let rejection = if leader.is_some() { Rejection::NotConfirmed } else { Rejection::NoLeader };
+            shared.output(Output::ReadReady { request, outcome: Err(rejection) });
         }
     }
 
     /// Answers all reads, because this member no longer takes part.
-    pub(super) fn refuse_all(&mut self, shared: &mut Shared, life: &MemberState) {
+    pub(super) fn reject_all(&mut self, shared: &mut Shared, life: &MemberState) {
         let mut all = core::mem::take(&mut self.fresh);
         all.append(&mut self.asking);
         all.extend(core::mem::take(&mut self.points).into_keys());
         self.ready_at.clear();
         self.asked = None;
         for request in all {
-            let outcome = Err(Refusal::NotActive(life.clone()));
+            let outcome = Err(Rejection::NotActive(life.clone()));
             shared.output(Output::ReadReady { request, outcome });
         }
     }
@@ -177,8 +177,8 @@ impl LeaderReads {
     /// Whether a read waits for a heartbeat after the `newest`, and none that others wait for is unanswered.
     fn want_round(&self, confirmed: u64, newest: u64) -> bool {
         let wants = self.0.front().is_some_and(|(first, _, _)| *first > newest);
-        let under_way = confirmed < newest && self.0.iter().any(|(first, _, _)| *first <= newest);
-        wants && !under_way
+        let in_flight = confirmed < newest && self.0.iter().any(|(first, _, _)| *first <= newest);
+        wants && !in_flight
     }
 }
 
@@ -210,7 +210,7 @@ impl Proposer {
 impl Node {
     pub(super) fn handle_read(&mut self, now: Instant, request: RequestId, consistency: Consistency) {
         if !self.is_active() {
-            let why = Refusal::NotActive(self.life.clone());
+            let why = Rejection::NotActive(self.life.clone());
             return self.shared.output(Output::ReadReady { request, outcome: Err(why) });
         }
         self.reads.add(&mut self.shared, now, request, consistency);
@@ -289,9 +289,9 @@ impl Node {
         }
     }
 
-    /// Returns the reads of an ended leadership: its own ones ask the next leader, and followers are refused
+    /// Returns the reads of an ended leadership: its own ones ask the next leader, and followers are rejected
     /// so that they do the same.
-    pub(super) fn refuse_leader_reads(&mut self, LeaderReads(waiting): LeaderReads) {
+    pub(super) fn reject_leader_reads(&mut self, LeaderReads(waiting): LeaderReads) {
         let peers: BTreeSet<(MemberId, RequestId)> = waiting
             .into_iter()
             .filter_map(|(_, _, reader)| match reader {

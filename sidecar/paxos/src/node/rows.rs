@@ -54,7 +54,7 @@ impl Rows {
         self.rows.insert(row.slot, row);
     }
 
-    /// Records a vote, which replaces a row of a lower ballot. A repeat needs no write: its answer waits for
+    /// Records a vote, which replaces a row of a lower ballot. A repeat needs no write: its response waits for
     /// the first one's.
     pub(super) fn accept(&mut self, shared: &mut Shared, mut row: Row) {
         let slot = row.slot;

@@ -8,7 +8,7 @@
 use super::Node;
 use super::catch_up_rate::{Pace, Wish};
 use super::shared::Shared;
-use crate::io::{Notice, Output, Refusal};
+use crate::io::{Notice, Output, Rejection};
 use crate::limits;
 use crate::messages::{SnapshotChunk, SnapshotRequest};
 use crate::storage::{Gated, Write};
@@ -428,7 +428,7 @@ impl Node {
         self.shared.notice(Notice::Installed { slot, from });
         self.shared.output(Output::Installed { slot, index });
         // The outcomes of calls in the skipped slots cannot be determined here.
-        self.appends.refuse_under_way(&mut self.shared, &Refusal::OutcomeUnknown);
+        self.appends.reject_in_flight(&mut self.shared, &Rejection::OutcomeUnknown);
         self.reads.answer_ready(&mut self.shared);
         self.advance();
     }

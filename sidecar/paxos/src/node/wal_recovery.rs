@@ -64,7 +64,7 @@ impl Node {
         matches!(self.undecided, Some(Undecided::Asking(_)))
     }
 
-    /// Records a voter's answer. Each answer is a valid bound, so the lowest slots count: those of a busy log
+    /// Records a voter's answer. Each response is a valid bound, so the lowest slots count: those of a busy log
     /// would never be reached otherwise.
     pub(super) fn note_voter_state(&mut self, from: MemberId, welcome: &Welcome) {
         let Some(Undecided::Asking(answers)) = &mut self.undecided else { return };
@@ -86,7 +86,7 @@ impl Node {
         if !voters.iter().all(is_settled) {
             return false;
         }
-        // A candidate's own promise is durable before it sends a Prepare, so one of the answers covers it.
+        // A candidate's own promise is durable before it sends a Prepare, so one of the responses covers it.
         let ballot = answers.values().map(|state| state.promised).fold(self.promised, Ballot::max);
         let last_slot = answers.values().map(|state| state.last_slot).max().unwrap_or_default();
         if ballot > self.promised {

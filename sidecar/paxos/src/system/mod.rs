@@ -8,7 +8,7 @@ mod epoch;
 mod outcome;
 
 use outcome::note_outcome;
-pub use outcome::{CallOutcome, CallRefused, Effect, Reply};
+pub use outcome::{CallOutcome, CallRejected, Effect, Reply};
 
 use crate::codec::{DecodeError, Writer};
 use crate::configuration::ConfigurationHistory;
@@ -44,7 +44,7 @@ pub struct Mark {
 }
 
 /// The state after every slot up to `applied`. Invariant: `last_index` is the number of entries in all
-/// applied batches that were not refused.
+/// applied batches that were not rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SystemState {
     /// The last slot that the state includes.
@@ -217,25 +217,25 @@ impl SystemState {
         Effect::Batch { first, time, entries, skipped, calls: answers }
     }
 
-    /// The lookup comes before `expected_index`, so that a repeat gets the first answer (docs: protocol.md,
+    /// The lookup comes before `expected_index`, so that a repeat gets the first response (docs: protocol.md,
     /// "Sessions").
     fn apply_append(
         &mut self,
         append: Append,
         fence: Option<Slot>,
         entries: &mut Vec<Entry>,
-    ) -> Result<Reply, CallRefused> {
+    ) -> Result<Reply, CallRejected> {
         let tail = self.last_index;
         if append.identity == Identity::None {
             return match self.add_entries(append, fence, entries)? {
                 Outcome::Appended { first, last } => Ok(Reply::Appended { first, last, repeat: false }),
-                Outcome::UnexpectedIndex { tail } => Err(CallRefused::UnexpectedIndex { tail }),
+                Outcome::UnexpectedIndex { tail } => Err(CallRejected::UnexpectedIndex { tail }),
             };
         }
         let digest = append.digest();
         let unexpected = append.expected_index.is_some_and(|expected| expected != tail);
         if unexpected && mutant!(ConditionBeforeLookup) {
-            return Err(CallRefused::UnexpectedIndex { tail });
+            return Err(CallRejected::UnexpectedIndex { tail });
         }
         self.sessions.touch(&append.identity, self.log_time);
         let found = match self.sessions.look_up(&append, digest) {
@@ -250,7 +250,7 @@ impl SystemState {
                 let is_future =
                     matches!(identity, Identity::Key { minted_at: Some(minted), .. } if minted > tail);
                 if is_future && rules.level >= Settings::SESSION_RESERVE {
-                    return Err(CallRefused::BeyondTail { tail });
+                    return Err(CallRejected::BeyondTail { tail });
                 }
                 self.sessions.make_room(&identity, &rules)?;
                 let outcome = self.add_entries(append, fence, entries)?;
@@ -260,11 +260,11 @@ impl SystemState {
         };
         match outcome {
             Outcome::Appended { first, last } => Ok(Reply::Appended { first, last, repeat }),
-            Outcome::UnexpectedIndex { tail } => Err(CallRefused::UnexpectedIndex { tail }),
+            Outcome::UnexpectedIndex { tail } => Err(CallRejected::UnexpectedIndex { tail }),
         }
     }
 
-    /// The earlier answer to an append, if it repeats one that is remembered. Changes nothing.
+    /// The earlier response to an append, if it repeats one that is remembered. Changes nothing.
     pub fn repeat_of(&self, append: &Append) -> Option<Reply> {
         match self.sessions.look_up(append, append.digest()) {
             Ok(Lookup::Repeat(Outcome::Appended { first, last })) => {
@@ -279,13 +279,13 @@ impl SystemState {
         append: Append,
         fence: Option<Slot>,
         entries: &mut Vec<Entry>,
-    ) -> Result<Outcome, CallRefused> {
+    ) -> Result<Outcome, CallRejected> {
         let tail = self.last_index;
         // A fence above the newest leadership belongs to a log that was lost, or is invented. It must not
         // admit calls of every leadership until the log reaches that slot.
         let newest = self.newest_leader().map_or(Slot(0), |(slot, _)| slot);
         if fence.is_some_and(|fence| fence != newest) {
-            return Err(CallRefused::Fenced { epoch: self.fencing_epoch() });
+            return Err(CallRejected::Fenced { epoch: self.fencing_epoch() });
         }
         if append.expected_index.is_some_and(|expected| expected != tail) {
             return Ok(Outcome::UnexpectedIndex { tail });
@@ -297,7 +297,7 @@ impl SystemState {
         Ok(Outcome::Appended { first: tail.next(), last: self.last_index })
     }
 
-    fn apply_operation(&mut self, operation: Operation) -> Result<Reply, CallRefused> {
+    fn apply_operation(&mut self, operation: Operation) -> Result<Reply, CallRejected> {
         match operation {
             Operation::Append(append) => self.apply_append(append, None, &mut Vec::new()),
             Operation::FencedAppend { fence, append } => {
@@ -317,7 +317,7 @@ impl SystemState {
             Operation::AdvanceConsumer { name, .. } | Operation::SeekConsumer { name, .. }
                 if !self.consumers.contains_key(&name) =>
             {
-                Err(CallRefused::NoSuchConsumer { name })
+                Err(CallRejected::NoSuchConsumer { name })
             }
             Operation::AdvanceConsumer { name, index } => self.set_consumer(name, index),
             Operation::SeekConsumer { name, index } => self.seek_consumer(&name, index),
@@ -351,9 +351,9 @@ impl SystemState {
         Rules { limits: self.settings.limits, level: self.settings.format_level, now: self.log_time }
     }
 
-    fn set_consumer(&mut self, name: String, index: Index) -> Result<Reply, CallRefused> {
+    fn set_consumer(&mut self, name: String, index: Index) -> Result<Reply, CallRejected> {
         if index > self.last_index {
-            return Err(CallRefused::BeyondTail { tail: self.last_index });
+            return Err(CallRejected::BeyondTail { tail: self.last_index });
         }
         self.touch_consumer(&name);
         if let Some(held) = self.consumers.get_mut(&name) {
@@ -361,22 +361,22 @@ impl SystemState {
             return Ok(Reply::ConsumerSet(*held));
         }
         if index < self.trim.index {
-            return Err(CallRefused::Compacted { first: self.trim.index.next() });
+            return Err(CallRejected::Compacted { first: self.trim.index.next() });
         }
         if self.consumers.len() >= limits::CONSUMERS {
-            return Err(CallRefused::TooManyConsumers);
+            return Err(CallRejected::TooManyConsumers);
         }
         self.consumers.insert(name, index);
         Ok(Reply::ConsumerNew(index))
     }
 
     /// Moves a consumer forward or back, to any index that the log has.
-    fn seek_consumer(&mut self, name: &str, index: Index) -> Result<Reply, CallRefused> {
+    fn seek_consumer(&mut self, name: &str, index: Index) -> Result<Reply, CallRejected> {
         if index > self.last_index {
-            return Err(CallRefused::BeyondTail { tail: self.last_index });
+            return Err(CallRejected::BeyondTail { tail: self.last_index });
         }
         if index < self.trim.index {
-            return Err(CallRefused::Compacted { first: self.trim.index.next() });
+            return Err(CallRejected::Compacted { first: self.trim.index.next() });
         }
         self.touch_consumer(name);
         if let Some(held) = self.consumers.get_mut(name) {
@@ -402,12 +402,12 @@ impl SystemState {
     }
 
     /// "for an index it has applied; above that it is refused" (docs: protocol.md, "Snapshots").
-    fn save_checkpoint(&mut self, checkpoint: Checkpoint) -> Result<Reply, CallRefused> {
+    fn save_checkpoint(&mut self, checkpoint: Checkpoint) -> Result<Reply, CallRejected> {
         if checkpoint.index > self.last_index {
-            return Err(CallRefused::BeyondTail { tail: self.last_index });
+            return Err(CallRejected::BeyondTail { tail: self.last_index });
         }
         if checkpoint.index < self.trim.index {
-            return Err(CallRefused::Compacted { first: self.trim.index.next() });
+            return Err(CallRejected::Compacted { first: self.trim.index.next() });
         }
         let differs =
             self.checkpoints.iter().any(|held| held.index == checkpoint.index && *held != checkpoint);
@@ -462,7 +462,7 @@ impl SystemState {
     }
 
     /// Checks a call against the applied state, without changing it. A call that is out of bounds or certain
-    /// to be refused need not be proposed. A consumer that is already registered passes under its old name.
+    /// to be rejected need not be proposed. A consumer that is already registered passes under its old name.
     ///
     /// # Errors
     /// Returns an error if the call is out of bounds or exceeds the limits in force.

@@ -1,9 +1,9 @@
-//! The result of applying a slot: the answers to its calls, and its effect.
+//! The result of applying a slot: the responses to its calls, and its effect.
 
 use crate::codec::Writer;
-use crate::configuration::{ChangeRefused, Configuration, OperationId};
+use crate::configuration::{ChangeRejected, Configuration, OperationId};
 use crate::limits;
-use crate::sessions::IdentityRefused;
+use crate::sessions::IdentityRejected;
 use crate::settings::{Settings, SettingsError};
 use crate::system::Mark;
 use crate::types::{Ballot, Index, SessionId, Slot, Time};
@@ -11,7 +11,7 @@ use crate::value::{CallError, Entry, Origin};
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// The answer to an applied call.
+/// The response to an applied call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reply {
     /// The entries are in the log.
@@ -43,7 +43,7 @@ pub enum Reply {
 
 /// Why an applied call changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum CallRefused {
+pub enum CallRejected {
     /// The last index differs from the expected one.
     #[error("the last index is {tail}, not the expected one: read on and decide again")]
     UnexpectedIndex {
@@ -56,13 +56,13 @@ pub enum CallRefused {
         /// The fencing epoch of the newest leadership.
         epoch: Slot,
     },
-    /// Its session or idempotency key is refused.
+    /// Its session or idempotency key is rejected.
     #[error(transparent)]
-    Identity(#[from] IdentityRefused),
+    Identity(#[from] IdentityRejected),
     /// It exceeds the limits in force.
     #[error(transparent)]
     Call(#[from] CallError),
-    /// The settings change is refused.
+    /// The settings change is rejected.
     #[error(transparent)]
     Settings(#[from] SettingsError),
     /// The index of a consumer or checkpoint is already trimmed.
@@ -93,8 +93,8 @@ pub enum CallRefused {
 pub struct CallOutcome {
     /// The member and request that answer the call.
     pub origin: Origin,
-    /// The answer.
-    pub result: Result<Reply, CallRefused>,
+    /// The response.
+    pub result: Result<Reply, CallRejected>,
 }
 
 /// The effect of applying a slot.
@@ -122,7 +122,7 @@ pub enum Effect {
         /// The operation of the entry.
         operation: OperationId,
         /// The configuration that it created, or why it has no effect.
-        result: Result<Configuration, ChangeRefused>,
+        result: Result<Configuration, ChangeRejected>,
     },
     /// Every member takes a snapshot at this slot.
     Mark,
@@ -132,7 +132,7 @@ pub enum Effect {
 
 /// Adds an outcome to the input of the chain: enough to make the chains of members differ if they decided
 /// differently.
-pub(super) fn note_outcome(result: &Result<Reply, CallRefused>, w: &mut Writer) {
+pub(super) fn note_outcome(result: &Result<Reply, CallRejected>, w: &mut Writer) {
     match result {
         Ok(Reply::Appended { first, last, repeat }) => {
             w.u8(0);
@@ -158,34 +158,34 @@ pub(super) fn note_outcome(result: &Result<Reply, CallRefused>, w: &mut Writer) 
             w.u8(4);
             w.u64(settings.version);
         }
-        Err(CallRefused::UnexpectedIndex { tail }) => {
+        Err(CallRejected::UnexpectedIndex { tail }) => {
             w.u8(5);
             w.u64(tail.0);
         }
-        Err(CallRefused::Identity(why)) => {
+        Err(CallRejected::Identity(why)) => {
             w.u8(6);
             w.u8(match why {
-                IdentityRefused::SessionExpired => 0,
-                IdentityRefused::SequenceGap { .. } => 1,
-                IdentityRefused::SequenceForgotten => 2,
-                IdentityRefused::Reused => 3,
-                IdentityRefused::KeyExpired => 4,
-                IdentityRefused::TooManySessions => 5,
-                IdentityRefused::TooManyKeys => 6,
+                IdentityRejected::SessionExpired => 0,
+                IdentityRejected::SequenceGap { .. } => 1,
+                IdentityRejected::SequenceForgotten => 2,
+                IdentityRejected::Reused => 3,
+                IdentityRejected::KeyExpired => 4,
+                IdentityRejected::TooManySessions => 5,
+                IdentityRejected::TooManyKeys => 6,
             });
         }
-        Err(CallRefused::Fenced { epoch }) => {
+        Err(CallRejected::Fenced { epoch }) => {
             w.u8(8);
             // Older versions chain the slot alone.
             w.u64(super::epoch::slot_of(*epoch).0);
         }
         Err(
-            CallRefused::Call(_)
-            | CallRefused::Settings(_)
-            | CallRefused::Compacted { .. }
-            | CallRefused::BeyondTail { .. }
-            | CallRefused::TooManyConsumers
-            | CallRefused::NoSuchConsumer { .. },
+            CallRejected::Call(_)
+            | CallRejected::Settings(_)
+            | CallRejected::Compacted { .. }
+            | CallRejected::BeyondTail { .. }
+            | CallRejected::TooManyConsumers
+            | CallRejected::NoSuchConsumer { .. },
         ) => w.u8(7),
     }
 }

@@ -148,7 +148,7 @@ pub enum Identity {
         /// The key, 1 to [`limits::KEY_BYTES`] bytes.
         key: Bytes,
         /// An index that the client had seen when it chose the key. With it, a retry after the key was
-        /// evicted is refused rather than appended again.
+        /// evicted is rejected rather than appended again.
         minted_at: Option<Index>,
     },
 }
@@ -242,7 +242,7 @@ impl Call {
         append.map_or(0, Append::size)
     }
 
-    /// Number of entries that the call appends if it is not refused.
+    /// Number of entries that the call appends if it is not rejected.
     pub fn entry_count(&self) -> usize {
         self.operation.as_append().map_or(0, |append| append.entries.len())
     }
@@ -289,7 +289,7 @@ impl Call {
     }
 
     /// Checks the bounds that all versions have in common: every version can read back a call within them. So
-    /// a consumer that was registered under a name that is now refused can still be moved and removed.
+    /// a consumer that was registered under a name that is now rejected can still be moved and removed.
     fn check_readable(&self) -> Result<(), CallError> {
         match &self.operation {
             Operation::Append(append) | Operation::FencedAppend { append, .. } => append.validate(),
@@ -316,7 +316,7 @@ impl Call {
     }
 }
 
-/// Why a call is refused before it reaches the log.
+/// Why a call is rejected before it reaches the log.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
     /// The call has no entries.

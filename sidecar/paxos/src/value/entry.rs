@@ -35,7 +35,7 @@ pub struct Logged {
     pub entry: Entry,
 }
 
-/// Why headers are refused.
+/// Why headers are rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HeaderError {
     /// There are too many headers.

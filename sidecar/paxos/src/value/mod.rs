@@ -67,7 +67,7 @@ pub enum Value {
         /// The mark's slot.
         through: Slot,
     },
-    /// A quorum was lost for good: from the next slot on only these members vote (docs: protocol.md, "Quorum
+    /// A quorum was lost permanently: from the next slot on only these members vote (docs: protocol.md, "Quorum
     /// lost for good"). Only [`crate::recovery`] creates this value; no leader proposes it.
     Recovered {
         /// The new cluster's voters and their names.

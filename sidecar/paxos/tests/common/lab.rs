@@ -58,7 +58,7 @@ pub(crate) fn accepted(slot: u64, ballot: Ballot, value: &synod_paxos::value::Va
 }
 
 impl Lab {
-    /// Returns `members` founders whose disks `prepare` has filled. Each has been started before, and has
+    /// Returns `members` bootstrap members whose disks `prepare` has filled. Each has been started before, and has
     /// finished its handshake with the others.
     pub(crate) fn new(members: u64, prepare: impl Fn(MemberId, &mut DurableState)) -> Lab {
         let mut lab = Lab::empty();

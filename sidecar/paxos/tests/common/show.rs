@@ -167,17 +167,17 @@ pub(crate) fn output(member: u64, output: &Output) -> Option<String> {
         Output::CallReply { request, outcome: Ok(reply) } => {
             format!("{member} answers {request:?}: {reply:?}")
         }
-        Output::CallReply { request, outcome: Err(refusal) } => {
-            format!("{member} answers {request:?}: {refusal}")
+        Output::CallReply { request, outcome: Err(rejection) } => {
+            format!("{member} answers {request:?}: {rejection}")
         }
         Output::ReadReady { request, outcome: Ok(index), .. } => {
             format!("{member} answers {request:?}: read up to {index:?}")
         }
-        Output::ReadReady { request, outcome: Err(refusal), .. } => {
-            format!("{member} answers {request:?}: {refusal}")
+        Output::ReadReady { request, outcome: Err(rejection), .. } => {
+            format!("{member} answers {request:?}: {rejection}")
         }
-        Output::AdminReply { request, outcome: Err(refusal) } => {
-            format!("{member} answers {request:?}: {refusal}")
+        Output::AdminReply { request, outcome: Err(rejection) } => {
+            format!("{member} answers {request:?}: {rejection}")
         }
         Output::AdminReply { request, outcome: Ok(done) } => {
             let text = format!("{done:?}");

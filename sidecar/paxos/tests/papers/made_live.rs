@@ -65,7 +65,7 @@ fn a_replica_with_an_empty_disk_has_no_vote() {
 
 /// Section 5.1 lets a replica with a lost disk rejoin as a non-voting member until it has seen a whole
 /// instance. Under the old identity that is unsafe (docs: reliability.md, fault 27), so a disk that is behind
-/// what its peers remember is fenced for good.
+/// what its peers remember is fenced permanently.
 #[test]
 fn a_replica_that_forgot_does_not_rejoin_under_its_old_name() {
     let mut lab = Lab::new(3, |_, _| {});

@@ -21,7 +21,7 @@ fn p1_the_first_proposal_is_accepted() {
 /// Section 2.2, P1a: "An acceptor can accept a proposal numbered n iff it has not responded to a prepare request
 /// having a number greater than n." One promise covers every slot.
 #[test]
-fn p1a_an_accept_below_a_promise_is_refused_and_no_other() {
+fn p1_a_an_accept_below_a_promise_is_rejected_and_no_other() {
     let mut lab = Lab::new(3, |_, _| {});
     tell(&mut lab, 3, 2, prepare(ballot(2, 3), 1));
     assert_eq!(answer(&mut lab, 2), "Promise");
@@ -40,7 +40,7 @@ fn p1a_an_accept_below_a_promise_is_refused_and_no_other() {
 /// Section 2.2: a prepare request numbered below what was promised needs no promise; section 2.3: "it should
 /// probably inform the proposer, who should then abandon its proposal".
 #[test]
-fn a_prepare_below_a_promise_is_refused_and_ends_the_proposer() {
+fn a_prepare_below_a_promise_is_rejected_and_ends_the_proposer() {
     let mut lab = Lab::new(3, |_, disk| {
         if disk.member == m(2) {
             disk.promised = ballot(4, 3);

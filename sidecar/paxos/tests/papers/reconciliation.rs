@@ -72,7 +72,7 @@ fn what_is_reported_chosen_is_learnt_and_not_proposed() {
 }
 
 /// Without A1's answer, no member that the leader hears has accepted slot 2. The slot may get a no-op, and C2
-/// is then refused forever. Slot 4 is still proposed again.
+/// is then rejected forever. Slot 4 is still proposed again.
 #[test]
 fn a_value_that_no_majority_has_may_be_lost() {
     let old = ballot(1, 2);

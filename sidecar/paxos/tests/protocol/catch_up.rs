@@ -96,7 +96,7 @@ fn request(lab: &mut Lab, from: u64, retries: u32) {
     lab.input(2, Input::Message(Incoming { cluster: CLUSTER, from: m(3), counters, to: m(2), message }));
 }
 
-/// "rate-limited", and only while appends go on.
+/// "rate-limited", and only while appends continue.
 #[test]
 fn rows_are_served_at_a_pace_while_appends_go_on() {
     let mut lab = led(3);
@@ -147,7 +147,7 @@ fn whoever_fell_behind_again_is_served_faster() {
                 let due = lab.seat(2).node.next_deadline().unwrap();
                 lab.pass(due.since(lab.now));
             }
-            // Appends go on.
+            // Appends continue.
             fill(&mut lab, 100..101, 10, 3);
         }
         lab.now.since(began)

@@ -34,7 +34,7 @@ fn beat(lab: &mut Lab) {
 }
 
 /// Reports to member `at` that connections to `peer`, in the incarnation on its disk, are refused.
-fn refuse(lab: &mut Lab, at: u64, peer: u64) {
+fn reject(lab: &mut Lab, at: u64, peer: u64) {
     let incarnation = lab.seat(peer).disk.incarnation;
     lab.input(at, Input::PeerDisconnected(m(peer)));
     lab.input(at, Input::PeerGone { member: m(peer), incarnation });
@@ -76,8 +76,8 @@ fn is_willing(lab: &mut Lab) -> bool {
 fn a_killed_leader_is_followed_at_once() {
     let mut lab = led(false);
     lab.crash(1);
-    refuse(&mut lab, 2, 1);
-    refuse(&mut lab, 3, 1);
+    reject(&mut lab, 2, 1);
+    reject(&mut lab, 3, 1);
     pass_without_the_leader(&mut lab, BEAT / 4);
     let leads = |lab: &mut Lab| [2, 3].into_iter().filter(|n| lab.status(*n).role == Role::Leader).count();
     assert_eq!(leads(&mut lab), 1);
@@ -86,10 +86,10 @@ fn a_killed_leader_is_followed_at_once() {
 /// "a pre-vote is a question": a single member that is refused while the leader lives asks a few times, and
 /// changes nothing.
 #[test]
-fn one_member_that_is_refused_disturbs_nobody() {
+fn one_member_that_is_rejected_disturbs_nobody() {
     let mut lab = led(false);
     let (promised, leader) = (lab.status(1).promised, lab.status(1).leader);
-    refuse(&mut lab, 2, 1);
+    reject(&mut lab, 2, 1);
     let mut asked = 0;
     for _ in 0..30 {
         for _ in 0..100 {
@@ -110,7 +110,7 @@ fn one_member_that_is_refused_disturbs_nobody() {
 fn a_leader_that_speaks_is_not_gone() {
     let mut lab = led(false);
     assert!(!is_willing(&mut lab), "it hears the leader");
-    refuse(&mut lab, 2, 1);
+    reject(&mut lab, 2, 1);
     assert!(is_willing(&mut lab), "it does not any more");
     beat(&mut lab);
     assert!(!is_willing(&mut lab), "it hears the leader again");
@@ -126,7 +126,7 @@ fn a_leader_with_a_quorum_withdraws_evidence_against_a_later_one() {
         panic!("the leader sends heartbeats");
     };
     tell(&mut lab, 3, 2, Heartbeat { ballot: ballot(2, 3), has_quorum: false, ..sent });
-    refuse(&mut lab, 2, 3);
+    reject(&mut lab, 2, 3);
     assert!(is_willing(&mut lab));
     beat(&mut lab);
     assert!(!is_willing(&mut lab), "it hears member 1");
@@ -139,8 +139,8 @@ fn a_lease_outlives_its_holder() {
     assert!(lab.status(1).lease);
     let promised = lab.status(2).promised;
     lab.crash(1);
-    refuse(&mut lab, 2, 1);
-    refuse(&mut lab, 3, 1);
+    reject(&mut lab, 2, 1);
+    reject(&mut lab, 3, 1);
     pass_without_the_leader(&mut lab, SECOND - MILLISECOND);
     assert_eq!((lab.status(2).promised, lab.status(3).promised), (promised, promised));
     // The lease has expired, so there is nothing left to wait for.
@@ -162,7 +162,7 @@ fn evidence_of_another_life_or_leader_counts_for_nothing() {
     assert_eq!(lab.status(3).role, Role::Leader);
     // Member 1 led before, and is gone again.
     lab.crash(1);
-    refuse(&mut lab, 2, 1);
+    reject(&mut lab, 2, 1);
     assert!(!is_willing(&mut lab), "member 3 leads, and is heard");
     lab.restart(1);
     lab.settle();
@@ -181,7 +181,7 @@ fn a_listener_that_flaps_puts_no_election_off() {
     lab.input(2, Input::PeerDisconnected(m(1)));
     let mut asked = 0;
     for _ in 0..40 {
-        refuse(&mut lab, 2, 1);
+        reject(&mut lab, 2, 1);
         lab.input(2, Input::PeerConnected(m(1)));
         lab.now = lab.now.after(BEAT / 2);
         if lab.seat(2).node.next_deadline().is_some_and(|due| due <= lab.now) {

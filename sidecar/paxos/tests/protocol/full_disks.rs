@@ -7,7 +7,7 @@ use synod_paxos::configuration::Change;
 use synod_paxos::space::{NoRoom, Room, SpaceEvent, Volume};
 use synod_paxos::status::Role;
 use synod_paxos::value::Operation;
-use synod_paxos::{AdminCommand, Index, Input, Notice, Output, Refusal, Reply, RequestId};
+use synod_paxos::{AdminCommand, Index, Input, Notice, Output, Rejection, Reply, RequestId};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -41,7 +41,7 @@ fn append_each(lab: &mut Lab, requests: std::ops::Range<u64>) {
     }
 }
 
-fn response(lab: &mut Lab, n: u64, to: u64) -> Option<Result<Reply, Refusal>> {
+fn response(lab: &mut Lab, n: u64, to: u64) -> Option<Result<Reply, Rejection>> {
     lab.seat(n).other.iter().find_map(|output| match output {
         Output::CallReply { request, outcome } if request.0 == to => Some(outcome.clone()),
         _ => None,
@@ -85,7 +85,7 @@ fn repair_is_possible_with_one_member_spent_and_one_down() {
         let is_logged = |o: &Output| matches!(o, Output::Notice(Notice::Space(SpaceEvent::QuorumFull)));
         assert_eq!(lab.seat(1).other.iter().filter(|o| is_logged(o)).count(), 1);
         lab.input(1, append(1_001, None, "rejected"));
-        assert_eq!(response(&mut lab, 1, 1_001), Some(Err(Refusal::QuorumFull)));
+        assert_eq!(response(&mut lab, 1, 1_001), Some(Err(Rejection::QuorumFull)));
         retain_one_entry(&mut lab);
         let change = Change::Remove { member: m(2) };
         lab.admin(
@@ -133,7 +133,7 @@ fn followers_learn_from_the_leader_that_no_quorum_has_space() {
     assert_eq!(lab.seat(2).node.no_room(), Some(NoRoom::Quorum));
     lab.input(2, append(1, None, "x"));
     lab.settle();
-    assert_eq!(response(&mut lab, 2, 1), Some(Err(Refusal::QuorumFull)));
+    assert_eq!(response(&mut lab, 2, 1), Some(Err(Rejection::QuorumFull)));
     set_space(&mut lab, &[4, 5], Room::Spent, 0);
     lab.input(2, Input::FullDisks([m(3), m(4), m(5)].into()));
     lab.quiet(SECOND / 2);

@@ -4,7 +4,7 @@ use super::append;
 use crate::common::lab::{Lab, m};
 use std::time::Duration;
 use synod_paxos::status::Role;
-use synod_paxos::{AdminCommand, Message, Output, Refusal, Reply, RequestId};
+use synod_paxos::{AdminCommand, Message, Output, Rejection, Reply, RequestId};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -16,7 +16,7 @@ fn led(leader: u64) -> Lab {
     lab
 }
 
-fn answer(lab: &mut Lab, n: u64, wanted: u64) -> Option<Result<Reply, Refusal>> {
+fn answer(lab: &mut Lab, n: u64, wanted: u64) -> Option<Result<Reply, Rejection>> {
     lab.seat(n).other.iter().find_map(|output| match output {
         Output::CallReply { request, outcome } if *request == RequestId(wanted) => Some(outcome.clone()),
         _ => None,
@@ -77,7 +77,7 @@ fn a_dead_leader_is_not_shown_for_ever() {
 }
 
 /// A call that arrives while the leader's connection is broken is held for the next leader. Sent to a dead
-/// leader, it could only be refused.
+/// leader, it could only be rejected.
 #[test]
 fn calls_are_held_while_the_leader_cannot_be_reached() {
     let mut lab = led(1);
@@ -115,5 +115,5 @@ fn a_held_call_is_taken_back() {
     lab.crash(1);
     lab.input(2, append(7, None, "held"));
     lab.input(2, synod_paxos::Input::Cancel(RequestId(7)));
-    assert_eq!(answer(&mut lab, 2, 7), Some(Err(Refusal::NoLeader)));
+    assert_eq!(answer(&mut lab, 2, 7), Some(Err(Rejection::NoLeader)));
 }

@@ -78,7 +78,7 @@ fn a_lease_is_counted_from_the_sending_and_shortened() {
     lab.now = lab.now.after(BEAT);
     let sent = lab.now;
     lab.input(1, Input::Tick);
-    // The answers take 900 ms.
+    // The responses take 900 ms.
     for n in [2, 3] {
         while lab.deliver(|i| i.to == m(n)) {}
         lab.sync(n);

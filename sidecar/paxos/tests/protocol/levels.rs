@@ -8,7 +8,7 @@ use synod_paxos::settings::SettingsError;
 use synod_paxos::status::MemberState;
 use synod_paxos::value::{Append, Entry, Operation};
 use synod_paxos::{
-    AdminCommand, DurableState, Input, MemberId, Output, Refusal, Reply, RequestId, Settings, SystemState,
+    AdminCommand, DurableState, Input, MemberId, Output, Rejection, Reply, RequestId, Settings, SystemState,
     Time,
 };
 
@@ -33,7 +33,7 @@ fn beat(lab: &mut Lab) {
     }
 }
 
-fn raise(lab: &mut Lab, n: u64, level: u32) -> Option<Result<u32, Refusal>> {
+fn raise(lab: &mut Lab, n: u64, level: u32) -> Option<Result<u32, Rejection>> {
     let now = lab.status(n).settings.expect("it belongs to a cluster");
     let operation = Operation::ChangeSettings {
         expected_version: now.version,
@@ -46,7 +46,7 @@ fn raise(lab: &mut Lab, n: u64, level: u32) -> Option<Result<u32, Refusal>> {
         Output::CallReply { request: RequestId(700), outcome } => Some(match outcome {
             Ok(Reply::SettingsChanged(settings)) => Ok(settings.format_level),
             Ok(other) => panic!("{other:?}"),
-            Err(refusal) => Err(refusal.clone()),
+            Err(rejection) => Err(rejection.clone()),
         }),
         _ => None,
     })
@@ -59,17 +59,17 @@ fn level(lab: &mut Lab, n: u64) -> u32 {
 #[test]
 fn the_level_rises_when_every_member_reads_the_next() {
     let mut lab = lab(&[3]);
-    let behind = Refusal::NotEveryMember { member: m(3), level: 2 };
+    let behind = Rejection::NotEveryMember { member: m(3), level: 2 };
     assert_eq!(raise(&mut lab, 1, 2), Some(Err(behind.clone())));
     // A member that is down may return with its old version.
     lab.crash(3);
     assert_eq!(raise(&mut lab, 1, 2), Some(Err(behind.clone())));
     lab.restart(3);
     beat(&mut lab);
-    assert_eq!(raise(&mut lab, 2, 2), Some(Err(Refusal::NotLeader { leader: m(1) })));
+    assert_eq!(raise(&mut lab, 2, 2), Some(Err(Rejection::NotLeader { leader: m(1) })));
     assert_eq!(
         raise(&mut lab, 1, Settings::FORMAT_LEVEL + 1),
-        Some(Err(Refusal::Call(SettingsError::FormatLevel { actual: Settings::FORMAT_LEVEL }.into())))
+        Some(Err(Rejection::Call(SettingsError::FormatLevel { actual: Settings::FORMAT_LEVEL }.into())))
     );
     assert_eq!(raise(&mut lab, 1, 2), Some(Ok(2)));
     lab.input(1, append(1, None, "after"));
@@ -78,7 +78,10 @@ fn the_level_rises_when_every_member_reads_the_next() {
         assert_eq!((level(&mut lab, n), lab.status(n).state), (2, MemberState::Active));
         assert_eq!(texts(&mut lab, n), ["after"]);
     }
-    assert_eq!(raise(&mut lab, 1, 1), Some(Err(Refusal::Settings(SettingsError::FormatLevel { actual: 2 }))));
+    assert_eq!(
+        raise(&mut lab, 1, 1),
+        Some(Err(Rejection::Settings(SettingsError::FormatLevel { actual: 2 })))
+    );
 }
 
 /// The report of a member that has fallen silent no longer counts: it may run another version when it
@@ -91,11 +94,11 @@ fn a_silent_member_holds_the_level_back() {
         lab.pass(Duration::from_millis(100));
         lab.settle_without(3);
     }
-    assert_eq!(raise(&mut lab, 1, 2), Some(Err(Refusal::NotEveryMember { member: m(3), level: 2 })));
+    assert_eq!(raise(&mut lab, 1, 2), Some(Err(Rejection::NotEveryMember { member: m(3), level: 2 })));
     assert_eq!(level(&mut lab, 1), 1);
 }
 
-fn change(lab: &mut Lab, operation: u8, change: Change) -> Result<(), Refusal> {
+fn change(lab: &mut Lab, operation: u8, change: Change) -> Result<(), Rejection> {
     let version = lab.seat(1).node.system().map(|s: &SystemState| s.configurations.latest().version);
     let expected_version = version.expect("it belongs to a cluster");
     lab.seat(1).other.clear();
@@ -118,7 +121,7 @@ fn join(lab: &mut Lab, member: MemberId, reads: u32) {
     lab.connect(member.0);
 }
 
-fn append_with_headers(lab: &mut Lab, n: u64) -> Result<Reply, Refusal> {
+fn append_with_headers(lab: &mut Lab, n: u64) -> Result<Reply, Rejection> {
     let headers = [("traceparent".to_owned(), "00-1-2-01".to_owned())].into();
     let entries = vec![Entry::new("headed".into(), &headers).expect("within its bounds")];
     let append = Append { entries, ..Append::plain(Vec::new()) };
@@ -132,7 +135,7 @@ fn append_with_headers(lab: &mut Lab, n: u64) -> Result<Reply, Refusal> {
     answer.expect("every call is answered")
 }
 
-/// Headers and times need their level. Below it, an append with headers is refused, and never accepted
+/// Headers and times need their level. Below it, an append with headers is rejected, and never accepted
 /// without them.
 #[test]
 fn headers_and_times_begin_with_their_level() {
@@ -141,9 +144,9 @@ fn headers_and_times_begin_with_their_level() {
         lab.seat(n).node.set_wall_clock(Time(1_000));
     }
     for level in 1..Settings::TIMES {
-        let refused = Err(Refusal::FormatLevel { needed: Settings::TIMES, actual: level });
-        assert_eq!(append_with_headers(&mut lab, 1), refused);
-        assert_eq!(append_with_headers(&mut lab, 2), refused, "where it is not the leader's");
+        let rejected = Err(Rejection::FormatLevel { needed: Settings::TIMES, actual: level });
+        assert_eq!(append_with_headers(&mut lab, 1), rejected);
+        assert_eq!(append_with_headers(&mut lab, 2), rejected, "where it is not the leader's");
         lab.input(1, append(u64::from(level), None, "plain"));
         beat(&mut lab);
         assert_eq!(raise(&mut lab, 1, level + 1), Some(Ok(level + 1)));
@@ -198,8 +201,8 @@ fn a_learner_of_an_older_version_is_not_promoted() {
     for _ in 0..10 {
         beat(&mut lab);
     }
-    let refused = Err(Refusal::NotEveryMember { member: m(4), level: Settings::FORMAT_LEVEL });
-    assert_eq!(change(&mut lab, 2, Change::Promote { member: m(4) }), refused);
+    let rejected = Err(Rejection::NotEveryMember { member: m(4), level: Settings::FORMAT_LEVEL });
+    assert_eq!(change(&mut lab, 2, Change::Promote { member: m(4) }), rejected);
     lab.crash(4);
     lab.restart(4);
     for _ in 0..10 {
@@ -216,6 +219,6 @@ fn a_learner_holds_the_level_back_until_it_says_that_it_reads_the_next() {
     for _ in 0..10 {
         beat(&mut lab);
     }
-    assert_eq!(raise(&mut lab, 1, 2), Some(Err(Refusal::NotEveryMember { member: m(4), level: 2 })));
+    assert_eq!(raise(&mut lab, 1, 2), Some(Err(Rejection::NotEveryMember { member: m(4), level: 2 })));
     assert_eq!(lab.status(4).state, MemberState::Active);
 }

@@ -6,7 +6,7 @@ use synod_paxos::configuration::{Change, ConfigurationEntry};
 use synod_paxos::messages::Retire;
 use synod_paxos::status::{MemberState, Role};
 use synod_paxos::value::Value;
-use synod_paxos::{AdminCommand, AdminOutcome, Message, Output, Refusal, Slot};
+use synod_paxos::{AdminCommand, AdminOutcome, Message, Output, Rejection, Slot};
 
 /// "Configurations": a change with an outdated base may be chosen, but has no effect. Changes of two leaders
 /// with the same base can both be chosen: the second leader's quorum did not know the first one's change, and
@@ -126,8 +126,8 @@ fn a_removed_leader_steps_down_if_its_successor_cannot_campaign() {
     }
 }
 
-/// Takes the answers to admin requests that a member has given.
-fn transferred(lab: &mut Lab, n: u64) -> Vec<Result<AdminOutcome, Refusal>> {
+/// Takes the responses to admin requests that a member has given.
+fn transferred(lab: &mut Lab, n: u64) -> Vec<Result<AdminOutcome, Rejection>> {
     let replies = std::mem::take(&mut lab.seat(n).other).into_iter();
     let outcomes = replies.filter_map(|output| match output {
         Output::AdminReply { outcome, .. } => Some(outcome),
@@ -156,7 +156,7 @@ fn a_removed_member_does_not_let_a_request_to_lead_wait() {
         lab.settle();
     }
     assert_eq!(lab.status(3).state, MemberState::Removed);
-    assert_eq!(transferred(&mut lab, 3), [Err(Refusal::NotActive(MemberState::Removed))]);
+    assert_eq!(transferred(&mut lab, 3), [Err(Rejection::NotActive(MemberState::Removed))]);
 }
 
 /// "Hand-over": "A member that is asked to lead itself sends `LeaderTransfer{b}` to the leader of `b`, which then hands
@@ -175,11 +175,11 @@ fn a_follower_that_shall_lead_asks_its_leader_for_it() {
         lab.pass(Duration::from_millis(100));
         lab.settle();
     }
-    assert_eq!(transferred(&mut lab, 2), [Err(Refusal::NotTransferred)]);
+    assert_eq!(transferred(&mut lab, 2), [Err(Rejection::NotTransferred)]);
     lab.admin(3, wants.clone());
     assert_eq!(
         transferred(&mut lab, 3),
-        [Err(Refusal::NotLeader { leader: m(1) })],
+        [Err(Rejection::NotLeader { leader: m(1) })],
         "it is about another one"
     );
     lab.admin(2, wants.clone());
@@ -195,6 +195,6 @@ fn a_follower_that_shall_lead_asks_its_leader_for_it() {
         lab.pass(Duration::from_millis(100));
         lab.settle();
     }
-    assert_eq!(transferred(&mut lab, 1), [Err(Refusal::NotTransferred)]);
+    assert_eq!(transferred(&mut lab, 1), [Err(Rejection::NotTransferred)]);
     assert_eq!(lab.status(2).role, Role::Leader);
 }

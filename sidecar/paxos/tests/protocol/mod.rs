@@ -32,7 +32,7 @@ use std::time::Duration;
 use synod_paxos::messages::{Accept, Nack};
 use synod_paxos::status::{MemberState, Role};
 use synod_paxos::value::{Append, Call, Fields, Operation, Origin, Value};
-use synod_paxos::{Incarnation, Index, Input, Message, Output, Refusal, Reply, RequestId, Slot};
+use synod_paxos::{Incarnation, Index, Input, Message, Output, Rejection, Reply, RequestId, Slot};
 
 fn batch(text: &'static str, round: u64, member: u64) -> Value {
     let origin = Origin { member: m(member), incarnation: Incarnation(1), request: RequestId(1) };
@@ -235,7 +235,7 @@ fn a_nack_ends_leadership() {
 
 /// "Sessions": `expected_index` is checked at apply, against the last index before the call.
 #[test]
-fn an_unexpected_index_is_refused_at_apply() {
+fn an_unexpected_index_is_rejected_at_apply() {
     let mut lab = Lab::new(1, |_, _| {});
     lab.campaign(1);
     lab.settle();
@@ -252,9 +252,9 @@ fn an_unexpected_index_is_refused_at_apply() {
             _ => None,
         })
         .collect();
-    let refused = Err(Refusal::UnexpectedIndex { tail: Index(1) });
+    let rejected = Err(Rejection::UnexpectedIndex { tail: Index(1) });
     let at = |index| Ok(Reply::Appended { first: Index(index), last: Index(index), repeat: false });
-    assert_eq!(replies, [(1, at(1)), (2, refused), (3, at(2))]);
+    assert_eq!(replies, [(1, at(1)), (2, rejected), (3, at(2))]);
 }
 
 /// "Configurations": a member promises nothing until it knows that every listed member holds this genesis.
@@ -278,11 +278,11 @@ fn nobody_leads_before_every_bootstrap_member_holds_the_genesis() {
     assert_eq!(lab.status(1).role, Role::Leader);
 }
 
-/// "Configurations": a founder that hears a candidate with this genesis knows that every listed member holds
-/// it. Otherwise it would never stop waiting for a founder that is lost permanently, and the log would have no
+/// "Configurations": a bootstrap member that hears a candidate with this genesis knows that every listed member holds
+/// it. Otherwise it would never stop waiting for a bootstrap member that is lost permanently, and the log would have no
 /// quorum.
 #[test]
-fn a_bootstrap_member_that_is_gone_for_good_keeps_no_other_from_joining() {
+fn a_bootstrap_member_that_is_gone_permanently_keeps_no_other_from_joining() {
     let mut lab = Lab::empty();
     for n in [1, 3] {
         let mut disk = synod_paxos::DurableState::empty(m(n));
@@ -306,7 +306,7 @@ fn a_bootstrap_member_that_is_gone_for_good_keeps_no_other_from_joining() {
     assert!(waited >= crate::common::lab::genesis(3).settings.election.timeout, "it waited for {waited:?}");
 }
 
-/// "Configurations": the vote of a founder tells others that every founder holds this genesis. So a founder that was
+/// "Configurations": the vote of a bootstrap member tells others that every bootstrap member holds this genesis. So a bootstrap member that was
 /// told to join by mistake has to wait for all of them, like one that was initialized.
 #[test]
 fn a_bootstrap_member_that_is_told_to_join_waits_for_every_other_one() {

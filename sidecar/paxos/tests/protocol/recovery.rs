@@ -10,7 +10,7 @@ use synod_paxos::status::Role;
 use synod_paxos::system::SystemState;
 use synod_paxos::value::{Append, Identity, Operation};
 use synod_paxos::{
-    AdminCommand, ClusterId, Digest, DurableState, Index, Input, Output, Refusal, Reply, RequestId,
+    AdminCommand, ClusterId, Digest, DurableState, Index, Input, Output, Rejection, Reply, RequestId,
     SessionId, Slot,
 };
 
@@ -186,8 +186,8 @@ fn an_entry_that_nobody_reads_is_left_out_where_it_is_named() {
         |named| plan_with(&disks, &Choices { skipped: BTreeMap::from_iter(named), ..Choices::default() });
     let other = Digest([7; 32]);
     for wrong in [(slot, other), (slot.next(), digest), (Slot(900), digest)] {
-        let refused = without(vec![(slot, digest), wrong]);
-        assert_eq!(refused, Err(RecoveryError::NotSkipped(wrong.0)));
+        let rejected = without(vec![(slot, digest), wrong]);
+        assert_eq!(rejected, Err(RecoveryError::NotSkipped(wrong.0)));
     }
     let found = without(vec![(slot, digest)]).unwrap();
     assert_eq!(found.skipped, BTreeMap::from([(slot, digest)]));
@@ -199,7 +199,7 @@ fn an_entry_that_nobody_reads_is_left_out_where_it_is_named() {
 }
 
 #[test]
-fn what_cannot_be_recovered_from_is_refused() {
+fn what_cannot_be_recovered_from_is_rejected() {
     let disks = survivors();
     assert_eq!(plan(&[]), Err(RecoveryError::NoSurvivors));
     assert_eq!(plan(&[DurableState::empty(m(9))]), Err(RecoveryError::NoCluster(m(9))));
@@ -208,8 +208,8 @@ fn what_cannot_be_recovered_from_is_refused() {
     assert_eq!(plan(&[fenced]), Err(RecoveryError::Fenced(m(1))));
     let mut other = disks[1].clone();
     other.genesis.as_mut().unwrap().cluster = ClusterId([7; 16]);
-    let refused = Err(RecoveryError::OtherCluster { one: m(1), other: m(2) });
-    assert_eq!(plan(&[disks[0].clone(), other]), refused);
+    let rejected = Err(RecoveryError::OtherCluster { one: m(1), other: m(2) });
+    assert_eq!(plan(&[disks[0].clone(), other]), rejected);
     let found = plan(&disks).unwrap();
     let long = BTreeMap::from([(m(11), "x".repeat(254))]);
     assert!(matches!(found.found(NEW, &long), Err(RecoveryError::Name(_))));
@@ -236,10 +236,10 @@ fn fencing_epoch_grows_across_a_recovery() {
             _ => None,
         })
     };
-    assert_eq!(fenced(1, slot), Some(Err(Refusal::Fenced { epoch })), "the same slot in the lost history");
+    assert_eq!(fenced(1, slot), Some(Err(Rejection::Fenced { epoch })), "the same slot in the lost history");
     assert_eq!(
         fenced(2, Slot(epoch.0 + (1 << 44))),
-        Some(Err(Refusal::Fenced { epoch })),
+        Some(Err(Rejection::Fenced { epoch })),
         "a later recovery"
     );
     assert_eq!(fenced(3, epoch), Some(Ok(())));

@@ -153,7 +153,7 @@ fn log_time_is_the_leaders_and_goes_on_with_the_next_one() {
     assert_eq!(time(&mut lab), Duration::from_millis(800), "never more than passed, which is 900 ms");
 }
 
-/// "Integrity": "An unknown entry kind halts": it is not skipped, and the halted member refuses all requests.
+/// "Integrity": "An unknown entry kind halts": it is not skipped, and the halted member rejects all requests.
 #[test]
 fn an_unknown_entry_kind_halts() {
     let mut lab = Lab::new(1, |_, disk: &mut DurableState| {
@@ -165,15 +165,15 @@ fn an_unknown_entry_kind_halts() {
     assert!(matches!(lab.status(1).state, MemberState::Halted(_)));
     assert_eq!(lab.status(1).chosen_through, Slot(0));
     lab.input(1, append(1, None, "x"));
-    let refused = lab
+    let rejected = lab
         .seat(1)
         .other
         .iter()
         .any(|output| matches!(output, Output::CallReply { request: RequestId(1), outcome: Err(_) }));
-    assert!(refused);
+    assert!(rejected);
 }
 
-/// Settings that no member could read back are refused before they are proposed, since every member would
+/// Settings that no member could read back are rejected before they are proposed, since every member would
 /// halt at them.
 #[test]
 fn settings_that_nobody_could_read_are_never_proposed() {
@@ -326,7 +326,7 @@ fn a_report_behind_leader_start_is_not_adopted() {
     assert!(proposed_in(&lab, 2).is_some());
 }
 
-/// "Leases and reads": "a read never joins a round that began before it arrived", and ignores the answer to a
+/// "Leases and reads": "a read never joins a round that began before it arrived", and ignores the response to a
 /// request of an earlier incarnation.
 #[test]
 fn a_read_point_for_an_earlier_life_is_no_answer() {

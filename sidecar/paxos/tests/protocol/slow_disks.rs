@@ -149,7 +149,7 @@ fn a_leader_leaves_its_slow_disk_for_a_faster_one() {
     }
 }
 
-/// A member that cannot lead keeps no leader on its slow disk: one whose disk is full would refuse appends, and one
+/// A member that cannot lead keeps no leader on its slow disk: one whose disk is full would reject appends, and one
 /// that is about to stop does not take over.
 #[test]
 fn the_successor_is_a_member_that_can_lead() {

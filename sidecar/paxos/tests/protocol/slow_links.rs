@@ -20,7 +20,7 @@ const NEAR: Duration = Duration::from_millis(1);
 #[derive(Default)]
 struct Links {
     busy: BTreeMap<(MemberId, MemberId), Instant>,
-    under_way: Vec<(Instant, Incoming)>,
+    in_flight: Vec<(Instant, Incoming)>,
     sent: BTreeMap<(MemberId, MemberId), usize>,
 }
 
@@ -37,7 +37,7 @@ impl Links {
                 *busy = (*busy).max(lab.now).after(Duration::from_nanos(bytes as u64 * 1_000_000_000 / RATE));
                 *busy
             };
-            self.under_way.push((at.after(NEAR), mail));
+            self.in_flight.push((at.after(NEAR), mail));
         }
     }
 
@@ -50,8 +50,8 @@ impl Links {
             lab.running().into_iter().for_each(|n| lab.sync(n));
             self.take(lab);
             let (due, later) =
-                std::mem::take(&mut self.under_way).into_iter().partition(|(at, _)| *at <= lab.now);
-            self.under_way = later;
+                std::mem::take(&mut self.in_flight).into_iter().partition(|(at, _)| *at <= lab.now);
+            self.in_flight = later;
             for (_, mail) in due {
                 lab.input(mail.to.0, Input::Message(mail));
             }

@@ -5,7 +5,7 @@ use crate::common::lab::{Lab, m};
 use bytes::Bytes;
 use std::time::Duration;
 use synod_paxos::value::{Append, Identity, Operation};
-use synod_paxos::{Input, Output, Refusal, RequestId, Write, limits};
+use synod_paxos::{Input, Output, Rejection, RequestId, Write, limits};
 
 fn with_leader(mut lab: Lab) -> Lab {
     lab.campaign(1);
@@ -111,7 +111,7 @@ fn leaders_queue_bounds_requests_without_a_payload() {
     for number in 1..=300 {
         lab.input(1, request(number, Append::plain(vec![Bytes::new(); limits::BATCH_ENTRIES])));
     }
-    let rejected = |o: &&Output| matches!(o, Output::CallReply { outcome: Err(Refusal::Backpressure), .. });
+    let rejected = |o: &&Output| matches!(o, Output::CallReply { outcome: Err(Rejection::Backpressure), .. });
     let queued = 300 - lab.seat(1).other.iter().filter(rejected).count();
     assert!(queued > 200 && queued * limits::BATCH_ENTRIES * 64 <= 64 << 20, "{queued} are queued");
 }

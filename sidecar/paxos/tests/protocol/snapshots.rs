@@ -6,7 +6,7 @@ use std::time::Duration;
 use synod_paxos::configuration::{Change, ConfigurationEntry};
 use synod_paxos::messages::{Accept, SnapshotChunk, SnapshotRequest};
 use synod_paxos::value::{Append, Checkpoint, Identity, Operation, Value};
-use synod_paxos::{Digest, Index, Input, Message, Output, Refusal, Reply, RequestId, SessionId, Slot};
+use synod_paxos::{Digest, Index, Input, Message, Output, Rejection, Reply, RequestId, SessionId, Slot};
 
 const BEAT: Duration = Duration::from_millis(100);
 
@@ -144,13 +144,14 @@ fn a_consumer_that_was_removed_is_not_moved_on() {
             _ => None,
         })
     };
-    let set = |reply: Option<Result<Reply, Refusal>>| matches!(reply, Some(Ok(Reply::ConsumerSet(Index(2)))));
+    let set =
+        |reply: Option<Result<Reply, Rejection>>| matches!(reply, Some(Ok(Reply::ConsumerSet(Index(2)))));
     call(90, Operation::SetConsumer { name: name(), index: Index(1) });
     assert!(set(call(91, Operation::AdvanceConsumer { name: name(), index: Index(2) })));
     call(92, Operation::RemoveConsumer { name: name() });
     let late = call(93, Operation::AdvanceConsumer { name: name(), index: Index(3) });
-    let unknown = synod_paxos::system::CallRefused::NoSuchConsumer { name: name() };
-    assert_eq!(late, Some(Err(Refusal::Consumer(unknown))));
+    let unknown = synod_paxos::system::CallRejected::NoSuchConsumer { name: name() };
+    assert_eq!(late, Some(Err(Rejection::Consumer(unknown))));
     assert!(lab.seat(1).node.system().unwrap().consumers.is_empty());
 }
 
@@ -339,9 +340,9 @@ fn an_installed_state_is_the_whole_state() {
     assert_eq!(late.seat(3).node.system(), Some(&state));
 }
 
-/// reliability.md, fault 5: a damaged snapshot is refused.
+/// reliability.md, fault 5: a damaged snapshot is rejected.
 #[test]
-fn a_damaged_snapshot_is_refused() {
+fn a_damaged_snapshot_is_rejected() {
     let mut lab = trimming();
     fill(&mut lab, 1..20, None);
     let slot = lab.seat(1).disk.trim_through;
@@ -420,7 +421,7 @@ fn settle_two(lab: &mut Lab) -> usize {
 }
 
 /// "Transfer: it pins entries above its slot": this also applies if the trim was decided before the lagging
-/// member returned and had to wait, here for a hand-over that no member takes (found by the simulator).
+/// member returned and had to wait, here for a leadership transfer that no member takes (found by the simulator).
 #[test]
 fn a_trim_that_waited_is_judged_again() {
     let trims_after = |appends: u64, comes_back: bool| -> usize {
@@ -435,7 +436,7 @@ fn a_trim_that_waited_is_judged_again() {
         if comes_back {
             lab.input(1, Input::PeerConnected(m(3)));
         }
-        // Longer than the leader waits for the hand-over.
+        // Longer than the leader waits for the leadership transfer.
         let beats = (0..15).map(|_| {
             lab.pass(BEAT);
             settle_two(&mut lab)

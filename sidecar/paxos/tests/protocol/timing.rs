@@ -6,7 +6,7 @@ use std::time::Duration;
 use synod_paxos::genesis::GenesisError;
 use synod_paxos::settings::SettingsError;
 use synod_paxos::status::Role;
-use synod_paxos::system::{CallRefused, Effect};
+use synod_paxos::system::{CallRejected, Effect};
 use synod_paxos::value::{Call, Fields, Operation, Origin, Value};
 use synod_paxos::{
     AdminCommand, Ballot, ElectionSettings, Genesis, Incarnation, Index, Input, RequestId, Settings, Slot,
@@ -40,8 +40,8 @@ fn election_timing_has_bounds_that_a_slow_disk_survives() {
         (1, 5, false),
     ] {
         let founding = genesis(2, timing(heartbeat, timeout));
-        let refused = Err(GenesisError::Settings(SettingsError::Election));
-        assert_eq!(founding.validate(), if good { Ok(()) } else { refused }, "{heartbeat} {timeout}");
+        let rejected = Err(GenesisError::Settings(SettingsError::Election));
+        assert_eq!(founding.validate(), if good { Ok(()) } else { rejected }, "{heartbeat} {timeout}");
         // A genesis from before the bounds can still be read.
         assert_eq!(Genesis::decode(founding.encode()), Ok(founding));
     }
@@ -51,7 +51,7 @@ fn election_timing_has_bounds_that_a_slow_disk_survives() {
 #[test]
 fn the_bounds_are_judged_at_apply_from_level_2_on() {
     let unwise = timing(1, 5);
-    for (level, applied) in [(1, Ok(unwise)), (2, Err(CallRefused::Settings(SettingsError::Election)))] {
+    for (level, applied) in [(1, Ok(unwise)), (2, Err(CallRejected::Settings(SettingsError::Election)))] {
         let mut state = SystemState::new(&genesis(level, ElectionSettings::default()));
         let settings = Settings { election: unwise, ..state.settings };
         let origin = Origin { member: m(1), incarnation: Incarnation(1), request: RequestId(1) };
@@ -60,8 +60,8 @@ fn the_bounds_are_judged_at_apply_from_level_2_on() {
             Value::Batch { ballot: Ballot::ZERO, advance: Duration::ZERO, fields: Fields::NONE, calls };
         let effect = state.apply(Slot(1), &value.encode()).expect("both versions read it");
         let Effect::Batch { calls, .. } = effect else { panic!("{effect:?}") };
-        let refused = calls[0].result.clone().err();
-        assert_eq!(refused.map_or(Ok(state.settings.election), Err), applied);
+        let rejected = calls[0].result.clone().err();
+        assert_eq!(rejected.map_or(Ok(state.settings.election), Err), applied);
     }
 }
 

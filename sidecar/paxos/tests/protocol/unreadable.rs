@@ -4,13 +4,13 @@ use super::{append, texts};
 use crate::common::lab::{CLUSTER, Lab, ballot, m, tell};
 use bytes::Bytes;
 use std::time::Duration;
-use synod_paxos::configuration::{Change, ChangeRefused};
+use synod_paxos::configuration::{Change, ChangeRejected};
 use synod_paxos::messages::Accept;
 use synod_paxos::names::NameError;
 use synod_paxos::status::{MemberState, Role};
 use synod_paxos::value::{CallError, Operation};
 use synod_paxos::{
-    AdminCommand, Ballot, Index, Input, Message, Notice, Output, Refusal, Reply, RequestId, Row, Slot, row,
+    AdminCommand, Ballot, Index, Input, Message, Notice, Output, Rejection, Reply, RequestId, Row, Slot, row,
 };
 
 /// Returns a value of an unknown version, as an acceptor stores it.
@@ -36,7 +36,7 @@ fn goes_on(lab: &mut Lab) {
     }
 }
 
-fn add_learner(lab: &mut Lab, member: u64, name: &str) -> Result<(), Refusal> {
+fn add_learner(lab: &mut Lab, member: u64, name: &str) -> Result<(), Rejection> {
     let operation = *b"an operation's id".first_chunk().expect("it has 16 bytes");
     let change = Change::AddLearner { member: m(member), name: name.into() };
     let expected_version = 1;
@@ -50,9 +50,9 @@ fn add_learner(lab: &mut Lab, member: u64, name: &str) -> Result<(), Refusal> {
     answer.expect("every admin call is answered")
 }
 
-/// A refused name has no other effect: every member continues, and the leader stays.
+/// A rejected name has no other effect: every member continues, and the leader stays.
 #[test]
-fn a_learners_name_that_no_member_could_read_is_refused() {
+fn a_learners_name_that_no_member_could_read_is_rejected() {
     let mut lab = Lab::new(3, |_, _| {});
     lab.campaign(1);
     lab.settle();
@@ -63,7 +63,7 @@ fn a_learners_name_that_no_member_could_read_is_refused() {
         ("", NameError::Empty),
         ("two\nlines", NameError::Control { name: "two\nlines".into() }),
     ] {
-        assert_eq!(add_learner(&mut lab, 0xaa, name), Err(Refusal::Change(ChangeRefused::Name(why))));
+        assert_eq!(add_learner(&mut lab, 0xaa, name), Err(Rejection::Change(ChangeRejected::Name(why))));
     }
     assert_eq!(lab.status(1).chosen_through, before);
     assert_eq!(add_learner(&mut lab, 0xaa, &"x".repeat(253)), Ok(()));
@@ -86,10 +86,10 @@ fn a_consumers_name_is_under_the_same_rule() {
             _ => None,
         })
     };
-    let refused = |why| Some(Err(Refusal::Call(CallError::Name(why))));
-    assert_eq!(set(1, ""), refused(NameError::Empty));
-    assert_eq!(set(2, "a\tb"), refused(NameError::Control { name: "a\tb".into() }));
-    assert_eq!(set(3, &"x".repeat(254)), refused(NameError::TooLong { bytes: 254 }));
+    let rejected = |why| Some(Err(Rejection::Call(CallError::Name(why))));
+    assert_eq!(set(1, ""), rejected(NameError::Empty));
+    assert_eq!(set(2, "a\tb"), rejected(NameError::Control { name: "a\tb".into() }));
+    assert_eq!(set(3, &"x".repeat(254)), rejected(NameError::TooLong { bytes: 254 }));
     assert_eq!(set(4, &"x".repeat(253)), Some(Ok(Reply::ConsumerNew(Index(0)))));
 }
 

@@ -2,7 +2,7 @@
 //!
 //! | command | what it does |
 //! |---|---|
-//! | `start N [alpha=A] [leases=1] [retain=ENTRIES] [chunk=ROWS]` | N founders that have met; lines below it prepare disks: `1: promised 1.3; row 3 1.3 text; chosen 2` |
+//! | `start N [alpha=A] [leases=1] [retain=ENTRIES] [chunk=ROWS]` | N bootstrap members that have met; lines below it prepare disks: `1: promised 1.3; row 3 1.3 text; chosen 2` |
 //! | `new N` | an empty disk, a process on it, connected to everyone |
 //! | `campaign N` | lets N's election timeout pass, nobody else's |
 //! | `pass MS [N..]` | lets time pass, with a tick where one is due (only at N..) |
@@ -128,7 +128,7 @@ impl Engine {
                 None => self.lab.settle(),
             },
             "deliver" | "drop" | "copy" | "mail" => self.network(verb, rest),
-            "refuse" => rest[1..].iter().for_each(|peer| self.refuse(number(rest[0]), number(peer))),
+            "refuse" => rest[1..].iter().for_each(|peer| self.reject(number(rest[0]), number(peer))),
             "crash" | "restart" | "keep" | "restore" | "damage" | "new" => self.process(verb, rest),
             "add-learner" | "promote" | "remove" | "again" | "transfer" | "stop" | "join" => {
                 self.admin(verb, rest);
@@ -224,7 +224,7 @@ impl Engine {
         }
     }
 
-    fn refuse(&mut self, n: u64, peer: u64) {
+    fn reject(&mut self, n: u64, peer: u64) {
         let incarnation = self.lab.seat(peer).disk.incarnation;
         self.lab.input(n, Input::PeerGone { member: m(peer), incarnation });
     }

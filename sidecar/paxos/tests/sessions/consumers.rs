@@ -3,7 +3,7 @@
 use super::{append, apply, call, state};
 use std::time::Duration;
 use synod_paxos::settings::Limits;
-use synod_paxos::system::{CallRefused, Reply};
+use synod_paxos::system::{CallRejected, Reply};
 use synod_paxos::value::{Identity, Operation, Value};
 use synod_paxos::{Index, Slot, SystemState};
 
@@ -61,18 +61,18 @@ fn a_consumer_is_put_anywhere_in_the_log() {
         call(&mut state, append(Identity::None, None, text)).0.unwrap();
     }
     let seek = |index| Operation::SeekConsumer { name: "reader".into(), index: Index(index) };
-    let unknown = CallRefused::NoSuchConsumer { name: "reader".into() };
+    let unknown = CallRejected::NoSuchConsumer { name: "reader".into() };
     assert_eq!(call(&mut state, seek(1)).0, Err(unknown));
     call(&mut state, Operation::SetConsumer { name: "reader".into(), index: Index(3) }).0.unwrap();
     for index in [0, 3, 1] {
         assert_eq!(call(&mut state, seek(index)).0, Ok(Reply::ConsumerSet(Index(index))));
         assert_eq!(state.consumers["reader"], Index(index));
     }
-    assert_eq!(call(&mut state, seek(4)).0, Err(CallRefused::BeyondTail { tail: Index(3) }));
+    assert_eq!(call(&mut state, seek(4)).0, Err(CallRejected::BeyondTail { tail: Index(3) }));
     let slot = state.applied.next();
     call(&mut state, Operation::SetConsumer { name: "reader".into(), index: Index(3) }).0.unwrap();
     state.apply(Slot(slot.0 + 1), &Value::Mark.encode()).unwrap();
     state.apply(Slot(slot.0 + 2), &Value::Trim { through: Slot(slot.0 + 1) }.encode()).unwrap();
-    assert_eq!(call(&mut state, seek(2)).0, Err(CallRefused::Compacted { first: Index(4) }));
+    assert_eq!(call(&mut state, seek(2)).0, Err(CallRejected::Compacted { first: Index(4) }));
     assert_eq!(state.consumers["reader"], Index(3));
 }

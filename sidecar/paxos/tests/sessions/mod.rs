@@ -5,9 +5,9 @@ mod model;
 
 use bytes::Bytes;
 use std::time::Duration;
-use synod_paxos::sessions::IdentityRefused;
+use synod_paxos::sessions::IdentityRejected;
 use synod_paxos::settings::{Limits, SettingsError};
-use synod_paxos::system::{CallRefused, Effect, Reply};
+use synod_paxos::system::{CallRejected, Effect, Reply};
 use synod_paxos::value::{Append, Call, CallError, Entry, Fields, Identity, Operation, Origin, Value};
 use synod_paxos::{
     Ballot, ClusterId, Genesis, Incarnation, Index, MemberId, RequestId, SessionId, Settings, Slot,
@@ -28,12 +28,12 @@ fn state_at(level: u32, limits: Limits) -> SystemState {
     SystemState::new(&genesis)
 }
 
-/// Applies a batch with one call. Returns the answer and the entries that it added.
+/// Applies a batch with one call. Returns the response and the entries that it added.
 fn apply(
     state: &mut SystemState,
     advance: Duration,
     operation: Operation,
-) -> (Result<Reply, CallRefused>, Vec<Entry>) {
+) -> (Result<Reply, CallRejected>, Vec<Entry>) {
     let origin = Origin { member: MemberId(1), incarnation: Incarnation(1), request: RequestId(1) };
     let value = Value::Batch {
         ballot: BALLOT,
@@ -48,7 +48,7 @@ fn apply(
     }
 }
 
-fn call(state: &mut SystemState, operation: Operation) -> (Result<Reply, CallRefused>, usize) {
+fn call(state: &mut SystemState, operation: Operation) -> (Result<Reply, CallRejected>, usize) {
     let (reply, entries) = apply(state, Duration::ZERO, operation);
     (reply, entries.len())
 }
@@ -73,12 +73,12 @@ fn keyed(key: &str, minted_at: Option<u64>) -> Identity {
     Identity::Key { key: Bytes::from(key.to_owned()), minted_at: minted_at.map(Index) }
 }
 
-fn at(index: u64, repeat: bool) -> Result<Reply, CallRefused> {
+fn at(index: u64, repeat: bool) -> Result<Reply, CallRejected> {
     Ok(Reply::Appended { first: Index(index), last: Index(index), repeat })
 }
 
-fn refused(why: IdentityRefused) -> Result<Reply, CallRefused> {
-    Err(CallRefused::Identity(why))
+fn rejected(why: IdentityRejected) -> Result<Reply, CallRejected> {
+    Err(CallRejected::Identity(why))
 }
 
 /// reliability.md, fault 39: a retry gets the same index, and adds no second entry.
@@ -101,7 +101,7 @@ fn a_repeat_is_found_before_its_condition_is_judged() {
     let session = open(&mut state);
     assert_eq!(call(&mut state, append(numbered(session, 1), Some(0), "a")), (at(1, false), 1));
     assert_eq!(call(&mut state, append(numbered(session, 1), Some(0), "a")), (at(1, true), 0));
-    let unexpected = Err(CallRefused::UnexpectedIndex { tail: Index(1) });
+    let unexpected = Err(CallRejected::UnexpectedIndex { tail: Index(1) });
     assert_eq!(call(&mut state, append(numbered(session, 2), Some(7), "b")).0, unexpected.clone());
     let _ = call(&mut state, append(Identity::None, None, "x"));
     assert_eq!(call(&mut state, append(numbered(session, 2), Some(7), "b")).0, unexpected);
@@ -109,15 +109,15 @@ fn a_repeat_is_found_before_its_condition_is_judged() {
 
 /// "a sequence above last + 1 is refused"; "an unknown session is expired"; "rows keep the payload's digest".
 #[test]
-fn what_cannot_be_told_is_refused() {
+fn what_cannot_be_told_is_rejected() {
     let mut state = state(Limits::default());
     let session = open(&mut state);
-    let gap = refused(IdentityRefused::SequenceGap { expected: 1 });
+    let gap = rejected(IdentityRejected::SequenceGap { expected: 1 });
     assert_eq!(call(&mut state, append(numbered(session, 2), None, "b")), (gap, 0));
-    let expired = refused(IdentityRefused::SessionExpired);
+    let expired = rejected(IdentityRejected::SessionExpired);
     assert_eq!(call(&mut state, append(numbered(SessionId(99), 1), None, "b")), (expired.clone(), 0));
     let _ = call(&mut state, append(numbered(session, 1), None, "a"));
-    let reused = refused(IdentityRefused::Reused);
+    let reused = rejected(IdentityRejected::Reused);
     assert_eq!(call(&mut state, append(numbered(session, 1), None, "other")), (reused.clone(), 0));
     assert_eq!(call(&mut state, append(numbered(session, 1), Some(0), "a")), (reused.clone(), 0));
     let _ = call(&mut state, append(keyed("k", None), None, "c"));
@@ -137,7 +137,7 @@ fn pipelined_calls_are_remembered_until_they_are_acknowledged() {
     assert_eq!(call(&mut state, append(numbered(session, 3), None, "x")).0, at(3, true));
     let acknowledging = Identity::Session { session, sequence: 6, acknowledged: 4 };
     assert_eq!(call(&mut state, append(acknowledging, None, "x")).0, at(6, false));
-    let forgotten = refused(IdentityRefused::SequenceForgotten);
+    let forgotten = rejected(IdentityRejected::SequenceForgotten);
     assert_eq!(call(&mut state, append(numbered(session, 4), None, "x")), (forgotten, 0));
     assert_eq!(call(&mut state, append(numbered(session, 5), None, "x")).0, at(5, true));
 }
@@ -151,12 +151,12 @@ fn idle_sessions_expire_by_log_time() {
     let _ = apply(&mut state, Duration::from_secs(6), append(numbered(used, 1), None, "a"));
     assert_eq!(state.log_time, Duration::from_secs(6));
     let _ = apply(&mut state, Duration::from_secs(6), append(Identity::None, None, "b"));
-    let expired = refused(IdentityRefused::SessionExpired);
+    let expired = rejected(IdentityRejected::SessionExpired);
     assert_eq!(call(&mut state, append(numbered(idle, 1), None, "c")), (expired, 0));
     assert_eq!(call(&mut state, append(numbered(used, 1), None, "a")).0, at(1, true));
 }
 
-/// From level 2 on, only its age makes a key be forgotten. A full table refuses new keys and sessions before
+/// From level 2 on, only its age makes a key be forgotten. A full table rejects new keys and sessions before
 /// anything is appended for them.
 #[test]
 fn a_key_is_never_forgotten_within_its_horizon() {
@@ -170,13 +170,13 @@ fn a_key_is_never_forgotten_within_its_horizon() {
     for n in 0..8 {
         assert!(call(&mut state, append(keyed(&n.to_string(), None), None, "b")).0.is_ok());
     }
-    let full = refused(IdentityRefused::TooManySessions);
+    let full = rejected(IdentityRejected::TooManySessions);
     for _ in 0..40 {
         assert_eq!(call(&mut state, Operation::OpenSession).0, full);
     }
     let tail = state.last_index.0;
-    let refusal = refused(IdentityRefused::TooManyKeys);
-    assert_eq!(call(&mut state, append(keyed("late", None), None, "c")), (refusal, 0));
+    let rejection = rejected(IdentityRejected::TooManyKeys);
+    assert_eq!(call(&mut state, append(keyed("late", None), None, "c")), (rejection, 0));
     let _ = apply(&mut state, Duration::from_secs(10), append(keyed("0", None), None, "b"));
     assert_eq!(call(&mut state, append(keyed("first", None), None, "a")), (at(1, true), 0));
     let decoded = SystemState::decode(state.encode());
@@ -187,7 +187,7 @@ fn a_key_is_never_forgotten_within_its_horizon() {
         let (reply, added) = apply(&mut state, Duration::from_secs(1), append(keyed(&key, None), None, "d"));
         assert_eq!((reply, added.len()), (at(tail + 1 + n, false), 1));
     }
-    let expired = refused(IdentityRefused::KeyExpired);
+    let expired = rejected(IdentityRejected::KeyExpired);
     assert_eq!(call(&mut state, append(keyed("first", Some(0)), None, "a")), (expired, 0));
 }
 
@@ -202,7 +202,7 @@ fn keys_cannot_crowd_out_sessions() {
         }
         state
     };
-    let full = refused(IdentityRefused::TooManySessions);
+    let full = rejected(IdentityRejected::TooManySessions);
     assert_eq!(call(&mut filled(5), Operation::OpenSession).0, full, "as the previous version decides");
     let mut state = filled(6);
     let in_use = |ms| state.sessions.rows_in_use(Duration::from_millis(ms), &limits);
@@ -225,7 +225,7 @@ fn keys_cannot_crowd_out_sessions() {
 fn minted_at_beyond_the_end_of_the_log_is_rejected() {
     let operation = |minted_at| append(keyed("key", Some(minted_at)), None, "a");
     let mut state = state_at(6, Limits::default());
-    assert_eq!(call(&mut state, operation(1)), (Err(CallRefused::BeyondTail { tail: Index(0) }), 0));
+    assert_eq!(call(&mut state, operation(1)), (Err(CallRejected::BeyondTail { tail: Index(0) }), 0));
     assert_eq!(call(&mut state, operation(0)), (at(1, false), 1));
     assert_eq!(call(&mut state, operation(9)), (at(1, true), 0), "a duplicate gets its first response");
     assert_eq!(call(&mut state_at(5, Limits::default()), operation(1)), (at(1, false), 1));
@@ -247,7 +247,7 @@ fn keys_have_ages_from_level_2_on() {
     let raise = Operation::ChangeSettings { expected_version: state.settings.version, settings };
     let (raised, _) = apply(&mut state, Duration::from_secs(90), raise);
     assert!(raised.is_ok());
-    assert_eq!(call(&mut state, key(99)).0, refused(IdentityRefused::TooManyKeys));
+    assert_eq!(call(&mut state, key(99)).0, rejected(IdentityRejected::TooManyKeys));
     assert_eq!(call(&mut state, key(16)).0, at(17, true));
     let decoded = SystemState::decode(state.encode());
     assert_eq!(decoded.as_ref(), Ok(&state));
@@ -260,11 +260,11 @@ fn a_session_has_the_number_that_was_drawn_for_it() {
     let drawn = SessionId(0xfeed_f00d_dead_beef);
     let operation = || Operation::OpenSessionAs { session: drawn };
     assert_eq!(call(&mut state, operation()).0, Ok(Reply::SessionOpened(drawn)));
-    assert_eq!(call(&mut state, operation()).0, refused(IdentityRefused::TooManySessions));
+    assert_eq!(call(&mut state, operation()).0, rejected(IdentityRejected::TooManySessions));
     assert_eq!(call(&mut state, append(numbered(drawn, 1), None, "a")).0, at(1, false));
     assert_eq!(
         call(&mut state, append(numbered(SessionId(1), 1), None, "a")).0,
-        refused(IdentityRefused::SessionExpired)
+        rejected(IdentityRejected::SessionExpired)
     );
     let decoded = SystemState::decode(state.encode());
     assert_eq!(decoded.as_ref(), Ok(&state));
@@ -273,7 +273,7 @@ fn a_session_has_the_number_that_was_drawn_for_it() {
 /// "A free idempotency key is remembered within the table's limits; if it carries the index seen when it was
 /// minted, a retry below the eviction horizon answers `key expired`" (reliability.md, fault 40).
 #[test]
-fn an_evicted_key_is_refused_where_it_was_minted_before() {
+fn an_evicted_key_is_rejected_where_it_was_minted_before() {
     // At level 1 keys of any age are evicted.
     let mut state = state_at(1, Limits { session_rows: 16, ..Limits::default() });
     assert_eq!(call(&mut state, append(keyed("first", Some(0)), None, "a")).0, at(1, false));
@@ -281,7 +281,7 @@ fn an_evicted_key_is_refused_where_it_was_minted_before() {
         let _ = call(&mut state, append(keyed(&n.to_string(), None), None, "b"));
     }
     assert_eq!(state.sessions.rows(), 16);
-    let expired = refused(IdentityRefused::KeyExpired);
+    let expired = rejected(IdentityRejected::KeyExpired);
     assert_eq!(call(&mut state, append(keyed("first", Some(0)), None, "a")), (expired, 0));
     // A key that was minted after the horizon was not used before.
     let tail = state.last_index.0;
@@ -300,9 +300,9 @@ fn limits_and_settings_are_replicated() {
     let change = |expected_version| Operation::ChangeSettings { expected_version, settings };
     let changed = call(&mut state, change(1)).0;
     assert_eq!(changed, Ok(Reply::SettingsChanged(Settings { version: 2, ..settings })));
-    let moved = Err(CallRefused::Settings(SettingsError::VersionMoved { actual: 2 }));
+    let moved = Err(CallRejected::Settings(SettingsError::VersionMoved { actual: 2 }));
     assert_eq!(call(&mut state, change(1)).0, moved);
-    let large = CallRefused::Call(CallError::EntryTooLarge { bytes: 3, limit: 2 });
+    let large = CallRejected::Call(CallError::EntryTooLarge { bytes: 3, limit: 2 });
     assert_eq!(call(&mut state, append(Identity::None, None, "abc")), (Err(large), 0));
     assert_eq!(call(&mut state, append(Identity::None, None, "ab")), (at(1, false), 1));
     // "The format level rises only through the log", by one, and to what this program reads.
@@ -362,8 +362,8 @@ fn a_lower_leader_start_revives_no_batch_from_level_6() {
     }
 }
 
-/// A fenced append is refused once a later leadership has started. A repeat of one that was appended gets its
-/// first answer.
+/// A fenced append is rejected once a later leadership has started. A repeat of one that was appended gets its
+/// first response.
 #[test]
 fn a_fence_holds_back_who_leads_no_more() {
     let mut state = state(Limits::default());
@@ -382,10 +382,10 @@ fn a_fence_holds_back_who_leads_no_more() {
     assert_eq!(call(&mut state, fenced(first, "1", "a")), (at(1, false), 1));
     // A fence of a leadership that a recovery has removed, or an invented one, admits no call.
     let later = Slot(first.0 + 1_000);
-    assert_eq!(call(&mut state, fenced(later, "3", "z")), (Err(CallRefused::Fenced { epoch: first }), 0));
+    assert_eq!(call(&mut state, fenced(later, "3", "z")), (Err(CallRejected::Fenced { epoch: first }), 0));
     let second = start(&mut state, 0);
-    let refused = Err(CallRefused::Fenced { epoch: second });
-    assert_eq!(call(&mut state, fenced(first, "2", "b")), (refused, 0));
+    let rejected = Err(CallRejected::Fenced { epoch: second });
+    assert_eq!(call(&mut state, fenced(first, "2", "b")), (rejected, 0));
     assert_eq!(call(&mut state, fenced(first, "1", "a")).0, at(1, true), "it is in the log already");
     assert_eq!(call(&mut state, fenced(second, "2", "b")), (at(2, false), 1), "the refusal used nothing up");
     assert_eq!(call(&mut state, append(Identity::None, None, "c")).0, at(3, false), "no fence, no bound");
@@ -403,7 +403,7 @@ fn headers_tell_another_append_from_a_repeat() {
     assert_eq!(call(&mut state, with(Some("1"))), (at(1, false), 1));
     assert_eq!(call(&mut state, with(Some("1"))), (at(1, true), 0));
     for other in [None, Some("2")] {
-        let reused = Err(CallRefused::Identity(synod_paxos::sessions::IdentityRefused::Reused));
+        let reused = Err(CallRejected::Identity(synod_paxos::sessions::IdentityRejected::Reused));
         assert_eq!(call(&mut state, with(other)), (reused, 0));
     }
 }
@@ -428,7 +428,7 @@ fn a_trace_tells_no_append_from_another() {
     assert_eq!(call(&mut state, with("l", &[("a", "1"), ("z", "")])), (at(2, true), 0));
     for other in [&[("a", "1")][..], &[("a", "2"), ("traceparent", "1"), ("z", "")], &[("traceparent", "1")]]
     {
-        let reused = Err(CallRefused::Identity(synod_paxos::sessions::IdentityRefused::Reused));
+        let reused = Err(CallRejected::Identity(synod_paxos::sessions::IdentityRejected::Reused));
         assert_eq!(call(&mut state, with("l", other)), (reused, 0));
     }
 }

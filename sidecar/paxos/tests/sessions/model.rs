@@ -45,7 +45,7 @@ fn act() -> impl Strategy<Value = Act> {
 
 proptest! {
     /// Property: a call with an identity adds its entries at most once; every later answer to it is the first
-    /// one or an explicit refusal; the table stays within its bounds. Source: docs: protocol.md, "Sessions".
+    /// one or an explicit rejection; the table stays within its bounds. Source: docs: protocol.md, "Sessions".
     #[test]
     fn a_call_with_an_identity_is_appended_at_most_once(acts in prop::collection::vec(act(), 1..300)) {
         let mut state = state(Limits { session_rows: 16, session_idle: Duration::from_secs(9), ..Limits::default() });

@@ -24,10 +24,10 @@ const CREATE_BYTES: usize = 8 << 20;
 /// # Errors
 /// Returns an error if the directory has a member or cannot be read.
 pub fn check_empty(dir: &Path) -> Result<(), StorageError> {
-    refuse_member(&Directory::look(dir)?)
+    reject_member(&Directory::look(dir)?)
 }
 
-fn refuse_member(files: &dyn Files) -> Result<(), StorageError> {
+fn reject_member(files: &dyn Files) -> Result<(), StorageError> {
     let names = files.list().map_err(|error| explain_io(files.place(), error))?;
     match names.iter().any(|name| name == LEGACY || parse_name(name).is_some()) {
         true => Err(StorageError::NotEmpty { dir: files.place().to_owned() }),
@@ -49,7 +49,7 @@ pub fn create(dir: &Path, state: &DurableState) -> Result<(), StorageError> {
 /// # Errors
 /// Returns the errors of [`create`].
 pub fn create_on(files: Arc<dyn Files>, state: &DurableState, options: Options) -> Result<(), StorageError> {
-    refuse_member(&*files)?;
+    reject_member(&*files)?;
     let (_, mut storage) = open_store(files, None, options, Rows::AboveApplied)?;
     if let Ok(system) = SystemState::decode(state.system.clone()) {
         storage.note_level(system.settings.format_level);

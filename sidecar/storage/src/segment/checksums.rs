@@ -146,7 +146,7 @@ pub(crate) struct Watch {
     /// Whether a read failed, so that the file has to be opened again.
     unread: AtomicBool,
     /// Whether redb was told of a failed read. It does not close the file cleanly then.
-    refused: AtomicBool,
+    rejected: AtomicBool,
 }
 
 impl Watch {
@@ -167,7 +167,7 @@ impl Watch {
         self.keeps.store(true, Ordering::Release);
     }
 
-    /// Whether a read failed. redb then refuses all further reads until the file is reopened, although they
+    /// Whether a read failed. redb then rejects all further reads until the file is reopened, although they
     /// might succeed.
     pub(crate) fn has_failed_to_read(&self) -> bool {
         self.unread.load(Ordering::Acquire)
@@ -293,9 +293,9 @@ impl StorageBackend for Watched {
             Err(error) => {
                 // The file is opened again before it is read again: the next read may succeed.
                 self.watch.unread.store(true, Ordering::Release);
-                // redb would refuse the whole file from now on, though one sector is lost.
+                // redb would reject the whole file from now on, though one sector is lost.
                 if !is_bad_sector(&error) {
-                    self.watch.refused.store(true, Ordering::Release);
+                    self.watch.rejected.store(true, Ordering::Release);
                     return Err(error);
                 }
             }
@@ -303,7 +303,7 @@ impl StorageBackend for Watched {
         self.watch.note_damaged();
         if offset == 0 {
             // Nothing can be found in the file without its header.
-            self.watch.refused.store(true, Ordering::Release);
+            self.watch.rejected.store(true, Ordering::Release);
             return Err(io::Error::new(io::ErrorKind::InvalidData, "the first block is damaged"));
         }
         out.fill(0);
@@ -342,7 +342,7 @@ impl StorageBackend for Watched {
     fn close(&self) -> io::Result<()> {
         // Checksums would make a file that redb has not closed cleanly look damaged.
         let has_failed =
-            self.watch.failed.load(Ordering::Acquire) || self.watch.refused.load(Ordering::Acquire);
+            self.watch.failed.load(Ordering::Acquire) || self.watch.rejected.load(Ordering::Acquire);
         let kept = self.watch.keeps.load(Ordering::Acquire) && !has_failed;
         if let (Some((files, name)), true) = (&self.place, kept) {
             // Make the data durable before its checksums.

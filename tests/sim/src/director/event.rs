@@ -19,7 +19,7 @@ pub(crate) enum Event {
         stands: bool,
     },
     /// `at` finds that `peer` refuses connections, as if its process in that incarnation had ended.
-    Refused {
+    Rejected {
         at: MemberId,
         peer: MemberId,
         incarnation: u64,

@@ -59,12 +59,12 @@ impl Director {
     pub(super) fn find_refused(&mut self, broken: Duration, at: MemberId, peer: MemberId) {
         let incarnation = self.world.members.get(&peer).map_or(0, |m| m.disk.state().incarnation.0);
         let look = self.random.between(Duration::from_micros(50), Duration::from_millis(3));
-        self.schedule(broken + look, Event::Refused { at, peer, incarnation });
+        self.schedule(broken + look, Event::Rejected { at, peer, incarnation });
     }
 
     /// Handles a refused connection. A dead process cannot refuse through a cut link. For a live one,
-    /// something in front of the link refuses.
-    pub(super) fn refused(
+    /// something in front of the link rejects.
+    pub(super) fn rejected(
         &mut self,
         at: MemberId,
         peer: MemberId,
@@ -76,12 +76,12 @@ impl Director {
         if !(is_open || lives) || !self.world.is_running(at) {
             return Ok(());
         }
-        self.record(|| Action::Refused { member: at.0, peer: peer.0, incarnation });
-        self.world.refused(at, peer, incarnation).map(drop)
+        self.record(|| Action::Rejected { member: at.0, peer: peer.0, incarnation });
+        self.world.rejected(at, peer, incarnation).map(drop)
     }
 
-    /// Makes a proxy in front of a member refuse some of its peers, while the member is alive and heard.
-    pub(super) fn refuse_alive(&mut self, victim: MemberId) {
+    /// Makes a proxy in front of a member reject some of its peers, while the member is alive and heard.
+    pub(super) fn reject_alive(&mut self, victim: MemberId) {
         let permille = if self.random.chance(500) { 1_000 } else { 400 };
         for peer in self.world.running() {
             if peer != victim && self.random.chance(permille) {

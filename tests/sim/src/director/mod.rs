@@ -93,7 +93,7 @@ pub const FILES: u64 = 20;
 const DIVISOR: usize = 1_024;
 
 impl Director {
-    /// Creates the founders with empty volumes, starts them, and tells them to form a cluster.
+    /// Creates the bootstrap members with empty volumes, starts them, and tells them to form a cluster.
     ///
     /// # Errors
     /// Returns the first violation.
@@ -190,7 +190,7 @@ impl Director {
 
     /// Creates a member with an unused id.
     pub(crate) fn mint(&mut self) -> Result<MemberId, Violation> {
-        // Use ids above and below those of the founders, since they also order ballots.
+        // Use ids above and below those of the bootstrap members, since they also order ballots.
         self.names += 1;
         let id = MemberId(if self.random.chance(500) { self.names } else { 10_000 - self.names });
         self.add(id)?;
@@ -253,7 +253,7 @@ impl Director {
         let member = match event {
             Event::Deliver(incoming, _) => incoming.to,
             Event::Tick(member, _) | Event::Synced(member, _) | Event::Read(member, _) => *member,
-            Event::Connection { at, .. } | Event::Refused { at, .. } => *at,
+            Event::Connection { at, .. } | Event::Rejected { at, .. } => *at,
             _ => return None,
         };
         let until = self.conditions.get(&member)?.paused_until;
@@ -284,7 +284,7 @@ impl Director {
             }
             Event::Synced(..) | Event::Read(..) | Event::Crash(..) => Ok(()),
             Event::Connection { at, peer, stands } => self.connection(at, peer, stands),
-            Event::Refused { at, peer, incarnation } => self.refused(at, peer, incarnation),
+            Event::Rejected { at, peer, incarnation } => self.rejected(at, peer, incarnation),
             Event::Client(client) => self.client_turn(client),
             Event::GiveUp { client, request } => {
                 self.record(|| Action::Cancel { client, request: request.0 });
@@ -365,11 +365,11 @@ impl Director {
             Effect::Tick(member, at) => self.schedule_at(at, Event::Tick(member, at)),
             Effect::Died(member) => {
                 // If the machine or its network failed with the process, nothing refuses connections.
-                let refuses = self.random.chance(700);
+                let rejects = self.random.chance(700);
                 for peer in self.world.running() {
                     let delay = self.random.between(Duration::from_micros(100), self.swarm.timeout / 4);
                     self.schedule(delay, Event::Connection { at: peer, peer: member, stands: false });
-                    if refuses {
+                    if rejects {
                         self.find_refused(delay, peer, member);
                     }
                 }

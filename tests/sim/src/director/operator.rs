@@ -59,7 +59,7 @@ impl Director {
     fn operate(&mut self) -> Result<(), Violation> {
         let Some(leader) = self.serving_leader() else { return Ok(()) };
         if let Some(last) = self.operator.last.clone().filter(|_| self.random.chance(100)) {
-            // It did not receive the answer.
+            // It did not receive the response.
             self.world.met(Fault::RepeatedChange);
             return self.admin(leader, last);
         }

@@ -59,7 +59,7 @@ pub enum Mode {
 pub struct Swarm {
     /// How the run ends.
     pub mode: Mode,
-    /// Number of founding members.
+    /// Number of bootstrap members.
     pub bootstrap_members: usize,
     /// Number of simulated applications.
     pub clients: usize,
@@ -83,7 +83,7 @@ pub struct Swarm {
     pub lasting: Duration,
     /// Maximum pause of a client between operations.
     pub think: Duration,
-    /// Minimum and maximum time that clients wait for an answer.
+    /// Minimum and maximum time that clients wait for a response.
     pub client_timeouts: (Duration, Duration),
     /// Permille of operations that read.
     pub reads: u64,
@@ -128,13 +128,13 @@ pub struct Swarm {
     pub space: Option<super::space::SpaceOptions>,
     /// Bytes of values that a link carries per second, until everything is repaired; `None` for no limit.
     pub rate: Option<u64>,
-    /// The initial format level of the log. With an older one, the founders run an older version until they
+    /// The initial format level of the log. With an older one, the bootstrap members run an older version until they
     /// restart.
     pub format_level: u32,
     /// Whether clocks run at other rates than simulated time.
     pub drift: bool,
     /// Permille of faults during which a member's address refuses connections although the member lives.
-    pub refusals: u64,
+    pub rejections: u64,
     /// Permille of faults that are a duel of two leaders. Not with leases, since the first leader's would
     /// have to expire.
     pub duels: u64,
@@ -228,7 +228,7 @@ impl Swarm {
             rate,
             format_level,
             drift: random.chance(500),
-            refusals: one_of(random, &[0, 0, 100, 400]),
+            rejections: one_of(random, &[0, 0, 100, 400]),
             duels: if leases { 0 } else { one_of(random, &[0, 0, 200]) },
             leader_faults: 0,
             weights,
@@ -289,7 +289,7 @@ impl Swarm {
             rate: None,
             format_level: Settings::FORMAT_LEVEL,
             drift: false,
-            refusals: 0,
+            rejections: 0,
             duels: 0,
             leader_faults: 0,
             weights: [0; Trouble::ALL.len()],

@@ -22,8 +22,8 @@ impl Director {
         self.schedule(pause, Event::Trouble);
         let running = self.world.running();
         let Some(&victim) = self.random.pick(&running) else { return Ok(()) };
-        if self.swarm.refusals > 0 && self.random.chance(self.swarm.refusals) {
-            self.refuse_alive(victim);
+        if self.swarm.rejections > 0 && self.random.chance(self.swarm.rejections) {
+            self.reject_alive(victim);
         }
         if self.swarm.leader_faults > 0 && self.random.chance(self.swarm.leader_faults) {
             if let Some(leader) = self.serving_leader() {

@@ -32,7 +32,7 @@ impl Director {
         let full = self.conditions.get(&at).is_some_and(|condition| condition.full)
             || self.world.node(at).is_some_and(|node| node.no_room().is_some());
         if full && matches!(operation, Operation::Append { .. }) {
-            // The call was refused before it reached the core, so it had no effect.
+            // The call was rejected before it reached the core, so it had no effect.
             self.world.coverage.rule(Rule::AppendDiskFull);
             self.think(client);
             return Ok(());

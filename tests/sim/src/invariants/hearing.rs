@@ -42,7 +42,7 @@ impl Hearing {
     }
 
     /// Records evidence at member `at` that the process of `peer` is gone.
-    pub fn refused(&mut self, at: MemberId, peer: MemberId) {
+    pub fn rejected(&mut self, at: MemberId, peer: MemberId) {
         let speaks = self.speakers.get(&at).is_some_and(|ballot| ballot.member == peer);
         if let Some(heard) = self.heard.get_mut(&at) {
             heard.gone |= speaks || heard.ballot.member == peer;

@@ -53,7 +53,7 @@ pub fn check(
     }
 }
 
-/// Checks a message from a member that was removed for good, or that lost a row which is not applied. The
+/// Checks a message from a member that was removed permanently, or that lost a row which is not applied. The
 /// first no longer takes part, and the second must not promise until the row is healed (docs: protocol.md,
 /// "Configurations", "Integrity").
 ///

@@ -1,4 +1,4 @@
-//! A member never reuses a request id of an earlier incarnation, so that a late answer to an old request
+//! A member never reuses a request id of an earlier incarnation, so that a late response to an old request
 //! matches nothing.
 
 use crate::oracle::{Violation, violation};

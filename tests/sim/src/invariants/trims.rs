@@ -36,7 +36,7 @@ impl Trims {
         self.connected.retain(|(at, _)| *at != member);
     }
 
-    /// Records an answer that is delivered to a leader.
+    /// Records a response that is delivered to a leader.
     pub fn delivered(&mut self, from: MemberId, message: &Message) {
         if let Message::HeartbeatReply(HeartbeatReply { ballot, chosen_through, snapshot_through, .. }) =
             message

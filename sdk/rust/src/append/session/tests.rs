@@ -1,4 +1,4 @@
-//! Tests the session's calls against a model of the log: whatever is lost, delayed or refused, callers get
+//! Tests the session's calls against a model of the log: whatever is lost, delayed or rejected, callers get
 //! true answers.
 
 use super::*;
@@ -13,12 +13,12 @@ struct Session {
     rows: BTreeMap<u64, (AppendRequest, Result<Appended, RequestError>)>,
 }
 
-fn refused(reason: Reason) -> RequestError {
+fn rejected(reason: Reason) -> RequestError {
     RequestError::local(reason, reason.word()).of_append(reason.append_outcome())
 }
 
 fn no_leader() -> RequestError {
-    refused(Reason::NoLeader)
+    rejected(Reason::NoLeader)
 }
 
 /// A log with sessions, by the rules of docs: protocol.md, "Sessions".
@@ -39,29 +39,29 @@ impl Log {
     fn apply(&mut self, request: &AppendRequest) -> Result<Appended, RequestError> {
         let Some(Identity::Session(call)) = &request.identity else { panic!("a call without a session") };
         let Some(session) = self.sessions.get_mut(&call.session) else {
-            return Err(refused(Reason::SessionExpired));
+            return Err(rejected(Reason::SessionExpired));
         };
         let same = |row: &AppendRequest| {
             row.entries == request.entries && row.expected_index == request.expected_index
         };
         if let Some((row, outcome)) = session.rows.get(&call.sequence) {
             if !same(row) {
-                return Err(refused(Reason::KeyReused));
+                return Err(rejected(Reason::KeyReused));
             }
             return outcome.clone().map(|appended| Appended { repeated: true, ..appended });
         }
         if call.sequence <= session.acknowledged {
-            return Err(refused(Reason::SequenceForgotten));
+            return Err(rejected(Reason::SequenceForgotten));
         }
         if call.sequence != session.last + 1 {
-            return Err(RequestError { tail: Some(session.last + 1), ..refused(Reason::SequenceGap) });
+            return Err(RequestError { tail: Some(session.last + 1), ..rejected(Reason::SequenceGap) });
         }
         session.last = call.sequence;
         session.acknowledged = session.acknowledged.max(call.acknowledged);
         session.rows.retain(|sequence, _| *sequence > call.acknowledged);
         let tail = self.entries.len() as u64;
         let outcome = if request.expected_index.is_some_and(|index| index != tail) {
-            let error = refused(Reason::ExpectedIndex);
+            let error = rejected(Reason::ExpectedIndex);
             Err(RequestError { tail: Some(tail), ..error })
         } else {
             self.entries.extend(request.entries.iter().cloned());
@@ -78,7 +78,7 @@ impl Log {
 struct Try {
     sequence: u64,
     request: AppendRequest,
-    /// The connection on which its answer is awaited.
+    /// The connection on which its response is awaited.
     awaited_on: Option<u32>,
 }
 
@@ -104,8 +104,8 @@ enum Action {
     Send,
     /// Applies an attempt in transit, and answers it if somebody waits.
     Apply(usize),
-    /// Refuses an attempt in transit, for certain.
-    Refuse(usize),
+    /// Rejects an attempt in transit, for certain.
+    Reject(usize),
     /// Answers an attempt with an unknown outcome.
     Unknown(usize),
     Cut,
@@ -120,7 +120,7 @@ fn action() -> impl Strategy<Value = Action> {
         4 => (1..400_u16).prop_map(Action::Call),
         4 => Just(Action::Send),
         6 => (0..6_usize).prop_map(Action::Apply),
-        2 => (0..6_usize).prop_map(Action::Refuse),
+        2 => (0..6_usize).prop_map(Action::Reject),
         1 => (0..6_usize).prop_map(Action::Unknown),
         1 => Just(Action::Cut),
         1 => Just(Action::ExpireSession),
@@ -161,14 +161,14 @@ impl World {
                 };
                 self.answer(&one, outcome.map_or_else(failed, Attempt::Appended));
             }
-            Action::Refuse(at) => {
+            Action::Reject(at) => {
                 if let Some(one) = self.pick(*at) {
                     self.answer(&one, Attempt::Failed(no_leader()));
                 }
             }
             Action::Unknown(at) => {
                 let Some(mut one) = self.pick(*at) else { return };
-                let unknown = refused(Reason::OutcomeUnknown);
+                let unknown = rejected(Reason::OutcomeUnknown);
                 self.answer(&one, Attempt::Failed(unknown));
                 one.awaited_on = None;
                 self.floating.push(one);
@@ -258,7 +258,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 4_000, failure_persistence: None, ..ProptestConfig::default() })]
 
     /// docs: protocol.md, "Sessions: exactly once"; reliability.md, faults 39 and 40: the entry of an
-    /// acknowledged call is in the log once, at its index, in the order of the calls. That of a refused call
+    /// acknowledged call is in the log once, at its index, in the order of the calls. That of a rejected call
     /// never is, and no entry is there twice.
     #[test]
     fn what_callers_are_told_is_true(actions in proptest::collection::vec(action(), 1..120)) {
@@ -275,13 +275,13 @@ fn job(world: &mut World, span: u16) {
     world.act(&Action::Call(span));
 }
 
-/// A refused call without later ones gives its number back, and needs no filler.
+/// A rejected call without later ones gives its number back, and needs no filler.
 #[test]
 fn the_last_number_is_given_back() {
     let mut world = World::new();
     job(&mut world, 10);
     world.send();
-    world.act(&Action::Refuse(0));
+    world.act(&Action::Reject(0));
     world.act(&Action::Pass(20));
     assert!(!world.ordered.has_work());
     job(&mut world, 10);
@@ -316,9 +316,9 @@ fn a_caller_that_goes_away_leaves_no_trace() {
     job(&mut world, 1_000);
     world.send();
     job(&mut world, 1_000);
-    world.act(&Action::Refuse(0));
-    world.act(&Action::Refuse(0));
-    // The first call is sent and temporarily refused; the third was never sent.
+    world.act(&Action::Reject(0));
+    world.act(&Action::Reject(0));
+    // The first call is sent and temporarily rejected; the third was never sent.
     world.act(&Action::Leave(0));
     world.act(&Action::Leave(2));
     world.heal();
@@ -351,9 +351,9 @@ fn an_expired_session_duplicates_nothing() {
     job(&mut world, 1_000);
     job(&mut world, 1_000);
     world.send();
-    // The first is appended and its answer lost; the second is certainly refused.
+    // The first is appended and its response lost; the second is certainly rejected.
     world.act(&Action::Apply(0));
-    world.act(&Action::Refuse(0));
+    world.act(&Action::Reject(0));
     assert!(world.told[0].answer.as_mut().unwrap().try_recv().unwrap().is_ok());
     job(&mut world, 1_000);
     world.send();

@@ -1,4 +1,4 @@
-//! Many appends on one stream. Each answer carries its request's tag, and is sent as soon as it is known.
+//! Many appends on one stream. Each response carries its request's tag, and is sent as soon as it is known.
 
 use crate::connections::DONE;
 use crate::driver::{CallOutcome, CallReply, Handle};
@@ -22,7 +22,7 @@ use tonic::{Status, Streaming};
 pub(crate) const STREAMED: &str = "Log.AppendStream (one append)";
 /// Largest number of unanswered requests on one stream; no more are read until some are answered.
 const UNANSWERED: usize = 8_192;
-/// Largest number of answers that wait for a slow client.
+/// Largest number of responses that wait for a slow client.
 const WAITING_ANSWERS: usize = 1_024;
 
 pub(crate) type Answers = Pin<Box<dyn Stream<Item = Result<AppendStreamResponse, Status>> + Send>>;
@@ -46,7 +46,7 @@ pub(crate) fn serve(shared: Arc<Shared>, guard: Guard, requests: Streaming<Appen
 }
 
 /// Serves one stream. The limit of appends in flight bounds the outcomes, and their
-/// channel bounds the answers.
+/// channel bounds the responses.
 struct Serving {
     shared: Arc<Shared>,
     guard: Guard,
@@ -124,7 +124,7 @@ impl Serving {
         }
     }
 
-    /// Sends an answer; returns `false` if the client is gone.
+    /// Sends a response; returns `false` if the client is gone.
     async fn answer(&self, tag: u64, outcome: Outcome) -> bool {
         let reason = match &outcome {
             Outcome::Appended(_) => DONE,
@@ -140,18 +140,19 @@ impl Serving {
 
     async fn take(&mut self, request: AppendStreamRequest) -> bool {
         let AppendStreamRequest { tag, append, timeout_ms } = request;
-        // This check comes first: an answer with this tag must belong to the only request that has it.
+        // This check comes first: a response with this tag must belong to the only request that has it.
         if self.unanswered.contains_key(&tag) {
             let message = format!("tag {tag} is of a request that is not answered yet: use another");
-            // The client could not tell the answers apart, so the stream ends.
-            self.last_word = Some(failure::status(failure::refused(Reason::Tag, message)));
+            // The client could not tell the responses apart, so the stream ends.
+            self.last_word = Some(failure::status(failure::rejected(Reason::Tag, message)));
             return false;
         }
         if let Some(failure) = excluded(&self.shared) {
             return self.fail(tag, failure).await;
         }
         let Some(append) = append else {
-            let failure = failure::refused(Reason::Malformed, "the request holds no append that can be read");
+            let failure =
+                failure::rejected(Reason::Malformed, "the request holds no append that can be read");
             return self.fail(tag, failure).await;
         };
         let append = match convert::append(append) {
@@ -175,7 +176,7 @@ impl Serving {
                 }
                 true
             }
-            Err((refusal, _)) => self.fail(tag, failure::refusal_of_append(&refusal)).await,
+            Err((rejection, _)) => self.fail(tag, failure::rejection_of_append(&rejection)).await,
         }
     }
 
@@ -190,7 +191,7 @@ impl Serving {
                 Some(appended) => Outcome::Appended(appended),
                 None => unreachable!("the core answered an append with {reply:?}"),
             },
-            Err(refusal) => Outcome::Failure(failure::refusal_of_append(&refusal)),
+            Err(rejection) => Outcome::Failure(failure::rejection_of_append(&rejection)),
         };
         self.answer(tag, outcome).await
     }

@@ -30,7 +30,7 @@ const LARGEST_MESSAGE: usize = 2 << 20;
 const FETCHES: usize = 64;
 /// Time that a caller gets to send or read the next part of a state.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
-/// Retry hint when too many transfers are under way.
+/// Retry hint when too many transfers are in progress.
 const RETRY: Duration = Duration::from_millis(500);
 
 /// The service on one member's socket.
@@ -65,14 +65,14 @@ impl CheckpointsService {
             (None, None) => None,
             _ => return Err(invalid("give the length and the digest of the state, or neither")),
         };
-        self.kept.begin(Index(index), announced, offset).await.map_err(|error| refused(&error))
+        self.kept.begin(Index(index), announced, offset).await.map_err(|error| rejected(&error))
     }
 }
 
 type Chunks = Pin<Box<dyn Stream<Item = Result<FetchCheckpointResponse, Status>> + Send>>;
 
 fn invalid(message: &str) -> Status {
-    failure::status(failure::refused(Reason::Invalid, message))
+    failure::status(failure::rejected(Reason::Invalid, message))
 }
 
 /// Parses a SHA-256; `None` if the caller gave none.
@@ -87,7 +87,7 @@ fn maybe_digest(bytes: &[u8]) -> Result<Option<Digest>, Status> {
 }
 
 fn failed(error: &Error) -> Failure {
-    let plain = |reason| failure::refused(reason, error);
+    let plain = |reason| failure::rejected(reason, error);
     match error {
         Error::Full { .. } => plain(Reason::DiskFull),
         Error::Disk { .. } => plain(Reason::Disk),
@@ -107,7 +107,7 @@ fn failed(error: &Error) -> Failure {
     }
 }
 
-pub(crate) fn refused(error: &Error) -> Status {
+pub(crate) fn rejected(error: &Error) -> Status {
     if matches!(error, Error::Disk { .. }) {
         tracing::error!(%error, "a checkpoint cannot be kept");
     }
@@ -117,7 +117,7 @@ pub(crate) fn refused(error: &Error) -> Status {
 /// The error for a caller that sends no further part of a state.
 pub(crate) fn stalled() -> Status {
     let message = format!("no part of the state came for {} s: go on with another call", TIMEOUT.as_secs());
-    failure::status(failure::refused(Reason::Stalled, message))
+    failure::status(failure::rejected(Reason::Stalled, message))
 }
 
 /// The next part of a state.
@@ -148,17 +148,17 @@ impl Checkpoints for CheckpointsService {
                     Part::Begin(_) => return Err(invalid("`begin` is the first message only")),
                     Part::Chunk(chunk) if chunk.len() > CHUNK_BYTES => {
                         let message = format!("a chunk has at most {CHUNK_BYTES} bytes, not {}", chunk.len());
-                        let failure = failure::refused(Reason::ChunkTooLarge, message);
+                        let failure = failure::rejected(Reason::ChunkTooLarge, message);
                         return Err(failure::status(failure));
                     }
                     Part::Chunk(chunk) => {
-                        saving.check_rate(chunk.len()).map_err(|error| refused(&error))?;
-                        saving.push(chunk).await.map_err(|error| refused(&error))?;
+                        saving.check_rate(chunk.len()).map_err(|error| rejected(&error))?;
+                        saving.push(chunk).await.map_err(|error| rejected(&error))?;
                     }
                     Part::Finish(SaveFinish { length, digest }) => {
                         let digest = maybe_digest(&digest)?;
                         let saved = saving.finish(length, digest).await;
-                        return saved.map_err(|error| refused(&error));
+                        return saved.map_err(|error| rejected(&error));
                     }
                 }
             }
@@ -184,7 +184,7 @@ impl Checkpoints for CheckpointsService {
         let digest = maybe_digest(&digest)?;
         let permit = self.fetches.clone().try_acquire_owned().map_err(|_| {
             let message = format!("{FETCHES} checkpoints are being fetched here already: try again later");
-            let failure = failure::refused(Reason::Backpressure, message);
+            let failure = failure::rejected(Reason::Backpressure, message);
             failure::status(failure.retry_after(RETRY))
         })?;
         let index = index.map(Index);
@@ -204,7 +204,7 @@ impl Checkpoints for CheckpointsService {
                 found => found,
             },
         };
-        let found = found.map_err(|error| refused(&error))?;
+        let found = found.map_err(|error| rejected(&error))?;
         if offset > found.length {
             return Err(invalid("the offset is behind the end of the state"));
         }
@@ -212,7 +212,7 @@ impl Checkpoints for CheckpointsService {
         let chunks = self.kept.read(found, offset).map(move |chunk| {
             // The transfer counts until the last chunk is sent.
             let _permit = &permit;
-            let chunk = chunk.map_err(|error| refused(&error))?;
+            let chunk = chunk.map_err(|error| rejected(&error))?;
             Ok(FetchCheckpointResponse { checkpoint: None, chunk })
         });
         let stopped = {
@@ -222,7 +222,7 @@ impl Checkpoints for CheckpointsService {
         let chunks = futures::stream::iter([Ok(head)]).chain(chunks.take_until(stopped));
         let slow = |_: &FetchCheckpointResponse| {
             let message = "this reader took nothing for a minute: fetch again, from the offset that it has";
-            failure::refused(Reason::SlowReader, message)
+            failure::rejected(Reason::SlowReader, message)
         };
         Ok(Response::new(Box::pin(paced(chunks, flow_control::TIMEOUT, slow))))
     }
@@ -234,7 +234,7 @@ impl Checkpoints for CheckpointsService {
         let deadline = deadline::of(request.metadata());
         let consistency = request.into_inner().consistency;
         consistency::point(self.kept.shared(), consistency, deadline).await?;
-        let listed = self.kept.list().await.map_err(|error| refused(&error))?;
+        let listed = self.kept.list().await.map_err(|error| rejected(&error))?;
         let listed = listed
             .iter()
             .map(|listed| ListedCheckpoint { checkpoint: Some(out(&listed.checkpoint)), here: listed.here });

@@ -10,9 +10,9 @@ use crate::server::{Guard, deadline, failure};
 use crate::shared::Shared;
 use std::sync::Arc;
 use std::time::Duration;
-use synod_paxos::system::{CallRefused, Reply};
+use synod_paxos::system::{CallRejected, Reply};
 use synod_paxos::value::Operation;
-use synod_paxos::{Index, Refusal};
+use synod_paxos::{Index, Rejection};
 use synod_proto::v1::consumers_server::{Consumers, ConsumersServer};
 use synod_proto::v1::{
     AdvanceConsumerRequest, AdvanceConsumerResponse, Consumer, GetConsumerRequest, GetConsumerResponse,
@@ -45,12 +45,12 @@ impl ConsumersService {
     }
 
     /// Sets a position. Returns the resulting one, and whether the call registered the consumer.
-    async fn set(&self, operation: Operation, deadline: Instant) -> Result<(u64, bool), Refused> {
+    async fn set(&self, operation: Operation, deadline: Instant) -> Result<(u64, bool), Rejected> {
         match self.shared.handle().call_and_wait(operation, Some(deadline)).await {
             Ok(Reply::ConsumerSet(index)) => Ok((index.0, false)),
             Ok(Reply::ConsumerNew(index)) => Ok((index.0, true)),
             Ok(other) => unreachable!("the core answered a consumer with {other:?}"),
-            Err(error) => Err(Refused(error)),
+            Err(error) => Err(Rejected(error)),
         }
     }
 
@@ -65,17 +65,17 @@ impl ConsumersService {
 }
 
 /// An operation that the core did not carry out.
-struct Refused(Unanswered);
+struct Rejected(Unanswered);
 
-impl Refused {
+impl Rejected {
     fn status(&self) -> Status {
         failure::status(failure::unanswered(&self.0))
     }
 
-    /// The first index of the log, if the operation was refused because the log begins later than expected.
+    /// The first index of the log, if the operation was rejected because the log begins later than expected.
     fn begins_at(&self) -> Option<Index> {
         match &self.0 {
-            Unanswered::Refused(Refusal::Consumer(CallRefused::Compacted { first })) => Some(*first),
+            Unanswered::Rejected(Rejection::Consumer(CallRejected::Compacted { first })) => Some(*first),
             _ => None,
         }
     }
@@ -106,9 +106,9 @@ impl Consumers for ConsumersService {
                     return Ok(Response::new(RegisterConsumerResponse { index, created, lag }));
                 }
                 // The log was trimmed in the meantime. Its start only moves forward, so the loop ends.
-                Err(refused) => match refused.begins_at().filter(|_| is_anywhere) {
+                Err(rejected) => match rejected.begins_at().filter(|_| is_anywhere) {
                     Some(first) if first.previous() > wanted => wanted = first.previous(),
-                    _ => return Err(refused.status()),
+                    _ => return Err(rejected.status()),
                 },
             }
         }
@@ -121,7 +121,7 @@ impl Consumers for ConsumersService {
         let deadline = deadline::of(request.metadata());
         let AdvanceConsumerRequest { name, index } = request.into_inner();
         let advanced = self.set(Operation::AdvanceConsumer { name, index: Index(index) }, deadline).await;
-        let (index, _) = advanced.map_err(|refused| refused.status())?;
+        let (index, _) = advanced.map_err(|rejected| rejected.status())?;
         Ok(Response::new(AdvanceConsumerResponse { index, lag: self.lag(index) }))
     }
 
@@ -134,7 +134,7 @@ impl Consumers for ConsumersService {
         // A position that moves back can only hold back trimming, which would free space.
         self.guard.may_append().map_err(|failure| failure::status(*failure))?;
         let put = self.set(Operation::SeekConsumer { name, index: Index(index) }, deadline).await;
-        let (index, _) = put.map_err(|refused| refused.status())?;
+        let (index, _) = put.map_err(|rejected| rejected.status())?;
         Ok(Response::new(SeekConsumerResponse { index, lag: self.lag(index) }))
     }
 
@@ -146,7 +146,7 @@ impl Consumers for ConsumersService {
         let name = request.into_inner().name;
         let handle = self.shared.handle();
         let removed = handle.call_and_wait(Operation::RemoveConsumer { name }, Some(deadline)).await;
-        removed.map_err(|error| Refused(error).status())?;
+        removed.map_err(|error| Rejected(error).status())?;
         Ok(Response::new(RemoveConsumerResponse {}))
     }
 
@@ -178,7 +178,7 @@ impl Consumers for ConsumersService {
         let positions = self.positions(&handle).await?;
         let Some(index) = positions.consumers.get(&name).copied() else {
             let message = format!("no consumer is registered as {name:?}: register it first");
-            return Err(failure::status(failure::refused(Reason::UnknownConsumer, message)));
+            return Err(failure::status(failure::rejected(Reason::UnknownConsumer, message)));
         };
         Ok(Response::new(GetConsumerResponse {
             consumer: Some(consumer(&positions, &name, index)),

@@ -148,7 +148,7 @@ impl Log for LogService {
         let place = self.guard.reader().map_err(|failure| failure::status(*failure))?;
         if from == 0 && !reverse {
             let message = "indexes begin at 1: read from 1 for the whole log";
-            return Err(failure::status(failure::refused(Reason::Index, message)));
+            return Err(failure::status(failure::rejected(Reason::Index, message)));
         }
         let (handle, last) = consistency::point(&self.shared, consistency, deadline).await?;
         let most = |wanted: u64, default: usize, most: usize| match wanted {

@@ -31,7 +31,7 @@ async fn tell(reporter: &HealthReporter, status: ServingStatus) {
     }
 }
 
-/// Keeps the health service up to date: a member that takes no part in its cluster is not serving. Ends
+/// Keeps the health service up to date: a member that is not active in its cluster is not serving. Ends
 /// when the process stops.
 pub(crate) async fn report(reporter: HealthReporter, shared: Arc<Shared>) {
     let mut identity = shared.identity();

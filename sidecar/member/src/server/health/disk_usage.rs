@@ -45,7 +45,7 @@ impl Kept {
                 inner.is_looking.store(false, Ordering::Release);
                 *inner.last.lock() = found.ok();
             });
-            // It goes on, and the next scrape has its result.
+            // It continues, and the next scrape has its result.
             drop(tokio::time::timeout(timeout, looked).await);
         }
         let last = *self.0.last.lock();

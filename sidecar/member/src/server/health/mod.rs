@@ -199,7 +199,7 @@ fn counted(metrics: &Metrics) -> Registry {
         "Append calls that an earlier try had appended",
         metrics.append_repeats.clone(),
     );
-    registry.register("append_refused", "Append calls refused for certain", metrics.append_refused.clone());
+    registry.register("append_refused", "Append calls refused for certain", metrics.append_rejected.clone());
     registry.register("append_unknown", "Append calls with unknown outcome", metrics.append_unknown.clone());
     registry.register("turns", "Turns of the driver's loop", metrics.turns.clone());
     registry.register("commit_batches", "Write batches of the core", metrics.commit_batches.clone());
@@ -347,18 +347,18 @@ fn certificates(registry: &mut Registry, validity: Validity) {
 
 fn sockets(registry: &mut Registry, tally: &Tally) {
     let Tally {
-        connections_refused,
+        connections_rejected,
         connections_displaced,
         connections_stalled,
         calls_ended,
-        calls_refused,
+        calls_rejected,
         messages_ended,
-        messages_refused,
+        messages_rejected,
         answers_ended,
-        answers_refused,
+        answers_rejected,
     } = tally;
     let counters = [
-        ("socket_connections_refused", "Connections to the sockets without a place", connections_refused),
+        ("socket_connections_refused", "Connections to the sockets without a place", connections_rejected),
         (
             "socket_connections_displaced",
             "Idle connections that gave their place away",
@@ -370,11 +370,11 @@ fn sockets(registry: &mut Registry, tally: &Tally) {
             connections_stalled,
         ),
         ("socket_calls_ended", "Calls that gave way to those of other connections", calls_ended),
-        ("socket_calls_refused", "Calls without a place", calls_refused),
+        ("socket_calls_refused", "Calls without a place", calls_rejected),
         ("socket_messages_ended", "Messages that were late or gave way to others", messages_ended),
-        ("socket_messages_refused", "Messages without memory", messages_refused),
+        ("socket_messages_refused", "Messages without memory", messages_rejected),
         ("socket_answers_ended", "Answers that were not taken in time or gave way", answers_ended),
-        ("socket_answers_refused", "Answers without memory", answers_refused),
+        ("socket_answers_refused", "Answers without memory", answers_rejected),
     ];
     for (name, help, counter) in counters {
         registry.register(name, help, counter.clone());
@@ -444,8 +444,8 @@ fn disk(registry: &mut Registry, space: &Space) {
         "Whether appends are refused because of this disk",
         u64::from(space.room() >= Room::Full),
     );
-    let refused = u64::from(space.refuses().is_some());
-    gauge("appends_refused_disk_full", "Whether appends are refused here because of any disk", refused);
+    let rejected = u64::from(space.rejects().is_some());
+    gauge("appends_refused_disk_full", "Whether appends are refused here because of any disk", rejected);
 }
 
 /// Reports 1 for the current state, and 0 for each other one.

@@ -4,7 +4,7 @@ use super::problem::Problem;
 use super::{Answer, Api, Asked, json};
 use crate::checkpoints::CHUNK_BYTES;
 use crate::server::failure;
-use crate::server::grpc::checkpoints::{TIMEOUT, refused, stalled};
+use crate::server::grpc::checkpoints::{TIMEOUT, rejected, stalled};
 use crate::views;
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, Response, StatusCode, header};
@@ -26,7 +26,7 @@ use tonic::Status;
 /// Bytes of a state that are collected before they are written to the disk.
 const GATHERED: usize = 256 << 10;
 const _: () = assert!(GATHERED < CHUNK_BYTES);
-/// Bytes that are read of a refused body, so that its sender gets to read the error.
+/// Bytes that are read of a rejected body, so that its sender gets to read the error.
 const LISTENED_TO: usize = 4 << 20;
 
 /// The newest checkpoints.
@@ -139,21 +139,21 @@ async fn take(
         let part = tokio::time::timeout(TIMEOUT, parts.next()).await.map_err(|_| stalled())?;
         let Some(part) = part else { break };
         let part = part.map_err(|error| Problem::of_body(&error))?;
-        saving.check_rate(part.len()).map_err(|error| refused(&error))?;
+        saving.check_rate(part.len()).map_err(|error| rejected(&error))?;
         length += part.len() as u64;
         gathered.extend_from_slice(&part);
         while gathered.len() >= GATHERED {
             let bytes = gathered.split_to(GATHERED).freeze();
-            saving.push(bytes).await.map_err(|error| refused(&error))?;
+            saving.push(bytes).await.map_err(|error| rejected(&error))?;
         }
     }
     if !gathered.is_empty() {
-        saving.push(gathered.freeze()).await.map_err(|error| refused(&error))?;
+        saving.push(gathered.freeze()).await.map_err(|error| rejected(&error))?;
     }
-    Ok(saving.finish(length, digest).await.map_err(|error| refused(&error))?)
+    Ok(saving.finish(length, digest).await.map_err(|error| rejected(&error))?)
 }
 
-/// Reads the rest of a refused body: a client that gets its answer while it still sends may take that
+/// Reads the rest of a rejected body: a client that gets its response while it still sends may take that
 /// for a broken connection.
 async fn listen(parts: &mut Parts) {
     let mut heard = 0;
@@ -164,7 +164,7 @@ async fn listen(parts: &mut Parts) {
     }
 }
 
-/// Reads the beginning of a state that is refused as a whole.
+/// Reads the beginning of a state that is rejected as a whole.
 pub(super) async fn discarded(body: Body) -> Body {
     listen(&mut body.into_data_stream()).await;
     Body::empty()

@@ -8,7 +8,7 @@ use futures::{Stream, StreamExt};
 use std::convert::Infallible;
 use tonic::Status;
 
-/// An answer with one event for each message. The last event is `end`, or `failure` with the problem as its data:
+/// A response with one event for each message. The last event is `end`, or `failure` with the problem as its data:
 /// without either, the connection was cut.
 pub(super) fn answer<T: 'static>(
     messages: impl Stream<Item = Result<T, Status>> + Send + Unpin + 'static,

@@ -1,4 +1,4 @@
-//! Parses the query and the body of a request. Anything unknown is refused, never ignored.
+//! Parses the query and the body of a request. Anything unknown is rejected, never ignored.
 
 use super::problem::Problem;
 use crate::entry_json;
@@ -131,7 +131,7 @@ impl Query {
         }
     }
 
-    /// The requested freshness of the answer.
+    /// The requested freshness of the response.
     pub(super) fn freshness(&self) -> Result<Consistency, Problem> {
         let (at_least, bound) = (self.number("at_least")?, self.number("max_staleness_ms")?);
         let kind = match self.0.get("consistency").map(String::as_str) {
@@ -190,7 +190,7 @@ pub(super) async fn whole(body: Body) -> Result<Bytes, Problem> {
     Ok(whole.freeze())
 }
 
-/// Reads and discards an unexpected body, so that its sender gets to read the answer.
+/// Reads and discards an unexpected body, so that its sender gets to read the response.
 pub(super) async fn discarded(body: Body) -> Body {
     let mut parts = body.into_data_stream();
     while let Some(Ok(_)) = parts.next().await {}

@@ -72,10 +72,10 @@ pub fn plain(shared: &Arc<Shared>, guard: &Guard, kept: &Checkpoints) -> Plain {
         shared: shared.clone(),
     };
     let router = Router::new().fallback(serve).with_state(api);
-    Plain { routes: Routes::from(router), problem: refusal, flows }
+    Plain { routes: Routes::from(router), problem: rejection, flows }
 }
 
-fn refusal(status: &Status) -> Response<tonic::body::Body> {
+fn rejection(status: &Status) -> Response<tonic::body::Body> {
     Problem::from(status).into_response().map(tonic::body::Body::new)
 }
 
@@ -96,15 +96,15 @@ async fn answer(api: &Api, log: &LogHeader, request: Request) -> Answer {
     let (parts, body) = request.into_parts();
     let found = understood(&parts);
     let call = found.as_ref().ok().map(|(route, ..)| route.call);
-    let refused = log.rejection(&parts.headers);
-    // A client that gets its answer while it still sends may take that for a broken connection.
+    let rejected = log.rejection(&parts.headers);
+    // A client that gets its response while it still sends may take that for a broken connection.
     let body = match call {
-        Some(Call::Append | Call::SaveCheckpoint) if refused.is_none() => body,
+        Some(Call::Append | Call::SaveCheckpoint) if rejected.is_none() => body,
         Some(Call::SaveCheckpoint) => checkpoints::discarded(body).await,
         _ => input::discarded(body).await,
     };
     let (route, name, query) = found?;
-    if let Some(failure) = refused {
+    if let Some(failure) = rejected {
         let problem = Problem::from(failure::status(failure));
         return Err(if route.call == Call::Append { problem.of_append() } else { problem });
     }
@@ -171,7 +171,7 @@ fn in_trace<T>(mut request: tonic::Request<T>, trace: Option<Trace>) -> tonic::R
 
 fn json(answer: &impl Serialize) -> Answer {
     let mut text = serde_json::to_vec(answer).map_err(|error| Problem::new(Reason::Internal, error))?;
-    // curl prints the answer as it is, and the shell puts its next prompt right after it.
+    // curl prints the response as it is, and the shell puts its next prompt right after it.
     text.push(b'\n');
     let weight = Weight { bytes: text.len(), place: None };
     let mut response = Response::new(Body::from(text));

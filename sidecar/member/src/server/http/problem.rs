@@ -95,7 +95,7 @@ fn status_of(reason: Reason) -> StatusCode {
 
 impl Problem {
     pub(super) fn new(reason: Reason, message: impl ToString) -> Problem {
-        Problem { failure: Box::new(failure::refused(reason, message)), status: None, allow: None }
+        Problem { failure: Box::new(failure::rejected(reason, message)), status: None, allow: None }
     }
 
     /// A value of the request is invalid.
@@ -119,12 +119,12 @@ impl Problem {
         Problem { allow: Some(allow), ..problem.with_status(StatusCode::METHOD_NOT_ALLOWED) }
     }
 
-    /// The body of the request could not be read. If this member refused it, the cause is its own error.
+    /// The body of the request could not be read. If this member rejected it, the cause is its own error.
     pub(super) fn of_body(error: &(dyn Error + 'static)) -> Problem {
         let mut cause = Some(error);
         while let Some(error) = cause {
-            let refused = error.downcast_ref::<Status>().and_then(Failure::from_status);
-            if let Some(failure) = refused {
+            let rejected = error.downcast_ref::<Status>().and_then(Failure::from_status);
+            if let Some(failure) = rejected {
                 return Problem { failure: Box::new(failure), status: None, allow: None };
             }
             cause = error.source();
@@ -145,7 +145,7 @@ impl Problem {
         self
     }
 
-    /// The problem as one line of JSON, for an answer that has already begun.
+    /// The problem as one line of JSON, for a response that has already begun.
     pub(super) fn line(&self) -> String {
         serde_json::to_string(&self.body(self.status())).unwrap_or_default()
     }
@@ -192,7 +192,7 @@ impl From<Status> for Problem {
 impl From<&Status> for Problem {
     fn from(status: &Status) -> Problem {
         let failure = Failure::from_status(status);
-        let failure = failure.unwrap_or_else(|| failure::refused(Reason::Internal, status.message()));
+        let failure = failure.unwrap_or_else(|| failure::rejected(Reason::Internal, status.message()));
         Problem { failure: Box::new(failure), status: None, allow: None }
     }
 }
@@ -224,7 +224,7 @@ mod tests {
 
     #[test]
     fn a_problem_has_the_words_of_the_failure() {
-        let mut failure = failure::refused(Reason::ExpectedIndex, "the last index is 7").of_append();
+        let mut failure = failure::rejected(Reason::ExpectedIndex, "the last index is 7").of_append();
         failure.tail = Some(7);
         let failure = failure.retry_after(Duration::from_millis(50));
         let response = Problem::from(failure.to_status()).into_response();
@@ -251,7 +251,7 @@ mod tests {
             fencing_epoch: Some(6),
             state: MemberState::Fenced.into(),
             outcome: Outcome::Unknown.into(),
-            ..failure::refused(Reason::Fenced, "a later leadership has begun")
+            ..failure::rejected(Reason::Fenced, "a later leadership has begun")
         };
         let problem = Problem::from(failure.retry_after(Duration::from_millis(7)).to_status());
         let body: serde_json::Value = serde_json::from_str(&problem.line()).unwrap();

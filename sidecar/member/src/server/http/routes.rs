@@ -36,7 +36,7 @@ pub(super) enum Call {
     Openapi,
 }
 
-/// The kind of an answer.
+/// The kind of a response.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Gives {
     /// JSON of this shape.

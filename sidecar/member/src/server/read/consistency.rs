@@ -1,4 +1,4 @@
-//! The requested freshness of an answer (docs: protocol.md, "Leases and reads").
+//! The requested freshness of a response (docs: protocol.md, "Leases and reads").
 
 use crate::driver::Handle;
 use crate::server::{active, failure};
@@ -28,7 +28,7 @@ pub(crate) async fn point(
         Some(Kind::StaleBounded(StaleBounded { max })) => {
             let Some(bound) = max.as_ref().and_then(synod_proto::span) else {
                 let message = "stale-bounded needs `max`: how old the answer may be, a positive duration";
-                return Err(failure::status(failure::refused(Reason::Consistency, message)));
+                return Err(failure::status(failure::rejected(Reason::Consistency, message)));
             };
             let bound = Freshness::StaleBounded(bound.min(STALEST));
             handle.read_point(bound, deadline).await

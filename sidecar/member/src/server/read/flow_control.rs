@@ -148,7 +148,7 @@ mod tests {
         assert!(reader.next().await.is_none());
     }
 
-    /// A thousand subscriptions that had ended kept their places, and new ones were refused.
+    /// A thousand subscriptions that had ended kept their places, and new ones were rejected.
     #[tokio::test]
     async fn a_reader_that_goes_frees_its_place_at_once() {
         let _others = AHEAD.acquire_many(2).await.unwrap();

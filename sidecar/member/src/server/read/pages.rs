@@ -51,7 +51,7 @@ impl Reading {
                 "applied entries are missing on the disk"
             );
             let message = format!("entry {} is missing on this member's disk", self.next);
-            return Err(failure::status(failure::refused(Reason::Damaged, message)));
+            return Err(failure::status(failure::rejected(Reason::Damaged, message)));
         }
         let first = self.next.0;
         self.next = self.next.plus(found.len() as u64);

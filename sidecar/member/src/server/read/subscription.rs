@@ -72,7 +72,7 @@ impl Following {
             Some(Start::From(0)) | None => {
                 let message =
                     "indexes begin at 1: subscribe from 1, or from the first entry that is retained";
-                return Err(failure::status(failure::refused(Reason::Index, message)));
+                return Err(failure::status(failure::rejected(Reason::Index, message)));
             }
             Some(Start::From(index)) => Index(index),
             Some(Start::FirstRetained(_)) => handle.first_index(),
@@ -167,7 +167,7 @@ impl Following {
 fn time_of(wire: &Timestamp) -> Result<Time, Status> {
     synod_proto::micros(wire).map(Time).ok_or_else(|| {
         let message = "the time is none, or before 1970";
-        failure::status(failure::refused(Reason::Invalid, message))
+        failure::status(failure::rejected(Reason::Invalid, message))
     })
 }
 
@@ -177,7 +177,7 @@ async fn position_of(handle: &Handle, name: &str) -> Result<Index, Status> {
     let known = known.map_err(|error| failure::status(failure::unanswered(&error)))?;
     known.consumers.get(name).copied().ok_or_else(|| {
         let message = format!("no consumer '{name}' is registered: register it first");
-        failure::status(failure::refused(Reason::UnknownConsumer, message))
+        failure::status(failure::rejected(Reason::UnknownConsumer, message))
     })
 }
 
@@ -186,5 +186,5 @@ pub(crate) fn slow((untaken, _): &Message) -> Failure {
     let next = untaken.entries.first().map(|entry| entry.index);
     let from = next.map_or_else(|| "behind what it has".to_owned(), |next| format!("from index {next}"));
     let message = format!("this reader took nothing for a minute while there was something: go on {from}");
-    Failure { next, ..failure::refused(Reason::SlowReader, message) }
+    Failure { next, ..failure::rejected(Reason::SlowReader, message) }
 }

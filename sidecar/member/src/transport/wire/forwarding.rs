@@ -1,4 +1,4 @@
-//! Clients' calls and reads on their way to the leader, hand-over and retirement.
+//! Clients' calls and reads on their way to the leader, leadership transfer and retirement.
 
 use super::common::{ballot, ballot_out, chain, chain_out, count, slot};
 use super::{Malformed, OnWire};
@@ -116,7 +116,7 @@ fn outcome_out(outcome: &ForwardOutcome) -> Outcome {
         }
         ForwardOutcome::SessionOpened(session) => Outcome::SessionOpened(session.0),
         ForwardOutcome::UnexpectedIndex { tail } => Outcome::UnexpectedTail(tail.0),
-        ForwardOutcome::Refused(why) => Outcome::Refused(why.clone()),
+        ForwardOutcome::Rejected(why) => Outcome::Rejected(why.clone()),
     }
 }
 
@@ -129,6 +129,6 @@ fn outcome(wire: Outcome) -> Result<ForwardOutcome, Malformed> {
         },
         Outcome::SessionOpened(session) => ForwardOutcome::SessionOpened(SessionId(session)),
         Outcome::UnexpectedTail(tail) => ForwardOutcome::UnexpectedIndex { tail: Index(count(tail)?) },
-        Outcome::Refused(why) => ForwardOutcome::Refused(why),
+        Outcome::Rejected(why) => ForwardOutcome::Rejected(why),
     })
 }

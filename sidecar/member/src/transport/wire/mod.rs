@@ -116,9 +116,9 @@ mod tests {
         }
     }
 
-    /// docs: reliability.md, fault 53: what a peer leaves out or garbles is refused before the core.
+    /// docs: reliability.md, fault 53: what a peer leaves out or garbles is rejected before the core.
     #[test]
-    fn malformed_messages_are_refused() {
+    fn malformed_messages_are_rejected() {
         let nack = peer::Nack { ballot: None, promised: Some(v1::Ballot::default()) };
         assert_eq!(decode(envelope(Some(Wire::Nack(nack)))), Err(Malformed("ballot")));
         assert_eq!(decode(envelope(None)), Err(Malformed("kind")));
@@ -130,9 +130,9 @@ mod tests {
         assert_eq!(decode(elsewhere), Err(Malformed("cluster id")));
     }
 
-    /// The core adds one to these numbers, so the largest possible one is refused; no real count gets so far.
+    /// The core adds one to these numbers, so the largest possible one is rejected; no real count gets so far.
     #[test]
-    fn numbers_that_nothing_can_be_added_to_are_refused() {
+    fn numbers_that_nothing_can_be_added_to_are_rejected() {
         let ballot = |round| Some(v1::Ballot { round, member: 1 });
         let messages = |number| {
             [

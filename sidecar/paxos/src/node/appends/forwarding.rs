@@ -1,7 +1,7 @@
 //! Forwarded calls: sent in order, bounded in bytes, taken once.
 
-use super::{ABANDONED_BYTES, Appends, Node, Stage, UnderWay};
-use crate::io::Refusal;
+use super::{ABANDONED_BYTES, Appends, InFlight, Node, Stage};
+use crate::io::Rejection;
 use crate::limits::{ITEM_BYTES, REQUEST_ITEMS};
 use crate::messages::{Forward, ForwardOutcome, ForwardReply};
 use crate::node::batches::QueuedCall;
@@ -35,10 +35,10 @@ impl Appends {
             // Calls that were forwarded under another ballot are settled by its successor's LeaderStart.
             (self.abandoned, self.abandoned_bytes) = (BTreeMap::new(), 0);
             self.abandoned_sequences.clear();
-            (self.under_way, self.under_way_bytes) = (VecDeque::new(), 0);
+            (self.in_flight, self.in_flight_bytes) = (VecDeque::new(), 0);
         }
         if self.abandoned_bytes + self.abandoned.len() * REQUEST_ITEMS * ITEM_BYTES > ABANDONED_BYTES {
-            return self.conclude(shared, request, Err(Refusal::Backpressure));
+            return self.conclude(shared, request, Err(Rejection::Backpressure));
         }
         let Some(own) = self.calls.get_mut(&request) else { return };
         let sequence = match self.forwarded {
@@ -48,14 +48,14 @@ impl Appends {
         self.forwarded = Some((leader, sequence));
         own.stage = Stage::Forwarded { ballot: leader, sequence };
         let call = own.call.encode();
-        self.under_way.push_back(UnderWay { sequence, bytes: call.len(), sent: now });
-        self.under_way_bytes += call.len();
+        self.in_flight.push_back(InFlight { sequence, bytes: call.len(), sent: now });
+        self.in_flight_bytes += call.len();
         shared.send(leader.member, Forward { request, ballot: leader, sequence, call });
     }
 
     /// Repeats calls on a timer, once the slowest link would have delivered them.
     pub(in crate::node) fn resend_late(&mut self, shared: &mut Shared, now: Instant, leader: Option<Ballot>) {
-        let timeout = shared.settings().heartbeat * 4 + shared.bounds.transit(self.under_way_bytes);
+        let timeout = shared.settings().heartbeat * 4 + shared.bounds.transit(self.in_flight_bytes);
         self.resend(shared, now, leader, timeout);
     }
 
@@ -73,7 +73,7 @@ impl Appends {
             return;
         }
         let mut late = BTreeSet::new();
-        for call in self.under_way.iter_mut().filter(|call| now.since(call.sent) >= timeout) {
+        for call in self.in_flight.iter_mut().filter(|call| now.since(call.sent) >= timeout) {
             call.sent = now;
             late.insert(call.sequence);
         }
@@ -132,15 +132,15 @@ impl Appends {
         let outcome = match outcome {
             ForwardOutcome::Appended { first, last, repeat } => Ok(Reply::Appended { first, last, repeat }),
             ForwardOutcome::SessionOpened(session) => Ok(Reply::SessionOpened(session)),
-            ForwardOutcome::UnexpectedIndex { tail } => Err(Refusal::UnexpectedIndex { tail }),
-            ForwardOutcome::Refused(_) if ballot != under => return,
-            ForwardOutcome::Refused(_) if leader == Some(ballot) && shared.space.quorum_full => {
-                Err(Refusal::QuorumFull)
+            ForwardOutcome::UnexpectedIndex { tail } => Err(Rejection::UnexpectedIndex { tail }),
+            ForwardOutcome::Rejected(_) if ballot != under => return,
+            ForwardOutcome::Rejected(_) if leader == Some(ballot) && shared.space.quorum_full => {
+                Err(Rejection::QuorumFull)
             }
             // The leader's queue is full: the call was not proposed.
-            ForwardOutcome::Refused(_) if leader == Some(ballot) => Err(Refusal::Backpressure),
+            ForwardOutcome::Rejected(_) if leader == Some(ballot) => Err(Rejection::Backpressure),
             // The call was not proposed, so it waits for the next leader.
-            ForwardOutcome::Refused(_) => return self.queue_again(request),
+            ForwardOutcome::Rejected(_) => return self.queue_again(request),
         };
         self.conclude(shared, request, outcome);
     }
@@ -184,14 +184,14 @@ impl Node {
     fn take_forwarded(&mut self, origin: Origin, ballot: Ballot, call: Bytes) {
         let decoded = Call::decode(call).ok().filter(|call| call.origin == origin);
         if !decoded.is_some_and(|call| self.enqueue(QueuedCall { call, forwarded: true })) {
-            self.refuse_forward(origin, ballot, "the leader's queue is full");
+            self.reject_forward(origin, ballot, "the leader's queue is full");
         }
     }
 
-    /// Refuses a forwarded call that was taken and not proposed, so that nothing was appended.
-    pub(super) fn refuse_forward(&mut self, origin: Origin, ballot: Ballot, why: &str) {
+    /// Rejects a forwarded call that was taken and not proposed, so that nothing was appended.
+    pub(super) fn reject_forward(&mut self, origin: Origin, ballot: Ballot, why: &str) {
         let Origin { member, incarnation, request } = origin;
-        let outcome = ForwardOutcome::Refused(String::from(why));
+        let outcome = ForwardOutcome::Rejected(String::from(why));
         self.shared.send(member, ForwardReply { request, incarnation, ballot, outcome });
     }
 }
