@@ -2,5 +2,6 @@
 
 mod arrows;
 mod citations;
+mod decisions;
 mod images;
 mod sbom;
