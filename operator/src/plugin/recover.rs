@@ -228,7 +228,7 @@ fn survivors(name: &str, log: &str, answers: &[Answer]) -> Result<Vec<String>, S
         ),
         (_, true) => format!(
             "no pod of {name} has a usable disk of this log. If no volume can come back, a backup is left: \
-             docs/guides/recover.md, \"Bring a backup back\""
+             docs/guides/recover.md, \"Restore a backup\""
         ),
     })
 }
