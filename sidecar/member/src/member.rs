@@ -5,7 +5,10 @@ mod origin;
 mod supervisor;
 
 use crate::checkpoints::{Checkpoints, Keeper, PeerCheckpointsService, blocking};
-use crate::connections::{self, Accept, Budgets, Calls, Incoming, Known, Limits, Shares, Tally, Terms};
+use crate::connections::{
+    self, Accept, Budgets, CallMetrics, Incoming, KnownPeers, Limits, ListenerLimits, ServeOptions,
+    SocketMetrics,
+};
 use crate::descriptors;
 use crate::driver::{Driver, Fatal, Identity};
 use crate::recovery::{PeerDiskService, Recovery};
@@ -14,9 +17,9 @@ use crate::server;
 use crate::server::admin::{Access, AdminService};
 use crate::server::grpc::standard_services;
 use crate::server::health::{self, Health};
-use crate::server::listen::{self, Bound, ListenError};
-use crate::server::metric_labels::observed;
-use crate::server::{Callers, CheckpointsService, ClusterService, ConsumersService, Guard, LogService};
+use crate::server::listen::{self, ListenError, SocketFile};
+use crate::server::metric_labels::observer;
+use crate::server::{AllowedUsers, CheckpointsService, ClusterService, ConsumersService, Guard, LogService};
 use crate::shared::Shared;
 use crate::space::Space;
 use crate::storage::{self, Opened, StorageError};
@@ -137,7 +140,7 @@ pub struct Member {
     /// Listeners on Unix sockets: at a stop, their open calls get time to finish.
     servers: Vec<JoinHandle<()>>,
     /// Socket files that this member created.
-    bound: Vec<Bound>,
+    bound: Vec<SocketFile>,
     config: Config,
     peer_address: SocketAddr,
 }
@@ -147,9 +150,9 @@ struct Services {
     admin: AdminService,
     guard: Guard,
     checkpoints: Checkpoints,
-    shares: Shares,
-    tally: Tally,
-    calls: Calls,
+    listener_limits: ListenerLimits,
+    socket_metrics: SocketMetrics,
+    calls: CallMetrics,
 }
 
 /// Rejects ports that anyone on the network could use to read the log or change the cluster.
@@ -212,24 +215,29 @@ impl Member {
     async fn assemble(config: Config) -> Result<Member, StartError> {
         let tls = config.tls_dir.as_deref().map(|dir| Tls::load(dir, &config.name)).transpose()?;
         check_exposure(&config)?;
-        let shares = Shares::of(descriptors::for_connections(descriptors::raise()));
+        let listener_limits = ListenerLimits::of(descriptors::for_connections(descriptors::raise()));
         let mut tasks = Vec::new();
         let health = Health::default();
         if let Some(address) = config.health_listen {
-            let incoming = Incoming::new(listen::tcp(address).await?, shares.health, None, Known::default());
+            let incoming = Incoming::new(
+                listen::tcp(address).await?,
+                listener_limits.health,
+                None,
+                KnownPeers::default(),
+            );
             tasks.push(tokio::spawn(health::serve(incoming, health.clone())));
         }
         let peer_listener = listen::tcp(config.peer_listen).await?;
         let peer_address = peer_listener
             .local_addr()
-            .map_err(|source| ListenError::System { place: config.peer_listen.to_string(), source })?;
+            .map_err(|source| ListenError::System { address: config.peer_listen.to_string(), source })?;
         let space = Space::new(&config.data_dir, config.disk_reserve);
         let starting = Starting {
             config: &config,
             space: &space,
             health: &health,
             tls: tls.as_ref(),
-            limits: shares.admin,
+            limits: listener_limits.admin,
         };
         let disk = starting.open().await?;
         crate::checkpoints::sync_existing(&config.data_dir)?;
@@ -263,14 +271,14 @@ impl Member {
         let place = (config.data_dir.clone(), config.name.clone());
         let recovery = Recovery::new(context.clone(), checkpoints.clone(), place, successions);
         let admin = AdminService::new(shared.clone(), renewals, recovery);
-        let tally = metrics.sockets.clone();
+        let socket_metrics = metrics.sockets.clone();
         let calls = metrics.calls.clone();
         let services = Services {
             admin,
             guard: Guard::new(space, metrics.calls.clone()),
             checkpoints,
-            shares,
-            tally,
+            listener_limits,
+            socket_metrics,
             calls,
         };
         let (servers, bound) = (Vec::new(), Vec::new());
@@ -290,7 +298,7 @@ impl Member {
         peer_listener: TcpListener,
         services: &Services,
     ) -> Result<(), StartError> {
-        let Services { admin, guard, checkpoints, shares, tally, calls } = services;
+        let Services { admin, guard, checkpoints, listener_limits, socket_metrics, calls } = services;
         let secured =
             |listener, limits| Incoming::new(listener, limits, context.tls.clone(), context.known.clone());
         let streams = PeerService::server(context.clone());
@@ -302,21 +310,21 @@ impl Member {
             .add_service(transfers)
             .add_service(PeerDiskService::server(context.clone()));
         let shared = self.shared.clone();
-        let incoming = secured(peer_listener, shares.peer);
+        let incoming = secured(peer_listener, listener_limits.peer);
         self.tasks.push(serve(peer, incoming, async move { shared.closed().await }));
         if let Some(address) = self.config.admin_listen {
-            let admin = admin.server(Access::of_port(context.tls.as_ref()));
+            let admin = admin.server(Access::for_port(context.tls.as_ref()));
             let router =
                 server().add_service(Formerly::<_, formerly::Admin>::new(admin.clone())).add_service(admin);
             let shared = self.shared.clone();
             let stopped = async move { shared.stopped().await };
-            let incoming = secured(listen::tcp(address).await?, shares.admin);
+            let incoming = secured(listen::tcp(address).await?, listener_limits.admin);
             self.servers.push(serve(router, incoming, stopped));
         }
         let (reporter, health) = tonic_health::server::health_reporter();
         self.tasks
             .push(tokio::spawn(standard_services::report(reporter, self.shared.clone()).in_current_span()));
-        let clients = |callers: &Callers| {
+        let clients = |callers: &AllowedUsers| {
             let log = LogService::server(self.shared.clone(), guard.clone());
             let consumers = ConsumersService::server(self.shared.clone(), guard.clone());
             let checkpoints = CheckpointsService::server(checkpoints.clone());
@@ -327,30 +335,30 @@ impl Member {
                 .add_service(InterceptedService::new(cluster, callers.clone()))
                 .add_service(InterceptedService::new(health.clone(), callers.clone()));
             match standard_services::reflection() {
-                Some(shown) => routes.add_service(InterceptedService::new(shown, callers.clone())),
+                Some(reflection) => routes.add_service(InterceptedService::new(reflection, callers.clone())),
                 None => routes,
             }
         };
         // No check by user id: only the sidecar's own user can open the file.
-        let anyone = Callers::new(&[]);
+        let anyone = AllowedUsers::new(&[]);
         let own = admin.server(Access::Listener);
         let router = clients(&anyone)
             .add_service(Formerly::<_, formerly::Admin>::new(own.clone()))
             .add_service(own)
             .add_service(InterceptedService::new(admin.local_server(), anyone));
-        let applications = clients(&Callers::new(&self.config.allowed_uids));
+        let applications = clients(&AllowedUsers::new(&self.config.allowed_uids));
         let path = self.config.data_dir.join(ADMIN_SOCKET);
-        let budgets = Budgets::new(server::explain, tally);
-        let terms = |allowed: &[u32], plain| {
+        let budgets = Budgets::new(server::rejection_status, socket_metrics);
+        let options = |allowed: &[u32], http_api| {
             let (budgets, allowed) = (budgets.clone(), allowed.to_vec());
-            Terms { budgets, allowed, plain, observed: observed(calls) }
+            ServeOptions { budgets, allowed, http_api, observer: observer(calls) }
         };
-        self.serve_unix(router, (path, ADMIN_MODE), shares.admin_socket, terms(&[], None)).await?;
+        self.serve_unix(router, (path, ADMIN_MODE), listener_limits.admin_socket, options(&[], None)).await?;
         // The application socket opens last, so that an application that can connect is also served.
         let place = (self.config.socket.clone(), self.config.socket_mode);
-        let plain = server::http::plain(&self.shared, guard, checkpoints);
-        let terms = terms(&self.config.allowed_uids, Some(plain));
-        self.serve_unix(applications, place, shares.socket, terms).await
+        let http_api = server::http::http_api(&self.shared, guard, checkpoints);
+        let options = options(&self.config.allowed_uids, Some(http_api));
+        self.serve_unix(applications, place, listener_limits.socket, options).await
     }
 
     async fn serve_unix(
@@ -358,20 +366,21 @@ impl Member {
         routes: Routes,
         (path, mode): (PathBuf, u32),
         limits: Limits,
-        terms: Terms,
+        options: ServeOptions,
     ) -> Result<(), StartError> {
         let (listener, bound) = listen::unix(&path, mode).await?;
         self.bound.push(bound);
         let shared = self.shared.clone();
-        let incoming = Incoming::new(listener, limits, None, Known::default());
+        let incoming = Incoming::new(listener, limits, None, KnownPeers::default());
         self.servers.push(tokio::spawn(async move {
-            connections::serve(routes, incoming, terms, shared.stopped()).await;
+            connections::serve(routes, incoming, options, shared.stopped()).await;
         }));
         Ok(())
     }
 
     fn background(&mut self, context: &Context, services: Services, metrics: Arc<Metrics>) {
-        let Services { checkpoints, guard: _, admin: _, shares: _, tally: _, calls: _ } = services;
+        let Services { checkpoints, guard: _, admin: _, listener_limits: _, socket_metrics: _, calls: _ } =
+            services;
         let keeper = Keeper::new(checkpoints);
         self.tasks.push(tokio::spawn(keeper.run().in_current_span()));
         let scrubber = Scrubber {
@@ -430,7 +439,7 @@ impl Member {
     pub async fn stop(mut self) {
         // Remove the socket files while the listeners are open: no other process can have created its own in
         // their place yet.
-        self.bound.iter().for_each(Bound::remove);
+        self.bound.iter().for_each(SocketFile::remove);
         self.shared.stop();
         let draining = async {
             for server in &mut self.servers {

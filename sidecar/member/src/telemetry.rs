@@ -1,6 +1,6 @@
 //! Metrics.
 
-use crate::connections::{Calls, Tally};
+use crate::connections::{CallMetrics, SocketMetrics};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
@@ -11,9 +11,9 @@ use synod_paxos::{Notice, Rejection};
 #[derive(Debug)]
 pub struct Metrics {
     /// Connections, calls and messages that the sockets rejected or ended.
-    pub sockets: Tally,
+    pub sockets: SocketMetrics,
     /// Calls on the sockets.
-    pub calls: Calls,
+    pub calls: CallMetrics,
     /// Append calls received from clients.
     pub append_calls: Counter,
     /// Entries in those calls.
@@ -67,8 +67,8 @@ pub struct Metrics {
 impl Default for Metrics {
     fn default() -> Metrics {
         Metrics {
-            sockets: Tally::default(),
-            calls: Calls::default(),
+            sockets: SocketMetrics::default(),
+            calls: CallMetrics::default(),
             append_calls: Counter::default(),
             append_entries: Counter::default(),
             appended: Counter::default(),

@@ -25,7 +25,7 @@ pub use store::FOLDER;
 pub(crate) use store::sync_existing;
 pub use worker::Keeper;
 
-use crate::driver::{Application, Unanswered};
+use crate::driver::{Application, RequestError};
 use crate::rate_limit::Pace;
 use crate::shared::Shared;
 use crate::telemetry::Metrics;
@@ -118,7 +118,7 @@ pub enum Error {
     NobodyHasIt(String),
     /// The core did not answer, or rejected.
     #[error(transparent)]
-    Unanswered(#[from] Unanswered),
+    Request(#[from] RequestError),
     /// This member belongs to no cluster.
     #[error("this member belongs to no cluster")]
     NotActive,

@@ -3,7 +3,7 @@
 use super::file::{Claim, Name, Writing};
 use super::store::PENDING_TIMEOUT;
 use super::{CHUNK_BYTES, Checkpoints, Error, blocking, out};
-use crate::driver::{Application, Unanswered};
+use crate::driver::{Application, RequestError};
 use bytes::Bytes;
 use futures::stream::{FuturesUnordered, StreamExt};
 use std::collections::BTreeSet;
@@ -223,7 +223,7 @@ impl Checkpoints {
         let handle = self.0.shared.handle();
         let reply = tokio::select! {
             named = handle.call_and_wait(Operation::SaveCheckpoint(checkpoint), None) => named?,
-            () = self.0.shared.stopped() => return Err(Unanswered::Rejected(Rejection::OutcomeUnknown).into()),
+            () = self.0.shared.stopped() => return Err(RequestError::Rejected(Rejection::OutcomeUnknown).into()),
         };
         // Not an error: equal states may be serialized differently, as maps without an order are.
         if reply == Reply::CheckpointReplaced {

@@ -1,9 +1,8 @@
-//! The places at a listener: who holds them, and who must leave when there is none left.
+//! Admission control for a listener: connection slots, and which connection is evicted when none is free.
 //!
 //! A connection *waits* until its first call proves to be that of a member, the operator or an application;
-//! then it is *admitted*. Waiting connections cost their clients nothing, so they are few and end after a
-//! time, and a new one takes the place of the oldest one of the source that has the most. Sources that belong
-//! to members of this cluster have separate places.
+//! then it is *admitted*. Waiting connections cost their clients nothing, so they are limited and time out, and a new
+//! one evicts the oldest one of the source that has the most. Sources that belong to members of this cluster have reserved slots.
 
 use super::Limits;
 use parking_lot::Mutex;
@@ -37,13 +36,13 @@ impl Source {
     }
 }
 
-/// There is no free place for a connection.
+/// A connection limit is reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Crowded {
-    /// This source has as many as it may have.
+pub enum ConnectionLimit {
+    /// The limit per source is reached.
     #[error("{0} connections from this address or user are open already: close some")]
     Source(usize),
-    /// All places are taken.
+    /// The total limit is reached.
     #[error("{0} connections are open already: close some, or use another member")]
     All(usize),
 }
@@ -55,12 +54,12 @@ pub(super) struct Activity {
     open: AtomicUsize,
     /// Number of open calls that the member works on; the others wait for their callers.
     working: AtomicUsize,
-    /// Notified once, when a newer connection has taken the place.
+    /// Notified once, when a newer connection has taken the slot.
     displaced: Notify,
 }
 
 impl Activity {
-    /// Begins with `open` calls. A call that is never closed keeps the connection's place for it.
+    /// Begins with `open` calls. A call that is never closed keeps the connection from being displaced.
     fn new(open: usize) -> Arc<Activity> {
         let (open, working) = (AtomicUsize::new(open), AtomicUsize::new(0));
         Arc::new(Activity { open, working, displaced: Notify::new() })
@@ -77,28 +76,28 @@ impl Activity {
     }
 
     /// Records that the member works on a call, until the returned value says otherwise.
-    pub(super) fn work(self: &Arc<Self>) -> Work {
+    pub(super) fn work(self: &Arc<Self>) -> WorkGuard {
         self.working.fetch_add(1, Ordering::AcqRel);
-        Work(Arc::new(Working { works: AtomicBool::new(true), activity: self.clone() }))
+        WorkGuard(Arc::new(WorkState { works: AtomicBool::new(true), activity: self.clone() }))
     }
 
-    /// Resolves when the connection has lost its place.
+    /// Resolves when the connection has lost its slot.
     pub(super) async fn displaced(&self) {
         self.displaced.notified().await;
     }
 
     /// Records an open call; it ends when the returned value is dropped.
-    pub(super) fn open(self: &Arc<Self>) -> Open {
+    pub(super) fn open(self: &Arc<Self>) -> OpenCall {
         self.open.fetch_add(1, Ordering::Relaxed);
-        Open(self.clone())
+        OpenCall(self.clone())
     }
 }
 
 /// An open call.
 #[derive(Debug)]
-pub(super) struct Open(Arc<Activity>);
+pub(super) struct OpenCall(Arc<Activity>);
 
-impl Drop for Open {
+impl Drop for OpenCall {
     fn drop(&mut self) {
         self.0.open.fetch_sub(1, Ordering::Relaxed);
     }
@@ -107,21 +106,21 @@ impl Drop for Open {
 /// Whether the member works on a call, or waits for its caller: to send the rest of the request, or
 /// to read the response.
 #[derive(Clone, Debug)]
-pub(super) struct Work(Arc<Working>);
+pub(super) struct WorkGuard(Arc<WorkState>);
 
 #[derive(Debug)]
-struct Working {
+struct WorkState {
     works: AtomicBool,
     activity: Arc<Activity>,
 }
 
-impl Work {
+impl WorkGuard {
     pub(super) fn set(&self, works: bool) {
         self.0.set(works);
     }
 }
 
-impl Working {
+impl WorkState {
     fn set(&self, works: bool) {
         match (self.works.swap(works, Ordering::AcqRel), works) {
             (false, true) => drop(self.activity.working.fetch_add(1, Ordering::AcqRel)),
@@ -131,18 +130,18 @@ impl Working {
     }
 }
 
-impl Drop for Working {
+impl Drop for WorkState {
     fn drop(&mut self) {
         self.set(false);
     }
 }
 
 #[derive(Debug)]
-struct Held {
+struct TableEntry {
     source: Source,
     is_known: bool,
     activity: Arc<Activity>,
-    /// Whether it gave up its place and no longer counts.
+    /// Whether it gave up its slot and no longer counts.
     displaced: bool,
     /// Present while the connection waits: a message closes it, dropping the sender admits it.
     waiting: Option<oneshot::Sender<()>>,
@@ -152,24 +151,24 @@ struct Held {
 struct State {
     next: u64,
     /// The connections by age.
-    held: BTreeMap<u64, Held>,
+    connections: BTreeMap<u64, TableEntry>,
     /// Number of waiting connections of each unknown source; no entry is 0.
     waiting: HashMap<Source, usize>,
     waiting_unknown: usize,
     waiting_known: usize,
     admitted: usize,
     admitted_by: HashMap<Source, usize>,
-    cut: u64,
+    evicted: u64,
     rejected: u64,
     displaced: u64,
 }
 
 /// The connections of one listener.
 #[derive(Debug)]
-pub struct Table {
+pub struct ConnectionTable {
     limits: Limits,
-    /// Whether connections report when they are idle, so that these can make room for others.
-    tells_idle: bool,
+    /// Whether connections report when they are idle, so that idle ones can be displaced.
+    reports_idle: bool,
     state: Mutex<State>,
 }
 
@@ -181,16 +180,16 @@ pub struct Usage {
     /// Admitted connections.
     pub admitted: usize,
     /// Waiting connections that were closed for a newer one.
-    pub cut: u64,
-    /// Connections that were rejected admission because there was no free place.
+    pub evicted: u64,
+    /// Connections that were not admitted because no slot was free.
     pub rejected: u64,
     /// Admitted connections without an open call that were closed for a newer one.
     pub displaced: u64,
 }
 
-impl Table {
-    pub(super) fn new(limits: Limits, tells_idle: bool) -> Arc<Table> {
-        Arc::new(Table { limits, tells_idle, state: Mutex::default() })
+impl ConnectionTable {
+    pub(super) fn new(limits: Limits, reports_idle: bool) -> Arc<ConnectionTable> {
+        Arc::new(ConnectionTable { limits, reports_idle, state: Mutex::default() })
     }
 
     pub(super) fn limits(&self) -> &Limits {
@@ -203,53 +202,62 @@ impl Table {
         Usage {
             waiting: state.waiting_unknown + state.waiting_known,
             admitted: state.admitted,
-            cut: state.cut,
+            evicted: state.evicted,
             rejected: state.rejected,
             displaced: state.displaced,
         }
     }
 
-    /// Takes a place for a new connection, if necessary that of an older waiting one. The receiver gets a
+    /// Allocates a slot for a new connection, evicting an older waiting one if necessary. The receiver gets a
     /// message when the connection must be closed, and an error when it is admitted.
-    pub(super) fn enter(self: &Arc<Self>, source: Source, is_known: bool) -> (Place, oneshot::Receiver<()>) {
+    pub(super) fn enter(
+        self: &Arc<Self>,
+        source: Source,
+        is_known: bool,
+    ) -> (ConnectionSlot, oneshot::Receiver<()>) {
         let mut state = self.state.lock();
         let is_known = is_known && self.limits.waiting_known > 0;
         if is_known {
             if state.waiting_known >= self.limits.waiting_known {
-                state.cut_oldest(|held| held.is_known);
+                state.evict_oldest(|entry| entry.is_known);
             }
         } else if state.waiting.get(&source).is_some_and(|count| *count >= self.limits.waiting_by_source) {
-            state.cut_oldest(|held| !held.is_known && held.source == source);
+            state.evict_oldest(|entry| !entry.is_known && entry.source == source);
         } else if state.waiting_unknown >= self.limits.waiting {
             let most = state.waiting.values().copied().max().unwrap_or(0);
-            let loudest: HashSet<Source> = state
+            let busiest: HashSet<Source> = state
                 .waiting
                 .iter()
                 .filter(|(_, count)| **count == most)
                 .map(|(source, _)| *source)
                 .collect();
-            state.cut_oldest(|held| !held.is_known && loudest.contains(&held.source));
+            state.evict_oldest(|entry| !entry.is_known && busiest.contains(&entry.source));
         }
-        let (cut, waiting) = oneshot::channel();
+        let (evict, waiting) = oneshot::channel();
         let id = state.next;
         state.next += 1;
-        let activity = Activity::new(usize::from(!self.tells_idle));
-        let held =
-            Held { source, is_known, activity: activity.clone(), displaced: false, waiting: Some(cut) };
-        state.held.insert(id, held);
+        let activity = Activity::new(usize::from(!self.reports_idle));
+        let entry = TableEntry {
+            source,
+            is_known,
+            activity: activity.clone(),
+            displaced: false,
+            waiting: Some(evict),
+        };
+        state.connections.insert(id, entry);
         state.count_waiting(source, is_known);
-        (Place { table: self.clone(), id, activity }, waiting)
+        (ConnectionSlot { table: self.clone(), id, activity }, waiting)
     }
 
     /// Closes one waiting connection after an accept that failed for lack of a descriptor.
-    pub(super) fn cut_one(&self) {
-        self.state.lock().cut_oldest(|_| true);
+    pub(super) fn evict_one(&self) {
+        self.state.lock().evict_oldest(|_| true);
     }
 
     /// Admits a connection; does nothing if it is admitted already.
-    fn admit(&self, id: u64) -> Result<(), Crowded> {
+    fn admit(&self, id: u64) -> Result<(), ConnectionLimit> {
         let mut state = self.state.lock();
-        let Some(Held { source, is_known, waiting, .. }) = state.held.get(&id) else {
+        let Some(TableEntry { source, is_known, waiting, .. }) = state.connections.get(&id) else {
             // The connection was closed in the meantime, and its response is lost anyway.
             return Ok(());
         };
@@ -257,23 +265,23 @@ impl Table {
         if waiting.is_none() {
             return Ok(());
         }
-        let Limits { admitted, admitted_by_source, kept_for_known, .. } = self.limits;
+        let Limits { admitted, admitted_by_source, reserved_for_known, .. } = self.limits;
         let by_source = state.admitted_by.get(&source).copied().unwrap_or(0);
-        let all = if is_known { admitted } else { admitted - kept_for_known.min(admitted) };
-        let crowded = if by_source >= admitted_by_source {
-            Some(Crowded::Source(by_source))
+        let all = if is_known { admitted } else { admitted - reserved_for_known.min(admitted) };
+        let exceeded = if by_source >= admitted_by_source {
+            Some(ConnectionLimit::Source(by_source))
         } else {
-            (state.admitted >= all).then_some(Crowded::All(state.admitted))
+            (state.admitted >= all).then_some(ConnectionLimit::All(state.admitted))
         };
-        if let Some(crowded) = crowded {
-            let by = matches!(crowded, Crowded::Source(_)).then_some(source);
+        if let Some(exceeded) = exceeded {
+            let by = matches!(exceeded, ConnectionLimit::Source(_)).then_some(source);
             if !state.displace_idle(by) {
                 state.rejected += 1;
-                return Err(crowded);
+                return Err(exceeded);
             }
         }
-        if let Some(held) = state.held.get_mut(&id) {
-            held.waiting = None;
+        if let Some(entry) = state.connections.get_mut(&id) {
+            entry.waiting = None;
         }
         state.uncount_waiting(source, is_known);
         state.admitted += 1;
@@ -283,7 +291,10 @@ impl Table {
 
     fn leave(&self, id: u64) {
         let mut state = self.state.lock();
-        let Some(Held { source, is_known, waiting, displaced, .. }) = state.held.remove(&id) else { return };
+        let Some(TableEntry { source, is_known, waiting, displaced, .. }) = state.connections.remove(&id)
+        else {
+            return;
+        };
         match waiting {
             Some(_) => state.uncount_waiting(source, is_known),
             None if displaced => {}
@@ -312,19 +323,19 @@ impl State {
         }
     }
 
-    /// Takes the place of the oldest admitted connection without an open call, of one source or of any.
+    /// Displaces the oldest admitted connection without an open call, of one source or of any.
     /// Returns `false` if there is none.
     fn displace_idle(&mut self, by: Option<Source>) -> bool {
-        let is_idle = |held: &&mut Held| {
-            held.waiting.is_none()
-                && !held.displaced
-                && held.activity.is_idle()
-                && by.is_none_or(|source| source == held.source)
+        let is_idle = |entry: &&mut TableEntry| {
+            entry.waiting.is_none()
+                && !entry.displaced
+                && entry.activity.is_idle()
+                && by.is_none_or(|source| source == entry.source)
         };
-        let Some(held) = self.held.values_mut().find(is_idle) else { return false };
-        held.displaced = true;
-        held.activity.displaced.notify_one();
-        let source = held.source;
+        let Some(entry) = self.connections.values_mut().find(is_idle) else { return false };
+        entry.displaced = true;
+        entry.activity.displaced.notify_one();
+        let source = entry.source;
         self.uncount_admitted(source);
         self.displaced += 1;
         true
@@ -344,29 +355,32 @@ impl State {
         }
     }
 
-    /// Closes the oldest waiting connection that fulfils `is_meant`.
-    fn cut_oldest(&mut self, is_meant: impl Fn(&Held) -> bool) {
-        let oldest = self.held.iter().find(|(_, held)| held.waiting.is_some() && is_meant(held));
+    /// Closes the oldest waiting connection that satisfies `predicate`.
+    fn evict_oldest(&mut self, predicate: impl Fn(&TableEntry) -> bool) {
+        let oldest = self.connections.iter().find(|(_, entry)| entry.waiting.is_some() && predicate(entry));
         let Some(id) = oldest.map(|(id, _)| *id) else { return };
-        let Some(Held { source, is_known, waiting: Some(cut), .. }) = self.held.remove(&id) else { return };
+        let Some(TableEntry { source, is_known, waiting: Some(evict), .. }) = self.connections.remove(&id)
+        else {
+            return;
+        };
         self.uncount_waiting(source, is_known);
-        self.cut += 1;
+        self.evicted += 1;
         // A connection that has already ended needs no message.
-        let _ = cut.send(());
+        let _ = evict.send(());
     }
 }
 
-/// A connection's place; it becomes free when this is dropped.
+/// A connection's slot, released on drop.
 #[derive(Debug)]
-pub(super) struct Place {
-    table: Arc<Table>,
+pub(super) struct ConnectionSlot {
+    table: Arc<ConnectionTable>,
     id: u64,
     activity: Arc<Activity>,
 }
 
-impl Place {
-    pub(super) fn ticket(&self) -> Ticket {
-        Ticket { table: self.table.clone(), id: self.id }
+impl ConnectionSlot {
+    pub(super) fn ticket(&self) -> AdmissionTicket {
+        AdmissionTicket { table: self.table.clone(), id: self.id }
     }
 
     pub(super) fn activity(&self) -> Arc<Activity> {
@@ -374,21 +388,21 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         self.table.leave(self.id);
     }
 }
 
-/// The right to have a connection admitted. It may outlive the connection.
+/// A handle for admitting a connection. It may outlive the connection.
 #[derive(Clone, Debug)]
-pub(super) struct Ticket {
-    table: Arc<Table>,
+pub(super) struct AdmissionTicket {
+    table: Arc<ConnectionTable>,
     id: u64,
 }
 
-impl Ticket {
-    pub(super) fn admit(&self) -> Result<(), Crowded> {
+impl AdmissionTicket {
+    pub(super) fn admit(&self) -> Result<(), ConnectionLimit> {
         self.table.admit(self.id)
     }
 }
@@ -399,40 +413,40 @@ mod tests {
     use std::time::Duration;
     use tokio::sync::oneshot::error::TryRecvError;
 
-    fn table() -> Arc<Table> {
-        table_that(false)
+    fn table() -> Arc<ConnectionTable> {
+        table_with(false)
     }
 
-    fn table_that(tells_idle: bool) -> Arc<Table> {
+    fn table_with(reports_idle: bool) -> Arc<ConnectionTable> {
         let limits = Limits {
             waiting: 6,
             waiting_by_source: 4,
             waiting_known: 2,
             admitted: 5,
             admitted_by_source: 3,
-            kept_for_known: 1,
+            reserved_for_known: 1,
             timeout: Duration::from_secs(1),
         };
-        Table::new(limits, tells_idle)
+        ConnectionTable::new(limits, reports_idle)
     }
 
-    /// An idle connection gives way when there is no free place; one with an open call keeps its place.
+    /// An idle connection is displaced when no slot is free; one with an open call is not.
     #[tokio::test]
-    async fn idle_connections_make_room() {
-        let table = table_that(true);
-        let places: Vec<_> = (0..5).map(|last| table.enter(host(last), false).0).collect();
-        let busy = places[0].activity().open();
-        for place in &places[..4] {
-            place.ticket().admit().unwrap();
+    async fn idle_connections_are_displaced() {
+        let table = table_with(true);
+        let slots: Vec<_> = (0..5).map(|last| table.enter(host(last), false).0).collect();
+        let busy = slots[0].activity().open();
+        for slot in &slots[..4] {
+            slot.ticket().admit().unwrap();
         }
-        places[4].ticket().admit().unwrap();
-        places[1].activity().displaced().await;
+        slots[4].ticket().admit().unwrap();
+        slots[1].activity().displaced().await;
         let usage = Usage { admitted: 4, displaced: 1, ..Usage::default() };
         assert_eq!(table.usage(), usage);
-        let open: Vec<_> = places[2..].iter().map(|place| place.activity().open()).collect();
+        let open: Vec<_> = slots[2..].iter().map(|slot| slot.activity().open()).collect();
         let (late, _waiting) = table.enter(host(9), false);
-        assert_eq!(late.ticket().admit(), Err(Crowded::All(4)));
-        drop((busy, open, late, places));
+        assert_eq!(late.ticket().admit(), Err(ConnectionLimit::All(4)));
+        drop((busy, open, late, slots));
         assert_eq!(table.usage(), Usage { admitted: 0, rejected: 1, ..usage });
     }
 
@@ -450,33 +464,33 @@ mod tests {
     }
 
     #[test]
-    fn a_source_that_holds_most_loses_its_oldest() {
+    fn busiest_source_loses_its_oldest_connection() {
         let table = table();
-        let mut loud: Vec<_> = (0..4).map(|_| table.enter(host(1), false)).collect();
-        let mut quiet: Vec<_> = (2..4).map(|last| table.enter(host(last), false)).collect();
-        // The table is full: a newcomer from another source takes a place of the source with the most.
+        let mut heavy: Vec<_> = (0..4).map(|_| table.enter(host(1), false)).collect();
+        let mut light: Vec<_> = (2..4).map(|last| table.enter(host(last), false)).collect();
+        // The table is full: a newcomer from another source takes a slot of the source with the most.
         let mut new = table.enter(host(4), false);
-        assert_eq!(state(&mut loud[0].1), Some(false));
-        // A newcomer from that source itself takes a place of its own.
-        loud.push(table.enter(host(1), false));
-        assert_eq!(state(&mut loud[1].1), Some(false));
-        let untouched = quiet.iter_mut().chain([&mut new]).chain(&mut loud[2..]);
+        assert_eq!(state(&mut heavy[0].1), Some(false));
+        // A newcomer from that source itself evicts one of its own.
+        heavy.push(table.enter(host(1), false));
+        assert_eq!(state(&mut heavy[1].1), Some(false));
+        let untouched = light.iter_mut().chain([&mut new]).chain(&mut heavy[2..]);
         assert!(untouched.map(|(_, waiting)| state(waiting)).all(|state| state.is_none()));
-        assert_eq!(table.usage(), Usage { waiting: 6, cut: 2, ..Usage::default() });
-        drop((loud, quiet, new));
-        assert_eq!(table.usage(), Usage { cut: 2, ..Usage::default() });
+        assert_eq!(table.usage(), Usage { waiting: 6, evicted: 2, ..Usage::default() });
+        drop((heavy, light, new));
+        assert_eq!(table.usage(), Usage { evicted: 2, ..Usage::default() });
     }
 
     #[test]
-    fn known_members_have_places_of_their_own() {
+    fn known_members_have_reserved_slots() {
         let table = table();
         let mut known = table.enter(host(9), true);
         let crowd: Vec<_> = (0..100).map(|last| table.enter(host(last), false)).collect();
         assert_eq!(state(&mut known.1), None);
-        // Strangers are admitted up to the places that are reserved for members.
-        let outcomes: Vec<_> = crowd[94..].iter().map(|(place, _)| place.ticket().admit()).collect();
+        // Unknown sources are admitted until only the slots reserved for members are left.
+        let outcomes: Vec<_> = crowd[94..].iter().map(|(slot, _)| slot.ticket().admit()).collect();
         assert_eq!(outcomes[..4], [Ok(()); 4]);
-        assert_eq!(outcomes[4..], [Err(Crowded::All(4)); 2]);
+        assert_eq!(outcomes[4..], [Err(ConnectionLimit::All(4)); 2]);
         assert_eq!(table.usage().admitted, 4);
         known.0.ticket().admit().unwrap();
         known.0.ticket().admit().unwrap();
@@ -485,12 +499,12 @@ mod tests {
     }
 
     #[test]
-    fn a_source_is_admitted_up_to_its_share() {
+    fn source_is_admitted_up_to_its_quota() {
         let table = table();
-        let places: Vec<_> = (0..4).map(|_| table.enter(host(1), false)).collect();
-        let outcomes: Vec<_> = places.iter().map(|(place, _)| place.ticket().admit()).collect();
-        assert_eq!(outcomes, [Ok(()), Ok(()), Ok(()), Err(Crowded::Source(3))]);
-        drop(places);
+        let slots: Vec<_> = (0..4).map(|_| table.enter(host(1), false)).collect();
+        let outcomes: Vec<_> = slots.iter().map(|(slot, _)| slot.ticket().admit()).collect();
+        assert_eq!(outcomes, [Ok(()), Ok(()), Ok(()), Err(ConnectionLimit::Source(3))]);
+        drop(slots);
         assert_eq!(table.usage(), Usage { rejected: 1, ..Usage::default() });
     }
 

@@ -3,7 +3,7 @@
 //! A client of a Unix socket has no host to name. gRPC's C core (Python, Ruby, PHP, C++) sends the
 //! percent-encoded path, Java sends the path itself. The `http` crate accepts neither as an authority, and
 //! resets the stream before any handler sees it. No handler here reads the authority, so its bytes can be
-//! changed: [`Authorities`] follows the frames of a connection as they are read, and replaces the rejected
+//! changed: [`AuthorityRewriter`] follows the frames of a connection as they are read, and replaces the rejected
 //! bytes of that one field in place.
 //!
 //! No byte is added or removed, so lengths, padding and flow control remain valid, and both ends keep the
@@ -17,11 +17,11 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const FRAME_HEADER: usize = 9;
 /// The field's name, plain and in Huffman code.
 const NAME: &[u8] = b":authority";
-const NAME_CODED: &[u8] = &[0xb8, 0x3b, 0x53, 0x39, 0xec, 0x32, 0x7d, 0x7f];
+const NAME_HUFFMAN: &[u8] = &[0xb8, 0x3b, 0x53, 0x39, 0xec, 0x32, 0x7d, 0x7f];
 /// Index of the field's name in the static table.
 const NAME_INDEX: u32 = 1;
 /// Upper bound on the length of a field: no header block that the server accepts has a longer one.
-const LARGEST: u32 = 1 << 24;
+const MAX_FIELD_BYTES: u32 = 1 << 24;
 const HEADERS: u8 = 1;
 const CONTINUATION: u8 = 9;
 const PADDED: u8 = 0x8;
@@ -29,14 +29,14 @@ const WITH_PRIORITY: u8 = 0x20;
 
 /// Follows the bytes that one client sends. It uses a few dozen bytes of memory, whatever they are.
 #[derive(Debug)]
-pub(super) struct Authorities {
-    place: Place,
+pub(super) struct AuthorityRewriter {
+    position: Position,
     block: Block,
 }
 
 /// Position of the next byte in the connection.
 #[derive(Debug)]
-enum Place {
+enum Position {
     Preface(usize),
     /// The connection does not use HTTP/2, and its bytes are left alone.
     Untouched,
@@ -57,28 +57,28 @@ struct Frame {
     priority: usize,
 }
 
-impl Authorities {
-    pub(super) fn new() -> Authorities {
-        Authorities { place: Place::Preface(0), block: Block::new() }
+impl AuthorityRewriter {
+    pub(super) fn new() -> AuthorityRewriter {
+        AuthorityRewriter { position: Position::Preface(0), block: Block::new() }
     }
 
     /// Changes bytes that were just read. It must see every byte of the connection once, in order.
     pub(super) fn edit(&mut self, mut bytes: &mut [u8]) {
         while !bytes.is_empty() {
-            let taken = match &mut self.place {
-                Place::Untouched => return,
-                Place::Preface(seen) if bytes[0] == PREFACE[*seen] => {
+            let consumed = match &mut self.position {
+                Position::Untouched => return,
+                Position::Preface(seen) if bytes[0] == PREFACE[*seen] => {
                     *seen += 1;
                     if *seen == PREFACE.len() {
-                        self.place = Place::FrameHeader([0; FRAME_HEADER], 0);
+                        self.position = Position::FrameHeader([0; FRAME_HEADER], 0);
                     }
                     1
                 }
-                Place::Preface(_) => {
-                    self.place = Place::Untouched;
+                Position::Preface(_) => {
+                    self.position = Position::Untouched;
                     return;
                 }
-                Place::FrameHeader(header, seen) => {
+                Position::FrameHeader(header, seen) => {
                     header[*seen] = bytes[0];
                     *seen += 1;
                     if *seen == FRAME_HEADER {
@@ -86,16 +86,16 @@ impl Authorities {
                         if header[3] == HEADERS {
                             self.block = Block::new();
                         }
-                        self.place = Place::Frame(frame);
+                        self.position = Position::Frame(frame);
                     }
                     1
                 }
-                Place::Frame(frame) => frame.take(&mut self.block, bytes),
+                Position::Frame(frame) => frame.consume(&mut self.block, bytes),
             };
-            if matches!(&self.place, Place::Frame(frame) if frame.left == 0) {
-                self.place = Place::FrameHeader([0; FRAME_HEADER], 0);
+            if matches!(&self.position, Position::Frame(frame) if frame.left == 0) {
+                self.position = Position::FrameHeader([0; FRAME_HEADER], 0);
             }
-            bytes = &mut bytes[taken..];
+            bytes = &mut bytes[consumed..];
         }
     }
 }
@@ -114,10 +114,10 @@ impl Frame {
     }
 
     /// Processes some of the bytes and returns how many; 0 at the end of the frame.
-    fn take(&mut self, block: &mut Block, bytes: &mut [u8]) -> usize {
-        let most = self.left.min(bytes.len());
-        let taken = if !self.has_fields || most == 0 {
-            most
+    fn consume(&mut self, block: &mut Block, bytes: &mut [u8]) -> usize {
+        let max = self.left.min(bytes.len());
+        let consumed = if !self.has_fields || max == 0 {
+            max
         } else if self.padded {
             self.padded = false;
             self.padding = usize::from(bytes[0]);
@@ -126,27 +126,27 @@ impl Frame {
             self.priority -= 1;
             1
         } else if self.left <= self.padding {
-            most
+            max
         } else {
-            let fields = most.min(self.left - self.padding);
-            bytes[..fields].iter_mut().for_each(|byte| block.take(byte));
+            let fields = max.min(self.left - self.padding);
+            bytes[..fields].iter_mut().for_each(|byte| block.consume(byte));
             fields
         };
-        self.left -= taken;
-        taken
+        self.left -= consumed;
+        consumed
     }
 }
 
 /// Parser of a header block (RFC 7541), as far as is needed to find the ends of its fields.
 #[derive(Debug)]
 struct Block {
-    at: At,
+    at: ParserState,
     /// Whether the last name was the authority's.
     is_authority: bool,
 }
 
 #[derive(Debug)]
-enum At {
+enum ParserState {
     /// At the first byte of a field.
     Field,
     /// In an integer that continues after its first byte.
@@ -160,8 +160,8 @@ enum At {
         is_name: bool,
     },
     Text(Text),
-    /// Behind something invalid: the server rejects the block.
-    Broken,
+    /// After invalid input: the server rejects the block.
+    Invalid,
 }
 
 /// Meaning of an integer.
@@ -172,7 +172,7 @@ enum Integer {
     /// The index of a name that a value follows; 0 if the name itself follows first.
     Name,
     /// The length of a string.
-    Length { is_name: bool, is_coded: bool },
+    Length { is_name: bool, is_huffman: bool },
 }
 
 #[derive(Debug)]
@@ -180,7 +180,7 @@ struct Text {
     left: u32,
     seen: usize,
     is_name: bool,
-    is_coded: bool,
+    is_huffman: bool,
     /// For a name, whether it matches the authority's so far; for a value, whether all its codes
     /// are known so far.
     fits: bool,
@@ -190,13 +190,13 @@ struct Text {
 
 impl Block {
     fn new() -> Block {
-        Block { at: At::Field, is_authority: false }
+        Block { at: ParserState::Field, is_authority: false }
     }
 
-    fn take(&mut self, byte: &mut u8) {
+    fn consume(&mut self, byte: &mut u8) {
         match &mut self.at {
-            At::Broken => {}
-            At::Field => {
+            ParserState::Invalid => {}
+            ParserState::Field => {
                 let (bits, of) = match *byte {
                     0x80.. => (7, Integer::Alone),
                     0x40.. => (6, Integer::Name),
@@ -205,40 +205,40 @@ impl Block {
                 };
                 self.integer(*byte, bits, of);
             }
-            At::Length { is_name } => {
-                let of = Integer::Length { is_name: *is_name, is_coded: *byte & 0x80 != 0 };
+            ParserState::Length { is_name } => {
+                let of = Integer::Length { is_name: *is_name, is_huffman: *byte & 0x80 != 0 };
                 self.integer(*byte, 7, of);
             }
-            At::Integer { value, shift, of } => {
+            ParserState::Integer { value, shift, of } => {
                 let more =
                     u32::from(*byte & 0x7f).checked_shl(*shift).and_then(|more| value.checked_add(more));
                 let of = *of;
                 match more {
-                    Some(value) if value <= LARGEST && *shift <= 21 => {
+                    Some(value) if value <= MAX_FIELD_BYTES && *shift <= 21 => {
                         let is_last = *byte & 0x80 == 0;
                         let shift = *shift + 7;
-                        self.at = At::Integer { value, shift, of };
+                        self.at = ParserState::Integer { value, shift, of };
                         if is_last {
-                            self.told(value, of);
+                            self.on_integer(value, of);
                         }
                     }
-                    _ => self.at = At::Broken,
+                    _ => self.at = ParserState::Invalid,
                 }
             }
-            At::Text(text) => {
+            ParserState::Text(text) => {
                 if text.is_name {
                     text.compare(*byte);
                 } else if self.is_authority {
-                    text.mend(byte);
+                    text.sanitize(byte);
                 }
                 text.left -= 1;
                 if text.left == 0 {
                     let (is_name, fits, seen) = (text.is_name, text.fits, text.seen);
-                    let name = if text.is_coded { NAME_CODED } else { NAME };
+                    let name = if text.is_huffman { NAME_HUFFMAN } else { NAME };
                     if is_name {
                         self.is_authority = fits && seen == name.len();
                     }
-                    self.ended(is_name);
+                    self.on_string_end(is_name);
                 }
             }
         }
@@ -246,64 +246,70 @@ impl Block {
 
     /// Starts an integer in the lowest `bits` of this byte.
     fn integer(&mut self, byte: u8, bits: u32, of: Integer) {
-        let most = (1 << bits) - 1;
-        let value = byte & most;
-        self.at = At::Integer { value: u32::from(value), shift: 0, of };
-        if value < most {
-            self.told(u32::from(value), of);
+        let max = (1 << bits) - 1;
+        let value = byte & max;
+        self.at = ParserState::Integer { value: u32::from(value), shift: 0, of };
+        if value < max {
+            self.on_integer(u32::from(value), of);
         }
     }
 
-    fn told(&mut self, value: u32, of: Integer) {
+    fn on_integer(&mut self, value: u32, of: Integer) {
         match of {
-            Integer::Alone => self.at = At::Field,
+            Integer::Alone => self.at = ParserState::Field,
             Integer::Name => {
                 self.is_authority = value == NAME_INDEX;
-                self.at = At::Length { is_name: value == 0 };
+                self.at = ParserState::Length { is_name: value == 0 };
             }
             Integer::Length { is_name, .. } if value == 0 => {
                 self.is_authority &= !is_name;
-                self.ended(is_name);
+                self.on_string_end(is_name);
             }
-            Integer::Length { is_name, is_coded } => {
-                self.at =
-                    At::Text(Text { left: value, seen: 0, is_name, is_coded, fits: true, code: (0, 0) });
+            Integer::Length { is_name, is_huffman } => {
+                self.at = ParserState::Text(Text {
+                    left: value,
+                    seen: 0,
+                    is_name,
+                    is_huffman,
+                    fits: true,
+                    code: (0, 0),
+                });
             }
         }
     }
 
     /// Handles the end of a string.
-    fn ended(&mut self, is_name: bool) {
-        self.at = if is_name { At::Length { is_name: false } } else { At::Field };
+    fn on_string_end(&mut self, is_name: bool) {
+        self.at = if is_name { ParserState::Length { is_name: false } } else { ParserState::Field };
     }
 }
 
 impl Text {
     fn compare(&mut self, byte: u8) {
-        let name = if self.is_coded { NAME_CODED } else { NAME };
+        let name = if self.is_huffman { NAME_HUFFMAN } else { NAME };
         self.fits &= name.get(self.seen) == Some(&byte);
         self.seen = self.seen.saturating_add(1);
     }
 
-    fn mend(&mut self, byte: &mut u8) {
-        if !self.is_coded {
-            if !is_taken(*byte) {
+    fn sanitize(&mut self, byte: &mut u8) {
+        if !self.is_huffman {
+            if !is_allowed(*byte) {
                 *byte = b'-';
             }
             return;
         }
-        for place in (0..8).rev() {
+        for position in (0..8).rev() {
             if !self.fits {
                 return;
             }
-            *byte |= u8::from(self.is_to_change()) << place;
-            self.push(*byte >> place & 1);
+            *byte |= u8::from(self.must_set_next_bit()) << position;
+            self.push(*byte >> position & 1);
         }
     }
 
     /// Whether the code's next bit must become 1 so that the byte is accepted: a space or a percent sign
     /// becomes a hyphen or a dot, a slash becomes a 3.
-    fn is_to_change(&self) -> bool {
+    fn must_set_next_bit(&self) -> bool {
         matches!(self.code, (0b0101, 4) | (0b01100, 5))
     }
 
@@ -324,7 +330,7 @@ impl Text {
 }
 
 /// Whether an authority may contain the byte.
-fn is_taken(byte: u8) -> bool {
+fn is_allowed(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"-._~!$&'()*+,;=:@[]".contains(&byte)
 }
 

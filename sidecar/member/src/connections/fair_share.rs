@@ -1,10 +1,9 @@
-//! Shares of a limited resource: the connection that holds most gives way to one that holds less.
+//! Fair sharing of a limited resource: shares of the connection that holds the most are evicted for one that holds less.
 //!
-//! A caller never waits for a share, because that would hold up the other calls of its connection. A new
-//! share replaces the oldest one of the connection that holds most; if the new share is for that connection
-//! itself, it is rejected.
+//! A caller never waits for a share, because that would hold up the other calls of its connection. At the limit, a new
+//! share evicts the oldest one of the connection that holds most; if the new share is for that connection itself, it is rejected.
 
-use super::stall_detector::{PIECE, Wire};
+use super::stall_detector::{PIECE_BYTES, StallDetector};
 use futures::task::AtomicWaker;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
@@ -14,66 +13,66 @@ use std::sync::atomic::{AtomicU8, Ordering};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-/// Largest part of an ended share that stays in memory, in bytes: a piece that the transport has, and
+/// Largest part of a cancelled share that stays in memory, in bytes: a piece that the transport has, and
 /// the one before it.
-const LEFTOVER: usize = 2 * PIECE;
+const LEFTOVER: usize = 2 * PIECE_BYTES;
 
-/// Reasons why work is ended.
+/// Why work is cancelled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Why {
-    /// Others need what it holds.
-    Crowded,
+pub(super) enum CancelReason {
+    /// Other connections need its share.
+    Evicted,
     /// It took too long.
-    Late,
+    TimedOut,
 }
 
-/// Signals to one task that its work must end.
+/// Signals cancellation to one task.
 #[derive(Debug, Default)]
-pub(super) struct Cut {
+pub(super) struct CancelToken {
     /// 0 while the work may continue.
-    why: AtomicU8,
+    reason: AtomicU8,
     waker: AtomicWaker,
     /// The connection whose transport may still hold results of the work.
-    wire: Option<Arc<Wire>>,
+    detector: Option<Arc<StallDetector>>,
 }
 
-impl Cut {
+impl CancelToken {
     /// For work whose results go through a connection.
-    pub(super) fn of(wire: &Arc<Wire>) -> Arc<Cut> {
-        Arc::new(Cut { wire: Some(wire.clone()), ..Cut::default() })
+    pub(super) fn of(detector: &Arc<StallDetector>) -> Arc<CancelToken> {
+        Arc::new(CancelToken { detector: Some(detector.clone()), ..CancelToken::default() })
     }
 
-    /// Ends the work. Returns `false` if it was already ended; then the first reason stays.
-    pub(super) fn cut(&self, why: Why) -> bool {
-        let code = match why {
-            Why::Crowded => 1,
-            Why::Late => 2,
+    /// Cancels the work. Returns `false` if it was already cancelled, and keeps the first reason.
+    pub(super) fn cancel(&self, reason: CancelReason) -> bool {
+        let code = match reason {
+            CancelReason::Evicted => 1,
+            CancelReason::TimedOut => 2,
         };
-        let is_new = self.why.compare_exchange(0, code, Ordering::AcqRel, Ordering::Acquire).is_ok();
+        let is_new = self.reason.compare_exchange(0, code, Ordering::AcqRel, Ordering::Acquire).is_ok();
         self.waker.wake();
         is_new
     }
 
-    /// Ready once the work must end. Only one task at a time may poll it.
-    pub(super) fn poll(&self, context: &Context<'_>) -> Poll<Why> {
+    /// Ready once the work is cancelled. Only one task at a time may poll it.
+    pub(super) fn poll(&self, context: &Context<'_>) -> Poll<CancelReason> {
         self.waker.register(context.waker());
-        match self.why.load(Ordering::Acquire) {
+        match self.reason.load(Ordering::Acquire) {
             0 => Poll::Pending,
-            1 => Poll::Ready(Why::Crowded),
-            _ => Poll::Ready(Why::Late),
+            1 => Poll::Ready(CancelReason::Evicted),
+            _ => Poll::Ready(CancelReason::TimedOut),
         }
     }
 }
 
-/// The limit is reached, and no other connection holds enough to give way.
+/// The limit is reached, and no other connection holds enough to be evicted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Full;
+pub(super) struct BudgetExhausted;
 
 #[derive(Debug)]
 struct Share {
     amount: usize,
     since: Instant,
-    cut: Arc<Cut>,
+    token: Arc<CancelToken>,
 }
 
 #[derive(Debug, Default)]
@@ -86,7 +85,7 @@ struct Holder {
 #[derive(Debug, Default)]
 struct State {
     used: usize,
-    /// Size of the ended shares whose content is still in memory.
+    /// Size of the cancelled shares whose content is still in memory.
     lingering: usize,
     next: u64,
     by_connection: HashMap<u64, Holder>,
@@ -94,10 +93,10 @@ struct State {
 
 /// The limit for one kind of resource, for all connections together.
 #[derive(Debug)]
-pub(super) struct Fair {
-    most: usize,
-    /// Largest total size of ended shares that are still in memory: beyond it, no further share is ended.
-    most_lingering: usize,
+pub(super) struct FairBudget {
+    limit: usize,
+    /// Largest total size of cancelled shares that are still in memory: beyond it, no further share is evicted.
+    max_lingering: usize,
     /// How long a share may be held; `None`: without limit.
     timeout: Option<Duration>,
     state: Mutex<State>,
@@ -105,38 +104,38 @@ pub(super) struct Fair {
     rejected: Counter,
 }
 
-impl Fair {
-    /// `ended` and `refused` count shares.
+impl FairBudget {
+    /// `ended` and `rejected` count shares.
     pub(super) fn new(
-        (most, most_lingering): (usize, usize),
+        (limit, max_lingering): (usize, usize),
         timeout: Option<Duration>,
         (ended, rejected): (&Counter, &Counter),
-    ) -> Arc<Fair> {
+    ) -> Arc<FairBudget> {
         let (ended, rejected) = (ended.clone(), rejected.clone());
-        Arc::new(Fair { most, most_lingering, timeout, state: Mutex::default(), ended, rejected })
+        Arc::new(FairBudget { limit, max_lingering, timeout, state: Mutex::default(), ended, rejected })
     }
 
-    /// Takes a share of `amount` for a connection. `cut` fires when the share must be given back.
-    pub(super) fn take(
+    /// Acquires a share of `amount` for a connection. `token` is cancelled when the share must be released.
+    pub(super) fn acquire(
         self: &Arc<Self>,
         connection: u64,
         amount: usize,
-        cut: &Arc<Cut>,
-    ) -> Result<Held, Full> {
+        token: &Arc<CancelToken>,
+    ) -> Result<SharePermit, BudgetExhausted> {
         let mut state = self.state.lock();
-        while state.used + amount > self.most {
+        while state.used + amount > self.limit {
             let own = state.by_connection.get(&connection).map_or(0, |holder| holder.used);
-            let loudest = state.by_connection.iter().max_by_key(|(id, holder)| (holder.used, **id));
-            let loudest = loudest.map(|(id, holder)| (*id, holder.used));
-            match loudest {
+            let largest = state.by_connection.iter().max_by_key(|(id, holder)| (holder.used, **id));
+            let largest = largest.map(|(id, holder)| (*id, holder.used));
+            match largest {
                 Some((id, used))
-                    if id != connection && used > own + amount && state.lingering <= self.most_lingering =>
+                    if id != connection && used > own + amount && state.lingering <= self.max_lingering =>
                 {
-                    state.end_oldest(id);
+                    state.evict_oldest(id);
                 }
                 _ => {
                     self.rejected.inc();
-                    return Err(Full);
+                    return Err(BudgetExhausted);
                 }
             }
             self.ended.inc();
@@ -146,17 +145,17 @@ impl Fair {
         state.used += amount;
         let holder = state.by_connection.entry(connection).or_default();
         holder.used += amount;
-        holder.shares.insert(id, Share { amount, since: Instant::now(), cut: cut.clone() });
-        Ok(Held { fair: self.clone(), connection, id, amount, cut: cut.clone() })
+        holder.shares.insert(id, Share { amount, since: Instant::now(), token: token.clone() });
+        Ok(SharePermit { budget: self.clone(), connection, id, amount, token: token.clone() })
     }
 
-    /// Ends the shares that are held for too long.
+    /// Cancels the shares that are held for too long.
     pub(super) fn expire(&self) {
         let Some(timeout) = self.timeout else { return };
         let state = self.state.lock();
         for holder in state.by_connection.values() {
             for share in holder.shares.values().take_while(|share| share.since.elapsed() > timeout) {
-                if share.cut.cut(Why::Late) {
+                if share.token.cancel(CancelReason::TimedOut) {
                     self.ended.inc();
                 }
             }
@@ -172,18 +171,18 @@ impl Fair {
 }
 
 impl State {
-    fn end_oldest(&mut self, connection: u64) {
+    fn evict_oldest(&mut self, connection: u64) {
         let oldest = self.by_connection.get(&connection).and_then(|holder| holder.shares.keys().next());
-        if let Some(share) = oldest.copied().and_then(|id| self.give_back(connection, id)) {
+        if let Some(share) = oldest.copied().and_then(|id| self.release(connection, id)) {
             self.lingering += share.amount.min(LEFTOVER);
-            share.cut.cut(Why::Crowded);
-            if let Some(wire) = &share.cut.wire {
-                wire.ended();
+            share.token.cancel(CancelReason::Evicted);
+            if let Some(detector) = &share.token.detector {
+                detector.on_cancelled();
             }
         }
     }
 
-    fn give_back(&mut self, connection: u64, id: u64) -> Option<Share> {
+    fn release(&mut self, connection: u64, id: u64) -> Option<Share> {
         let holder = self.by_connection.get_mut(&connection)?;
         let share = holder.shares.remove(&id)?;
         holder.used -= share.amount;
@@ -195,26 +194,26 @@ impl State {
     }
 }
 
-/// A share, given back when it is dropped.
+/// A share of a budget, released on drop.
 #[derive(Debug)]
-pub(super) struct Held {
-    fair: Arc<Fair>,
+pub(super) struct SharePermit {
+    budget: Arc<FairBudget>,
     connection: u64,
     id: u64,
     amount: usize,
-    cut: Arc<Cut>,
+    token: Arc<CancelToken>,
 }
 
-impl Drop for Held {
+impl Drop for SharePermit {
     fn drop(&mut self) {
-        let mut state = self.fair.state.lock();
-        if state.give_back(self.connection, self.id).is_some() {
+        let mut state = self.budget.state.lock();
+        if state.release(self.connection, self.id).is_some() {
             return;
         }
-        // The share was ended before.
+        // The share was evicted earlier.
         state.lingering -= self.amount.min(LEFTOVER);
-        if let Some(wire) = &self.cut.wire {
-            wire.left();
+        if let Some(detector) = &self.token.detector {
+            detector.on_freed();
         }
     }
 }
@@ -224,71 +223,73 @@ mod tests {
     use super::*;
     use futures::task::noop_waker;
 
-    fn fair(timeout: Option<Duration>) -> Arc<Fair> {
-        Fair::new((10, 4), timeout, (&Counter::default(), &Counter::default()))
+    fn budget(timeout: Option<Duration>) -> Arc<FairBudget> {
+        FairBudget::new((10, 4), timeout, (&Counter::default(), &Counter::default()))
     }
 
-    fn why(cut: &Cut) -> Option<Why> {
-        match cut.poll(&Context::from_waker(&noop_waker())) {
-            Poll::Ready(why) => Some(why),
+    fn reason(token: &CancelToken) -> Option<CancelReason> {
+        match token.poll(&Context::from_waker(&noop_waker())) {
+            Poll::Ready(reason) => Some(reason),
             Poll::Pending => None,
         }
     }
 
     #[test]
-    fn whoever_holds_most_gives_way() {
-        let fair = fair(None);
-        let cuts: Vec<Arc<Cut>> = (0..6).map(|_| Arc::default()).collect();
-        let mut loud: Vec<Held> = cuts[..5].iter().map(|cut| fair.take(1, 2, cut).unwrap()).collect();
+    fn largest_holder_is_evicted() {
+        let budget = budget(None);
+        let tokens: Vec<Arc<CancelToken>> = (0..6).map(|_| Arc::default()).collect();
+        let mut heavy: Vec<SharePermit> =
+            tokens[..5].iter().map(|token| budget.acquire(1, 2, token).unwrap()).collect();
         // Connection 1 holds everything: it gets no more, and no other connection loses a share for it.
-        assert_eq!(fair.take(1, 1, &cuts[5]).map(drop), Err(Full));
-        let quiet = fair.take(2, 3, &cuts[5]).unwrap();
+        assert_eq!(budget.acquire(1, 1, &tokens[5]).map(drop), Err(BudgetExhausted));
+        let light = budget.acquire(2, 3, &tokens[5]).unwrap();
         assert_eq!(
-            cuts.iter().map(|cut| why(cut)).collect::<Vec<_>>(),
-            [Some(Why::Crowded), Some(Why::Crowded), None, None, None, None]
+            tokens.iter().map(|token| reason(token)).collect::<Vec<_>>(),
+            [Some(CancelReason::Evicted), Some(CancelReason::Evicted), None, None, None, None]
         );
-        assert_eq!(fair.usage(), (9, 2, 1));
-        // An ended share is not given back a second time.
-        drop(loud.remove(0));
-        assert_eq!(fair.usage().0, 9);
+        assert_eq!(budget.usage(), (9, 2, 1));
+        // An evicted share is not released twice.
+        drop(heavy.remove(0));
+        assert_eq!(budget.usage().0, 9);
         // No connection is reduced to less than the newcomer would have.
-        assert_eq!(fair.take(3, 6, &cuts[5]).map(drop), Err(Full));
-        drop((loud, quiet));
-        assert_eq!(fair.usage(), (0, 2, 2));
-        assert!(fair.state.lock().by_connection.is_empty());
+        assert_eq!(budget.acquire(3, 6, &tokens[5]).map(drop), Err(BudgetExhausted));
+        drop((heavy, light));
+        assert_eq!(budget.usage(), (0, 2, 2));
+        assert!(budget.state.lock().by_connection.is_empty());
     }
 
-    /// An ended share stays in memory until its holder has dropped it.
+    /// An evicted share stays in memory until its holder has dropped it.
     #[test]
-    fn nobody_gives_way_while_what_was_ended_stays() {
-        let fair = fair(None);
-        let cuts: Vec<Arc<Cut>> = (0..4).map(|_| Arc::default()).collect();
-        let mut loud: Vec<Held> = cuts[..2].iter().map(|cut| fair.take(1, 5, cut).unwrap()).collect();
-        let _quiet = fair.take(2, 3, &cuts[2]).unwrap();
+    fn no_eviction_while_evicted_shares_linger() {
+        let budget = budget(None);
+        let tokens: Vec<Arc<CancelToken>> = (0..4).map(|_| Arc::default()).collect();
+        let mut heavy: Vec<SharePermit> =
+            tokens[..2].iter().map(|token| budget.acquire(1, 5, token).unwrap()).collect();
+        let _light = budget.acquire(2, 3, &tokens[2]).unwrap();
         assert_eq!(
-            cuts.iter().map(|cut| why(cut)).collect::<Vec<_>>(),
-            [Some(Why::Crowded), None, None, None]
+            tokens.iter().map(|token| reason(token)).collect::<Vec<_>>(),
+            [Some(CancelReason::Evicted), None, None, None]
         );
-        assert_eq!(fair.take(3, 4, &cuts[3]).map(drop), Err(Full));
-        loud.remove(0);
-        assert!(fair.take(3, 1, &cuts[3]).is_ok());
-        assert_eq!(fair.state.lock().lingering, 0);
+        assert_eq!(budget.acquire(3, 4, &tokens[3]).map(drop), Err(BudgetExhausted));
+        heavy.remove(0);
+        assert!(budget.acquire(3, 1, &tokens[3]).is_ok());
+        assert_eq!(budget.state.lock().lingering, 0);
     }
 
     #[test]
-    fn more_than_there_is_is_rejected() {
-        let fair = fair(None);
-        assert_eq!(fair.take(1, 11, &Arc::default()).map(drop), Err(Full));
-        assert_eq!(fair.usage(), (0, 0, 1));
+    fn share_above_the_limit_is_rejected() {
+        let budget = budget(None);
+        assert_eq!(budget.acquire(1, 11, &Arc::default()).map(drop), Err(BudgetExhausted));
+        assert_eq!(budget.usage(), (0, 0, 1));
     }
 
     #[test]
     fn shares_expire() {
-        let fair = fair(Some(Duration::ZERO));
-        let (cut, other) = (Arc::<Cut>::default(), Arc::<Cut>::default());
-        let held = fair.take(1, 2, &cut).unwrap();
-        while held.fair.state.lock().by_connection[&1].shares[&0].since.elapsed().is_zero() {}
-        fair.expire();
-        assert_eq!((why(&cut), why(&other)), (Some(Why::Late), None));
+        let budget = budget(Some(Duration::ZERO));
+        let (token, other) = (Arc::<CancelToken>::default(), Arc::<CancelToken>::default());
+        let permit = budget.acquire(1, 2, &token).unwrap();
+        while permit.budget.state.lock().by_connection[&1].shares[&0].since.elapsed().is_zero() {}
+        budget.expire();
+        assert_eq!((reason(&token), reason(&other)), (Some(CancelReason::TimedOut), None));
     }
 }

@@ -7,18 +7,18 @@
 /// are counted as well.
 #[derive(Debug)]
 pub(super) struct Shape {
-    most: u32,
+    max_fields: u32,
     nested: &'static [(u64, &'static Shape)],
 }
 
 /// Any message: as many fields as the largest call has entries, and some more for later versions.
-pub(super) const ANY: Shape = Shape { most: 4_096 + 1_024, nested: &[] };
+pub(super) const ANY: Shape = Shape { max_fields: 4_096 + 1_024, nested: &[] };
 /// The entries with headers: a payload for each, and the headers of the largest call.
-const NEW_ENTRIES: Shape = Shape { most: 4_096 + 8_192 + 1_024, nested: &[] };
+const NEW_ENTRIES: Shape = Shape { max_fields: 4_096 + 8_192 + 1_024, nested: &[] };
 /// An append call.
-pub(super) const APPEND: Shape = Shape { most: ANY.most, nested: &[(8, &NEW_ENTRIES)] };
+pub(super) const APPEND: Shape = Shape { max_fields: ANY.max_fields, nested: &[(8, &NEW_ENTRIES)] };
 /// An append on a stream.
-pub(super) const TAGGED_APPEND: Shape = Shape { most: ANY.most, nested: &[(2, &APPEND)] };
+pub(super) const TAGGED_APPEND: Shape = Shape { max_fields: ANY.max_fields, nested: &[(2, &APPEND)] };
 
 /// The message has more fields than it may have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,26 +26,26 @@ pub(super) struct TooMany;
 
 /// Follows the bytes of one message.
 #[derive(Debug)]
-pub(super) struct Fields {
+pub(super) struct FieldCounter {
     /// The nested messages that contain the next byte, innermost last: where each ends, and its shape.
     within: Vec<(u64, &'static Shape)>,
     /// Number of fields so far at each depth.
     counts: Vec<u32>,
     /// Number of bytes so far.
-    place: u64,
-    at: At,
+    offset: u64,
+    at: ParserState,
 }
 
 #[derive(Debug)]
-enum At {
+enum ParserState {
     Tag(Integer),
     /// In the integer value of a field.
     Value(Integer),
     /// In the length of this field's value.
     Length(Integer, u64),
     Skip(u64),
-    /// Behind something invalid, which the decoder reports.
-    Broken,
+    /// After invalid input, which the decoder reports.
+    Invalid,
 }
 
 #[derive(Debug, Default)]
@@ -66,51 +66,51 @@ impl Integer {
     }
 }
 
-fn tag() -> At {
-    At::Tag(Integer::default())
+fn tag() -> ParserState {
+    ParserState::Tag(Integer::default())
 }
 
-impl Fields {
+impl FieldCounter {
     /// For a message of this shape.
-    pub(super) fn new(shape: &'static Shape) -> Fields {
-        Fields { within: vec![(u64::MAX, shape)], counts: Vec::new(), place: 0, at: tag() }
+    pub(super) fn new(shape: &'static Shape) -> FieldCounter {
+        FieldCounter { within: vec![(u64::MAX, shape)], counts: Vec::new(), offset: 0, at: tag() }
     }
 
     pub(super) fn take(&mut self, mut bytes: &[u8]) -> Result<(), TooMany> {
         while let Some((byte, rest)) = bytes.split_first() {
             match &mut self.at {
-                At::Broken => return Ok(()),
-                At::Skip(left) => {
+                ParserState::Invalid => return Ok(()),
+                ParserState::Skip(left) => {
                     let skipped = bytes.len().min(usize::try_from(*left).unwrap_or(usize::MAX));
                     *left -= skipped as u64;
-                    self.place += skipped as u64;
+                    self.offset += skipped as u64;
                     bytes = &bytes[skipped..];
                     if *left == 0 {
                         self.at = tag();
                     }
                     continue;
                 }
-                At::Tag(integer) => {
+                ParserState::Tag(integer) => {
                     if let Some(tag) = integer.take(*byte) {
                         self.begin(tag)?;
                     }
                 }
-                At::Value(integer) => {
+                ParserState::Value(integer) => {
                     if integer.take(*byte).is_some() {
                         self.at = tag();
                     }
                 }
-                At::Length(integer, field) => {
+                ParserState::Length(integer, field) => {
                     let field = *field;
                     match integer.take(*byte) {
                         Some(Some(0)) => self.at = tag(),
                         Some(Some(length)) => self.at = self.enter(field, length),
-                        Some(None) => self.at = At::Broken,
+                        Some(None) => self.at = ParserState::Invalid,
                         None => {}
                     }
                 }
             }
-            self.place += 1;
+            self.offset += 1;
             bytes = rest;
         }
         Ok(())
@@ -118,14 +118,14 @@ impl Fields {
 
     /// Enters the value of a field, which has this length. The last byte of the length is the next
     /// one to be counted.
-    fn enter(&mut self, field: u64, length: u64) -> At {
+    fn enter(&mut self, field: u64, length: u64) -> ParserState {
         let (_, shape) = self.innermost();
         match shape.nested.iter().find(|(number, _)| *number == field) {
             Some((_, nested)) => {
-                self.within.push(((self.place + 1).saturating_add(length), nested));
+                self.within.push(((self.offset + 1).saturating_add(length), nested));
                 tag()
             }
-            None => At::Skip(length),
+            None => ParserState::Skip(length),
         }
     }
 
@@ -135,7 +135,7 @@ impl Fields {
 
     /// Starts a field. The byte at `place` is the last one of its tag.
     fn begin(&mut self, tag: Option<u64>) -> Result<(), TooMany> {
-        while self.within.len() > 1 && self.place >= self.innermost().0 {
+        while self.within.len() > 1 && self.offset >= self.innermost().0 {
             self.within.pop();
         }
         let (depth, (_, shape)) = (self.within.len(), self.innermost());
@@ -144,15 +144,15 @@ impl Fields {
         }
         let Some(count) = self.counts.get_mut(depth - 1) else { return Ok(()) };
         *count += 1;
-        if *count > shape.most {
+        if *count > shape.max_fields {
             return Err(TooMany);
         }
         self.at = match tag.map(|tag| (tag & 7, tag >> 3)) {
-            Some((0, _)) => At::Value(Integer::default()),
-            Some((1, _)) => At::Skip(8),
-            Some((2, field)) => At::Length(Integer::default(), field),
-            Some((5, _)) => At::Skip(4),
-            _ => At::Broken,
+            Some((0, _)) => ParserState::Value(Integer::default()),
+            Some((1, _)) => ParserState::Skip(8),
+            Some((2, field)) => ParserState::Length(Integer::default(), field),
+            Some((5, _)) => ParserState::Skip(4),
+            _ => ParserState::Invalid,
         };
         Ok(())
     }
@@ -181,7 +181,7 @@ mod tests {
     }
 
     fn count(shape: &'static Shape, bytes: &[u8], piece: usize) -> Result<Vec<u32>, TooMany> {
-        let mut fields = Fields::new(shape);
+        let mut fields = FieldCounter::new(shape);
         bytes.chunks(piece).try_for_each(|piece| fields.take(piece))?;
         Ok(fields.counts)
     }
@@ -205,7 +205,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_message_has_as_many_fields_as_it_has(
+        fn field_count_is_exact(
             entries in 0..99_usize, headers in 0..9_usize, bytes in 1..300_usize, piece in 1..99_usize
         ) {
             let fields = u32::try_from(entries).unwrap() + 1;
@@ -221,7 +221,7 @@ mod tests {
         }
 
         #[test]
-        fn garbage_ends_nothing(bytes in prop::collection::vec(any::<u8>(), 0..3_000), piece in 1..99_usize) {
+        fn garbage_is_counted_the_same_in_any_pieces(bytes in prop::collection::vec(any::<u8>(), 0..3_000), piece in 1..99_usize) {
             prop_assert_eq!(count(&TAGGED_APPEND, &bytes, piece), count(&TAGGED_APPEND, &bytes, usize::MAX));
         }
     }

@@ -10,9 +10,9 @@ use tonic::codegen::http::request::Parts;
 use tonic::codegen::http::{Extensions, HeaderMap};
 
 /// The reason of a successful call.
-pub(crate) const DONE: &str = "OK";
-/// The reason of a call whose caller went away or was disconnected before it had the whole answer.
-const GONE: &str = "GONE";
+pub(crate) const REASON_OK: &str = "OK";
+/// The reason of a call whose caller went away or was disconnected before it had the whole response.
+const REASON_GONE: &str = "GONE";
 
 /// The labels `call` and `reason`.
 type ByReason = [(&'static str, &'static str); 2];
@@ -21,10 +21,10 @@ type ByCall = [(&'static str, &'static str); 1];
 
 /// Counts and times calls. Clones share the counters.
 #[derive(Clone, Debug)]
-pub struct Calls {
+pub struct CallMetrics {
     /// Calls that have ended, by call and reason.
-    pub answered: Family<ByReason, Counter>,
-    /// Seconds until a call was answered; for a stream, until the response began.
+    pub completed: Family<ByReason, Counter>,
+    /// Seconds until the response; for a stream, until the response began.
     pub seconds: Family<ByCall, Histogram, fn() -> Histogram>,
     /// Calls that have not ended.
     pub open: Gauge,
@@ -34,23 +34,23 @@ fn seconds() -> Histogram {
     Histogram::new(exponential_buckets(0.000_25, 4.0, 9))
 }
 
-impl Default for Calls {
-    fn default() -> Calls {
-        Calls {
-            answered: Family::default(),
+impl Default for CallMetrics {
+    fn default() -> CallMetrics {
+        CallMetrics {
+            completed: Family::default(),
             seconds: Family::new_with_constructor(seconds),
             open: Gauge::default(),
         }
     }
 }
 
-impl Calls {
+impl CallMetrics {
     /// Counts a call that has ended.
     pub(crate) fn count(&self, call: &'static str, reason: &'static str) {
-        self.answered.get_or_create(&[("call", call), ("reason", reason)]).inc();
+        self.completed.get_or_create(&[("call", call), ("reason", reason)]).inc();
     }
 
-    /// Records how long a call took that began at `began` and is answered now.
+    /// Records the latency of a call that started at `began`.
     pub(crate) fn time(&self, call: &'static str, began: Instant) {
         self.seconds.get_or_create(&[("call", call)]).observe(began.elapsed().as_secs_f64());
     }
@@ -59,68 +59,68 @@ impl Calls {
 /// How calls are named, and how the reason is read from a response. Both give one of a few fixed labels,
 /// whatever the request contains.
 #[derive(Clone, Debug)]
-pub struct Observed {
+pub struct CallObserver {
     /// The counters.
-    pub calls: Calls,
-    /// Returns the name of a call; the flag says whether it came over gRPC.
+    pub calls: CallMetrics,
+    /// Returns the name of a call; the flag is set for plain HTTP, and unset for gRPC.
     pub name: fn(&Parts, bool) -> &'static str,
     /// Returns the reason in a response's headers or trailers; `None` if they do not yet say
     /// how the call ends.
     pub reason: fn(&HeaderMap, &Extensions) -> Option<&'static str>,
 }
 
-impl Observed {
+impl CallObserver {
     /// Starts to observe a call.
-    pub(super) fn begin(&self, request: &mut Parts, is_plain: bool) -> Seen {
-        let call = (self.name)(request, is_plain);
+    pub(super) fn begin(&self, request: &mut Parts, is_http: bool) -> CallObservation {
+        let call = (self.name)(request, is_http);
         self.calls.open.inc();
         let span = Span::of_call(call, &request.headers);
         if let Some(trace) = crate::spans::Trace::of(span.as_ref(), &request.headers) {
             request.extensions.insert(trace);
         }
-        Seen { observed: self.clone(), call, span, began: Instant::now(), ended: false }
+        CallObservation { observer: self.clone(), call, span, began: Instant::now(), ended: false }
     }
 }
 
 /// Observes a call until it ends.
 #[derive(Debug)]
-pub(super) struct Seen {
-    observed: Observed,
+pub(super) struct CallObservation {
+    observer: CallObserver,
     call: &'static str,
     span: Option<Span>,
     began: Instant,
     ended: bool,
 }
 
-impl Seen {
+impl CallObservation {
     /// Handles the headers of the response.
-    pub(super) fn answered(&mut self, headers: &HeaderMap, extensions: &Extensions) {
-        self.observed.calls.time(self.call, self.began);
-        if let Some(reason) = (self.observed.reason)(headers, extensions) {
+    pub(super) fn on_response(&mut self, headers: &HeaderMap, extensions: &Extensions) {
+        self.observer.calls.time(self.call, self.began);
+        if let Some(reason) = (self.observer.reason)(headers, extensions) {
             self.end(reason);
         }
     }
 
     /// Handles the end of the response.
     pub(super) fn trailers(&mut self, trailers: &HeaderMap) {
-        let reason = (self.observed.reason)(trailers, &Extensions::new());
-        self.end(reason.unwrap_or(DONE));
+        let reason = (self.observer.reason)(trailers, &Extensions::new());
+        self.end(reason.unwrap_or(REASON_OK));
     }
 
     pub(super) fn end(&mut self, reason: &'static str) {
         if std::mem::replace(&mut self.ended, true) {
             return;
         }
-        self.observed.calls.open.dec();
-        self.observed.calls.count(self.call, reason);
+        self.observer.calls.open.dec();
+        self.observer.calls.count(self.call, reason);
         if let Some(span) = self.span.take() {
-            span.end(reason, reason == DONE);
+            span.end(reason, reason == REASON_OK);
         }
     }
 }
 
-impl Drop for Seen {
+impl Drop for CallObservation {
     fn drop(&mut self) {
-        self.end(GONE);
+        self.end(REASON_GONE);
     }
 }

@@ -13,13 +13,14 @@ mod serve;
 mod stall_detector;
 mod stream;
 
-pub use admission::{Crowded, Source, Table, Usage};
-pub(crate) use metrics::DONE;
-pub use metrics::{Calls, Observed};
+pub use admission::{ConnectionLimit, ConnectionTable, Source, Usage};
+pub(crate) use metrics::REASON_OK;
+pub use metrics::{CallMetrics, CallObserver};
 pub use request_body::{
-    Budgets, CALLS, Explain, INCOMING, InHand, OUTGOING, PLAIN_BODY, Rejected, Tally, Weight,
+    Budgets, MAX_HTTP_BODY_BYTES, MAX_INCOMING_BYTES, MAX_OPEN_CALLS, MAX_OUTGOING_BYTES,
+    PagePermitExtension, ResponseMemory, SocketMetrics, SocketRejection, ToStatus,
 };
-pub use serve::{Plain, Terms, serve};
+pub use serve::{HttpApi, ServeOptions, serve};
 pub use stream::{Accept, Caller, Connection, Incoming};
 
 use parking_lot::Mutex;
@@ -28,16 +29,16 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Time that a connection gets for its handshakes and its first call.
-const TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for a connection's handshakes and its first call.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Descriptors that all listeners need together for their full limits.
-const ALL: usize = 3_200;
+const FULL_DESCRIPTORS: usize = 3_200;
 /// Smallest limit of a kind, however few descriptors there are.
-const LEAST: usize = 4;
+const MIN_LIMIT: usize = 4;
 /// Largest number of members' addresses that are remembered.
-const KNOWN: usize = 256;
+const MAX_KNOWN_PEERS: usize = 256;
 /// Time for which an address counts as a member's after the last contact.
-const KNOWN_FOR: Duration = Duration::from_secs(600);
+const KNOWN_PEER_TTL: Duration = Duration::from_secs(600);
 
 /// How many connections a listener accepts, and how long it waits for them to identify themselves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,14 +54,14 @@ pub struct Limits {
     /// Largest number of these from one source.
     pub admitted_by_source: usize,
     /// Number of admitted connections that are reserved for known members.
-    pub kept_for_known: usize,
+    pub reserved_for_known: usize,
     /// Time for which a connection may wait.
     pub timeout: Duration,
 }
 
 /// The limits of each listener of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Shares {
+pub struct ListenerLimits {
     /// The peer port.
     pub peer: Limits,
     /// The admin port.
@@ -73,30 +74,31 @@ pub struct Shares {
     pub health: Limits,
 }
 
-impl Shares {
+impl ListenerLimits {
     /// Divides `descriptors` among the listeners: the full limits if there are enough,
     /// proportionally lower ones otherwise.
-    pub fn of(descriptors: usize) -> Shares {
-        let part = |full: usize| (full * descriptors.min(ALL) / ALL).max(LEAST);
+    pub fn of(descriptors: usize) -> ListenerLimits {
+        let scale =
+            |full: usize| (full * descriptors.min(FULL_DESCRIPTORS) / FULL_DESCRIPTORS).max(MIN_LIMIT);
         let limits = |waiting: usize, admitted: usize| Limits {
-            waiting: part(waiting),
-            waiting_by_source: part(waiting * 3 / 4),
+            waiting: scale(waiting),
+            waiting_by_source: scale(waiting * 3 / 4),
             waiting_known: 0,
-            admitted: part(admitted),
-            admitted_by_source: part(admitted),
-            kept_for_known: 0,
-            timeout: TIMEOUT,
+            admitted: scale(admitted),
+            admitted_by_source: scale(admitted),
+            reserved_for_known: 0,
+            timeout: HANDSHAKE_TIMEOUT,
         };
-        Shares {
+        ListenerLimits {
             peer: Limits {
-                waiting_known: part(64),
-                admitted_by_source: part(192).max(16),
-                kept_for_known: part(384),
+                waiting_known: scale(64),
+                admitted_by_source: scale(192).max(16),
+                reserved_for_known: scale(384),
                 ..limits(448, 768)
             },
             admin: limits(128, 128),
             admin_socket: limits(128, 128),
-            socket: Limits { admitted_by_source: part(192), ..limits(256, 256) },
+            socket: Limits { admitted_by_source: scale(192), ..limits(256, 256) },
             health: Limits { admitted: 0, admitted_by_source: 0, ..limits(64, 0) },
         }
     }
@@ -104,17 +106,17 @@ impl Shares {
 
 /// Addresses at which members of this cluster were recently reached.
 #[derive(Clone, Debug, Default)]
-pub struct Known(Arc<Mutex<HashMap<IpAddr, Instant>>>);
+pub struct KnownPeers(Arc<Mutex<HashMap<IpAddr, Instant>>>);
 
-impl Known {
+impl KnownPeers {
     /// Records that a member of this cluster is at `address`.
     pub fn add(&self, address: IpAddr) {
         let mut known = self.0.lock();
         let now = Instant::now();
-        if known.len() >= KNOWN {
-            known.retain(|_, reached| now.duration_since(*reached) < KNOWN_FOR);
+        if known.len() >= MAX_KNOWN_PEERS {
+            known.retain(|_, reached| now.duration_since(*reached) < KNOWN_PEER_TTL);
         }
-        if known.len() < KNOWN {
+        if known.len() < MAX_KNOWN_PEERS {
             known.insert(address.to_canonical(), now);
         }
     }
@@ -122,7 +124,7 @@ impl Known {
     /// Whether a member was recently reached at `address`.
     pub fn has(&self, address: IpAddr) -> bool {
         let known = self.0.lock();
-        known.get(&address.to_canonical()).is_some_and(|reached| reached.elapsed() < KNOWN_FOR)
+        known.get(&address.to_canonical()).is_some_and(|reached| reached.elapsed() < KNOWN_PEER_TTL)
     }
 }
 
@@ -131,23 +133,24 @@ mod tests {
     use super::*;
 
     /// Largest number of connections that a listener holds open.
-    fn most(limits: Limits) -> usize {
+    fn max_connections(limits: Limits) -> usize {
         limits.waiting + limits.waiting_known + limits.admitted
     }
 
     #[test]
-    fn shares_fit_into_the_descriptors() {
+    fn limits_fit_into_the_descriptors() {
         for descriptors in [128, 832, 3_200, 1 << 20] {
-            let Shares { peer, admin, admin_socket, socket, health } = Shares::of(descriptors);
-            let all: usize = [peer, admin, admin_socket, socket, health].map(most).iter().sum();
+            let ListenerLimits { peer, admin, admin_socket, socket, health } =
+                ListenerLimits::of(descriptors);
+            let all: usize = [peer, admin, admin_socket, socket, health].map(max_connections).iter().sum();
             assert!(all <= descriptors, "{all} of {descriptors}");
-            assert!(peer.kept_for_known < peer.admitted && health.admitted == 0);
+            assert!(peer.reserved_for_known < peer.admitted && health.admitted == 0);
         }
     }
 
     #[test]
     fn an_address_is_known_after_it_was_reached() {
-        let known = Known::default();
+        let known = KnownPeers::default();
         let address: IpAddr = "10.0.0.1".parse().unwrap();
         assert!(!known.has(address));
         known.add(address);

@@ -1,10 +1,10 @@
 //! The bodies of requests, which count against a budget while they are in memory
 //! (docs: reliability.md, "Bounds").
 
-use super::admission::Work;
-use super::fair_share::{Cut, Fair, Full, Held, Why};
+use super::admission::WorkGuard;
+use super::fair_share::{BudgetExhausted, CancelReason, CancelToken, FairBudget, SharePermit};
 use super::field_counter;
-use super::field_counter::{Fields, Shape};
+use super::field_counter::{FieldCounter, Shape};
 use bytes::Bytes;
 use http_body::{Body, Frame};
 use prometheus_client::metrics::counter::Counter;
@@ -18,33 +18,33 @@ use tonic::Status;
 use tonic::codegen::http::Version;
 
 /// Largest number of open calls of all connections together.
-pub const CALLS: usize = 8_192;
+pub const MAX_OPEN_CALLS: usize = 8_192;
 /// Largest total size of incomplete messages of all connections together, in bytes.
-pub const INCOMING: usize = 48 << 20;
+pub const MAX_INCOMING_BYTES: usize = 48 << 20;
 /// Largest total size of responses that callers have not read yet, of all connections together, in bytes.
-pub const OUTGOING: usize = 20 << 20;
+pub const MAX_OUTGOING_BYTES: usize = 20 << 20;
 /// Time in which a message must be complete.
 const MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time in which a caller must read a response.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Length of the prefix of a gRPC message in bytes: the compression flag and the length.
-const PREFIX: usize = 5;
+const PREFIX_BYTES: usize = 5;
 /// Largest size for which a message is counted, in bytes: the service that reads it rejects a longer one.
-const LARGEST: usize = 8 << 20;
+const MAX_COUNTED_BYTES: usize = 8 << 20;
 /// Largest body of a request that is not a gRPC call, in bytes.
-pub const PLAIN_BODY: usize = 4 << 20;
+pub const MAX_HTTP_BODY_BYTES: usize = 4 << 20;
 /// Unit in which a body of unknown length is counted, in bytes.
-const PIECE: usize = 64 << 10;
+const PIECE_BYTES: usize = 64 << 10;
 /// Largest total size of responses that were ended in favour of others and stay in memory until their
 /// connection ends, in bytes.
-const OUTGOING_ENDED: usize = 8 << 20;
+const MAX_LINGERING_BYTES: usize = 8 << 20;
 
 /// Reasons why a connection or a call is rejected before a service sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Rejected {
-    /// There is no place for the connection.
+pub enum SocketRejection {
+    /// There is no free slot for the connection.
     #[error(transparent)]
-    Connection(#[from] super::Crowded),
+    Connection(#[from] super::ConnectionLimit),
     /// This user may not use the socket.
     #[error("user {0} may not use this socket: add it to the allowed ones")]
     User(u32),
@@ -52,7 +52,9 @@ pub enum Rejected {
     #[error("the caller's user is not known, and only some may use this socket")]
     UnknownUser,
     /// The limit of open calls is reached, and this connection has the most.
-    #[error("{CALLS} calls are open at this member, most of them of this connection: end some, or try again")]
+    #[error(
+        "{MAX_OPEN_CALLS} calls are open at this member, most of them of this connection: end some, or try again"
+    )]
     Calls,
     /// The memory for incomplete messages is used up, and this connection holds the most of it.
     #[error(
@@ -62,7 +64,7 @@ pub enum Rejected {
     /// A message was not complete in time.
     #[error("the message did not come whole within {} s: send it again", MESSAGE_TIMEOUT.as_secs())]
     Late,
-    /// The memory for answers is used up, and this connection holds the most of it.
+    /// The memory for responses is used up, and this connection holds the most of it.
     #[error(
         "too much of what this connection has asked for was not taken: take it, or ask for less at a time"
     )]
@@ -71,18 +73,17 @@ pub enum Rejected {
     #[error("the message has more than 4,096 entries or 8,192 headers: send several calls")]
     Entries,
     /// The body of a request that is not a gRPC call is too large.
-    #[error("the body is larger than {} MiB: send several calls", PLAIN_BODY >> 20)]
+    #[error("the body is larger than {} MiB: send several calls", MAX_HTTP_BODY_BYTES >> 20)]
     Body,
 }
 
 /// Converts a rejection to the status that the services would return.
-pub type Explain = fn(Rejected) -> Status;
+pub type ToStatus = fn(SocketRejection) -> Status;
 
-/// Counts what a member's sockets rejected, and what they ended because it took too long or
-/// others needed the room.
+/// Counts what a member's sockets rejected, and what they ended because it took too long or others needed the resources.
 #[derive(Clone, Debug, Default)]
-pub struct Tally {
-    /// Connections that found no place.
+pub struct SocketMetrics {
+    /// Connections that found no free slot.
     pub connections_rejected: Counter,
     /// Connections without an open call that were closed to make room for others.
     pub connections_displaced: Counter,
@@ -96,37 +97,45 @@ pub struct Tally {
     pub messages_ended: Counter,
     /// Messages that were rejected for lack of memory.
     pub messages_rejected: Counter,
-    /// Answers that were not read in time, or were ended to make room for others.
-    pub answers_ended: Counter,
-    /// Answers that were rejected for lack of memory.
-    pub answers_rejected: Counter,
+    /// Responses that were not read in time, or were ended to make room for others.
+    pub responses_ended: Counter,
+    /// Responses that were rejected for lack of memory.
+    pub responses_rejected: Counter,
 }
 
 /// The budgets for what the calls of a member's sockets hold in memory.
 #[derive(Clone, Debug)]
 pub struct Budgets {
-    pub(super) calls: Arc<Fair>,
-    pub(super) incoming: Arc<Fair>,
-    pub(super) outgoing: Arc<Fair>,
-    pub(super) explain: Explain,
-    /// Behind one count, because every call clones the budgets several times.
-    pub(super) tally: Arc<Tally>,
+    pub(super) calls: Arc<FairBudget>,
+    pub(super) incoming: Arc<FairBudget>,
+    pub(super) outgoing: Arc<FairBudget>,
+    pub(super) to_status: ToStatus,
+    /// In one `Arc`, because every call clones the budgets several times.
+    pub(super) socket_metrics: Arc<SocketMetrics>,
     /// Number of connections so far, of all sockets.
     connections: Arc<AtomicU64>,
 }
 
 impl Budgets {
     /// Unused budgets.
-    pub fn new(explain: Explain, tally: &Tally) -> Budgets {
-        let calls = (&tally.calls_ended, &tally.calls_rejected);
-        let incoming = (&tally.messages_ended, &tally.messages_rejected);
-        let outgoing = (&tally.answers_ended, &tally.answers_rejected);
+    pub fn new(to_status: ToStatus, socket_metrics: &SocketMetrics) -> Budgets {
+        let calls = (&socket_metrics.calls_ended, &socket_metrics.calls_rejected);
+        let incoming = (&socket_metrics.messages_ended, &socket_metrics.messages_rejected);
+        let outgoing = (&socket_metrics.responses_ended, &socket_metrics.responses_rejected);
         Budgets {
-            calls: Fair::new((CALLS, CALLS / 4), None, calls),
-            incoming: Fair::new((INCOMING, INCOMING), Some(MESSAGE_TIMEOUT), incoming),
-            outgoing: Fair::new((OUTGOING, OUTGOING_ENDED), Some(ANSWER_TIMEOUT), outgoing),
-            explain,
-            tally: Arc::new(tally.clone()),
+            calls: FairBudget::new((MAX_OPEN_CALLS, MAX_OPEN_CALLS / 4), None, calls),
+            incoming: FairBudget::new(
+                (MAX_INCOMING_BYTES, MAX_INCOMING_BYTES),
+                Some(MESSAGE_TIMEOUT),
+                incoming,
+            ),
+            outgoing: FairBudget::new(
+                (MAX_OUTGOING_BYTES, MAX_LINGERING_BYTES),
+                Some(RESPONSE_TIMEOUT),
+                outgoing,
+            ),
+            to_status,
+            socket_metrics: Arc::new(socket_metrics.clone()),
             connections: Arc::default(),
         }
     }
@@ -136,230 +145,239 @@ impl Budgets {
         self.connections.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Ends shares that are held for too long. Must be called at intervals.
+    /// Cancels shares that are held for too long. Must be called at intervals.
     pub(super) fn expire(&self) {
-        for fair in [&self.calls, &self.incoming, &self.outgoing] {
-            fair.expire();
+        for budget in [&self.calls, &self.incoming, &self.outgoing] {
+            budget.expire();
         }
     }
 }
 
-/// What a response holds that is in memory before its caller reads any of it, until all of it is read. A
+/// The memory of a fully buffered response, held until its caller has read all of it. A
 /// service puts it into the extensions of its response.
 #[derive(Clone, Debug)]
-pub struct Weight {
+pub struct ResponseMemory {
     /// Bytes.
     pub bytes: usize,
-    /// Its place among the readers.
-    pub place: Option<Arc<OwnedSemaphorePermit>>,
+    /// The read permit, held as long as the memory.
+    pub read_permit: Option<Arc<OwnedSemaphorePermit>>,
 }
 
-/// What a response holds until it is counted. A service puts it into the extensions of its response.
+/// A page permit, held until the response counts against the budget. A service puts it into the extensions of its response.
 #[derive(Clone, Debug)]
-pub struct InHand(pub Arc<SemaphorePermit<'static>>);
+pub struct PagePermitExtension(pub Arc<SemaphorePermit<'static>>);
 
 /// The body of a request. The bytes of a message count against the budget until the message is complete.
-pub(super) struct Counted<B> {
+pub(super) struct RequestBody<B> {
     body: B,
     budgets: Budgets,
     connection: u64,
-    cut: Arc<Cut>,
+    token: Arc<CancelToken>,
     /// The message whose fields are counted.
     shape: &'static Shape,
     message: Message,
     /// Held until the single message of a call is complete, so that the wait for it is bounded.
-    first: Option<Held>,
-    held: Option<Held>,
+    first: Option<SharePermit>,
+    permit: Option<SharePermit>,
     /// Shares of a body that is not divided into messages.
-    pieces: Vec<Held>,
+    pieces: Vec<SharePermit>,
     /// Whether the call waits for this body, or for the member.
-    work: Option<Work>,
-    /// Whether the body says itself that it is complete. Over HTTP/2 a client that gives up half-way may reset its stream
-    /// without an error, and what has arrived looks whole.
-    says_end: bool,
+    work: Option<WorkGuard>,
+    /// Whether the body must signal its end explicitly. Over HTTP/2 a client that gives up half-way may reset its stream
+    /// without an error, and the partial body looks complete.
+    needs_explicit_end: bool,
     ended: bool,
 }
 
 /// Position of the next byte in a message.
 enum Message {
     /// The body is not divided into messages; this many of its bytes have arrived.
-    Plain(usize),
+    Http(usize),
     /// The body is not divided into messages, and its bytes are consumed as they arrive.
-    Flow,
-    Prefix([u8; PREFIX], usize),
+    Streaming,
+    Prefix([u8; PREFIX_BYTES], usize),
     /// Bytes that are still missing, and the parser of the fields unless the message is compressed.
-    Payload(usize, Option<Fields>),
+    Payload(usize, Option<FieldCounter>),
 }
 
-impl<B> Counted<B> {
+impl<B> RequestBody<B> {
     /// The body of a gRPC call at `path`.
     pub(super) fn new(
         body: B,
         budgets: &Budgets,
         connection: u64,
         path: &str,
-    ) -> Result<Counted<B>, Rejected> {
-        let cut = Arc::<Cut>::default();
+    ) -> Result<RequestBody<B>, SocketRejection> {
+        let token = Arc::<CancelToken>::default();
         // The messages of a stream arrive whenever the client has something to send, so the wait for
         // one is not bounded.
         let is_stream = path.ends_with("/AppendStream") || path.ends_with("/Save");
         let first = match is_stream {
             true => None,
-            false => {
-                Some(budgets.incoming.take(connection, PREFIX, &cut).map_err(|Full| Rejected::Incoming)?)
-            }
+            false => Some(
+                budgets
+                    .incoming
+                    .acquire(connection, PREFIX_BYTES, &token)
+                    .map_err(|BudgetExhausted| SocketRejection::Incoming)?,
+            ),
         };
-        Ok(Counted {
+        Ok(RequestBody {
             body,
             budgets: budgets.clone(),
             connection,
-            cut,
+            token,
             shape: match path.rsplit('/').next() {
                 Some("AppendStream") => &field_counter::TAGGED_APPEND,
                 Some("Append") => &field_counter::APPEND,
                 _ => &field_counter::ANY,
             },
-            message: Message::Prefix([0; PREFIX], 0),
+            message: Message::Prefix([0; PREFIX_BYTES], 0),
             first,
-            held: None,
+            permit: None,
             pieces: Vec::new(),
             work: None,
-            says_end: false,
+            needs_explicit_end: false,
             ended: false,
         })
     }
 
     /// The body of a request that is not a gRPC call.
-    pub(super) fn plain(body: B, budgets: &Budgets, connection: u64) -> Result<Counted<B>, Rejected>
+    pub(super) fn http(body: B, budgets: &Budgets, connection: u64) -> Result<RequestBody<B>, SocketRejection>
     where
         B: Body,
     {
-        let cut = Arc::<Cut>::default();
+        let token = Arc::<CancelToken>::default();
         let first = match body.is_end_stream() {
             true => None,
-            false => {
-                Some(budgets.incoming.take(connection, PREFIX, &cut).map_err(|Full| Rejected::Incoming)?)
-            }
+            false => Some(
+                budgets
+                    .incoming
+                    .acquire(connection, PREFIX_BYTES, &token)
+                    .map_err(|BudgetExhausted| SocketRejection::Incoming)?,
+            ),
         };
-        Ok(Counted {
+        Ok(RequestBody {
             body,
             budgets: budgets.clone(),
             connection,
-            cut,
+            token,
             shape: &field_counter::ANY,
-            message: Message::Plain(0),
+            message: Message::Http(0),
             first,
-            held: None,
+            permit: None,
             pieces: Vec::new(),
             work: None,
-            says_end: false,
+            needs_explicit_end: false,
             ended: false,
         })
     }
 
     /// The body of a request that is consumed as it arrives, by a service that limits its own wait.
-    pub(super) fn flowing(body: B, budgets: &Budgets, connection: u64) -> Counted<B> {
-        Counted {
+    pub(super) fn streaming(body: B, budgets: &Budgets, connection: u64) -> RequestBody<B> {
+        RequestBody {
             body,
             budgets: budgets.clone(),
             connection,
-            cut: Arc::default(),
+            token: Arc::default(),
             shape: &field_counter::ANY,
-            message: Message::Flow,
+            message: Message::Streaming,
             first: None,
-            held: None,
+            permit: None,
             pieces: Vec::new(),
             work: None,
-            says_end: false,
+            needs_explicit_end: false,
             ended: false,
         }
     }
 
     /// Reports in `work` that the member works on the call once this body has arrived.
-    pub(super) fn working(mut self, work: Work) -> Counted<B> {
+    pub(super) fn with_work(mut self, work: WorkGuard) -> RequestBody<B> {
         self.work = Some(work);
         self
     }
 
-    /// The same body of a request of this version of HTTP.
-    pub(super) fn over(mut self, version: Version) -> Counted<B> {
-        self.says_end = version == Version::HTTP_2;
+    /// Sets the HTTP version of the request.
+    pub(super) fn with_version(mut self, version: Version) -> RequestBody<B> {
+        self.needs_explicit_end = version == Version::HTTP_2;
         self
     }
 
-    fn count_plain(&mut self, seen: usize) -> Result<(), Rejected> {
-        // A client that gets its response while it still sends may take that for a broken connection: a body
+    fn count_http(&mut self, seen: usize) -> Result<(), SocketRejection> {
+        // A client that gets its response while it still sends may mistake that for a broken connection: a body
         // that is slightly too large is read to its end and discarded.
-        if seen > 2 * PLAIN_BODY {
-            return Err(Rejected::Body);
+        if seen > 2 * MAX_HTTP_BODY_BYTES {
+            return Err(SocketRejection::Body);
         }
-        while self.pieces.len() * PIECE < seen.min(PLAIN_BODY) {
-            let piece = self.budgets.incoming.take(self.connection, PIECE, &self.cut);
-            self.pieces.push(piece.map_err(|Full| Rejected::Incoming)?);
+        while self.pieces.len() * PIECE_BYTES < seen.min(MAX_HTTP_BODY_BYTES) {
+            let piece = self.budgets.incoming.acquire(self.connection, PIECE_BYTES, &self.token);
+            self.pieces.push(piece.map_err(|BudgetExhausted| SocketRejection::Incoming)?);
         }
-        self.message = Message::Plain(seen);
+        self.message = Message::Http(seen);
         Ok(())
     }
 
     /// Whether a body without messages exceeds its bound.
     fn is_too_large(&self) -> bool {
-        matches!(self.message, Message::Plain(seen) if seen > PLAIN_BODY)
+        matches!(self.message, Message::Http(seen) if seen > MAX_HTTP_BODY_BYTES)
     }
 
-    /// Gives back all shares.
+    /// Releases all shares.
     fn release(&mut self) {
-        (self.first, self.held) = (None, None);
+        (self.first, self.permit) = (None, None);
         self.pieces.clear();
     }
 
     /// Counts the bytes that have arrived.
-    fn count(&mut self, mut bytes: &[u8]) -> Result<(), Rejected> {
+    fn count(&mut self, mut bytes: &[u8]) -> Result<(), SocketRejection> {
         while let Some((byte, rest)) = bytes.split_first() {
             match &mut self.message {
-                Message::Plain(seen) => {
+                Message::Http(seen) => {
                     let seen = *seen + bytes.len();
-                    return self.count_plain(seen);
+                    return self.count_http(seen);
                 }
-                Message::Flow => return Ok(()),
+                Message::Streaming => return Ok(()),
                 Message::Prefix(prefix, seen) => {
                     prefix[*seen] = *byte;
                     bytes = rest;
                     *seen += 1;
-                    if *seen == PREFIX {
+                    if *seen == PREFIX_BYTES {
                         let [compressed, length @ ..] = *prefix;
                         let length = u32::from_be_bytes(length) as usize;
-                        let held =
-                            self.budgets.incoming.take(self.connection, length.min(LARGEST), &self.cut);
-                        self.held = Some(held.map_err(|Full| Rejected::Incoming)?);
-                        let fields = (compressed == 0).then(|| Fields::new(self.shape));
+                        let permit = self.budgets.incoming.acquire(
+                            self.connection,
+                            length.min(MAX_COUNTED_BYTES),
+                            &self.token,
+                        );
+                        self.permit = Some(permit.map_err(|BudgetExhausted| SocketRejection::Incoming)?);
+                        let fields = (compressed == 0).then(|| FieldCounter::new(self.shape));
                         self.message = Message::Payload(length, fields);
                     }
                 }
                 Message::Payload(left, fields) => {
                     let (now, rest) = bytes.split_at(bytes.len().min(*left));
                     if let Some(fields) = fields {
-                        fields.take(now).map_err(|_| Rejected::Entries)?;
+                        fields.take(now).map_err(|_| SocketRejection::Entries)?;
                     }
                     *left -= now.len();
                     bytes = rest;
                 }
             }
             if matches!(self.message, Message::Payload(0, _)) {
-                self.message = Message::Prefix([0; PREFIX], 0);
-                (self.first, self.held) = (None, None);
+                self.message = Message::Prefix([0; PREFIX_BYTES], 0);
+                (self.first, self.permit) = (None, None);
             }
         }
         Ok(())
     }
 
-    fn reject(&mut self, why: Rejected) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+    fn reject(&mut self, why: SocketRejection) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         self.ended = true;
         self.release();
-        Poll::Ready(Some(Err((self.budgets.explain)(why))))
+        Poll::Ready(Some(Err((self.budgets.to_status)(why))))
     }
 }
 
-impl<B> Body for Counted<B>
+impl<B> Body for RequestBody<B>
 where
     B: Body<Data = Bytes, Error: std::error::Error + Send + Sync + 'static> + Unpin,
 {
@@ -373,10 +391,10 @@ where
         if self.ended {
             return Poll::Ready(None);
         }
-        if let Poll::Ready(why) = self.cut.poll(context) {
+        if let Poll::Ready(why) = self.token.poll(context) {
             return self.reject(match why {
-                Why::Crowded => Rejected::Incoming,
-                Why::Late => Rejected::Late,
+                CancelReason::Evicted => SocketRejection::Incoming,
+                CancelReason::TimedOut => SocketRejection::Late,
             });
         }
         let polled = Pin::new(&mut self.body).poll_frame(context);
@@ -389,8 +407,8 @@ where
             Poll::Ready(Some(Err(error))) => {
                 return Poll::Ready(Some(Err(Status::from_error(Box::new(error)))));
             }
-            Poll::Ready(None) if self.is_too_large() => return self.reject(Rejected::Body),
-            Poll::Ready(None) if self.says_end && !self.body.is_end_stream() => {
+            Poll::Ready(None) if self.is_too_large() => return self.reject(SocketRejection::Body),
+            Poll::Ready(None) if self.needs_explicit_end && !self.body.is_end_stream() => {
                 self.ended = true;
                 self.release();
                 return Poll::Ready(Some(Err(Status::cancelled(

@@ -1,11 +1,11 @@
 //! The bodies of responses, which count against a budget until they have left memory
 //! (docs: reliability.md, "Bounds").
 
-use super::admission::{Open, Work};
-use super::fair_share::{Cut, Full, Held};
-use super::metrics::Seen;
-use super::request_body::{Budgets, Rejected, Weight};
-use super::stall_detector::{PIECE, Wire};
+use super::admission::{OpenCall, WorkGuard};
+use super::fair_share::{BudgetExhausted, CancelToken, SharePermit};
+use super::metrics::CallObservation;
+use super::request_body::{Budgets, ResponseMemory, SocketRejection};
+use super::stall_detector::{PIECE_BYTES, StallDetector};
 use bytes::Bytes;
 use http_body::{Body, Frame};
 use std::pin::Pin;
@@ -14,24 +14,24 @@ use std::task::{Context, Poll};
 use tonic::Status;
 use tonic::codegen::http::HeaderMap;
 
-/// Answers up to this size, in bytes, are not counted.
-const SMALL: usize = 256;
+/// Responses up to this size, in bytes, are not counted.
+const UNCOUNTED_BYTES: usize = 256;
 
-/// What a piece of a response holds until it was written to the socket or dropped by the transport.
+/// The permits that a piece of a response holds until it is written to the socket or dropped by the transport.
 #[derive(Clone, Debug, Default)]
-struct Rights {
-    /// The call's place among the open calls.
-    _call: Option<Arc<Held>>,
-    /// The share for the complete answer, if it was in memory as a whole from the start.
-    whole: Option<Arc<(Held, Weight)>>,
+struct Permits {
+    /// The call's share of the open calls.
+    _call: Option<Arc<SharePermit>>,
+    /// The share for the complete response, if it was in memory as a whole from the start.
+    whole: Option<Arc<(SharePermit, ResponseMemory)>>,
     /// The share for the part that the piece belongs to.
-    part: Option<Arc<Held>>,
+    part: Option<Arc<SharePermit>>,
 }
 
 /// A piece of a response. It is a copy, since a slice would keep the whole part in memory.
 struct Piece {
     bytes: Box<[u8]>,
-    _rights: Rights,
+    _permits: Permits,
 }
 
 impl AsRef<[u8]> for Piece {
@@ -45,111 +45,111 @@ impl AsRef<[u8]> for Piece {
 /// The transport takes pieces before it can send them. Each piece holds its share of the budget, so
 /// that everything in memory is counted, and is small, so that little stays in the transport when
 /// the call is ended.
-pub(super) struct Given<B> {
+pub(super) struct ResponseBody<B> {
     /// `None` if there was no memory for it.
     body: Option<B>,
     budgets: Budgets,
     connection: u64,
     /// Signals that the call must end.
-    cut: Arc<Cut>,
-    wire: Arc<Wire>,
-    rights: Rights,
+    token: Arc<CancelToken>,
+    detector: Arc<StallDetector>,
+    permits: Permits,
     /// The rest of the current part, which was not handed over yet.
     rest: Option<Bytes>,
     ended: bool,
     /// Whether the call is not a gRPC call, so that no status can follow the body.
-    is_plain: bool,
+    is_http: bool,
     /// Counts the call when the response has ended.
-    seen: Option<Seen>,
-    /// Whether the member works on the response, or waits for the caller to take it.
-    work: Option<Work>,
-    _open: Option<Open>,
+    observation: Option<CallObservation>,
+    /// Whether the member works on the response, or waits for the caller to read it.
+    work: Option<WorkGuard>,
+    _open: Option<OpenCall>,
 }
 
-impl<B> Given<B> {
+impl<B> ResponseBody<B> {
     pub(super) fn new(
         body: B,
         budgets: &Budgets,
         connection: u64,
-        (cut, wire): (Arc<Cut>, Arc<Wire>),
-        call: Option<Held>,
-        open: Option<Open>,
-    ) -> Given<B> {
+        (token, detector): (Arc<CancelToken>, Arc<StallDetector>),
+        call: Option<SharePermit>,
+        open: Option<OpenCall>,
+    ) -> ResponseBody<B> {
         let budgets = budgets.clone();
-        Given {
+        ResponseBody {
             body: Some(body),
             budgets,
             connection,
-            cut,
-            wire,
-            rights: Rights { _call: call.map(Arc::new), ..Rights::default() },
+            token,
+            detector,
+            permits: Permits { _call: call.map(Arc::new), ..Permits::default() },
             rest: None,
             ended: false,
-            is_plain: false,
-            seen: None,
+            is_http: false,
+            observation: None,
             work: None,
             _open: open,
         }
     }
 
     /// Counts a response that is in memory as a whole, if it gives its size.
-    pub(super) fn weighing(mut self, weight: Option<Weight>) -> Given<B> {
-        if let Some(weight) = weight {
-            match self.budgets.outgoing.take(self.connection, weight.bytes, &self.cut) {
-                Ok(held) => self.rights.whole = Some(Arc::new((held, weight))),
-                Err(Full) => self.body = None,
+    pub(super) fn with_memory(mut self, memory: Option<ResponseMemory>) -> ResponseBody<B> {
+        if let Some(memory) = memory {
+            match self.budgets.outgoing.acquire(self.connection, memory.bytes, &self.token) {
+                Ok(permit) => self.permits.whole = Some(Arc::new((permit, memory))),
+                Err(BudgetExhausted) => self.body = None,
             }
         }
         self
     }
 
     /// Marks the response to a request that is not a gRPC call.
-    pub(super) fn plain(mut self, is_plain: bool) -> Given<B> {
-        self.is_plain = is_plain;
+    pub(super) fn http(mut self, is_http: bool) -> ResponseBody<B> {
+        self.is_http = is_http;
         self
     }
 
     /// Counts the call when the response ends.
-    pub(super) fn seen(mut self, seen: Seen) -> Given<B> {
-        self.seen = Some(seen);
+    pub(super) fn with_observation(mut self, observation: CallObservation) -> ResponseBody<B> {
+        self.observation = Some(observation);
         self
     }
 
     /// Reports in `work` whether the member works on this call.
-    pub(super) fn working(mut self, work: Work) -> Given<B> {
+    pub(super) fn with_work(mut self, work: WorkGuard) -> ResponseBody<B> {
         self.work = Some(work);
         self
     }
 
-    fn works(&self, works: bool) {
+    fn set_working(&self, is_working: bool) {
         if let Some(work) = &self.work {
-            work.set(works);
+            work.set(is_working);
         }
     }
 
     /// The next piece of the current part.
     fn piece(&mut self) -> Option<Bytes> {
         let rest = self.rest.as_mut()?;
-        let piece = rest.split_to(rest.len().min(PIECE));
-        let piece = Piece { bytes: Box::from(&*piece), _rights: self.rights.clone() };
+        let piece = rest.split_to(rest.len().min(PIECE_BYTES));
+        let piece = Piece { bytes: Box::from(&*piece), _permits: self.permits.clone() };
         if self.rest.as_ref().is_some_and(Bytes::is_empty) {
-            (self.rest, self.rights.part) = (None, None);
+            (self.rest, self.permits.part) = (None, None);
         }
-        self.wire.piece();
+        self.detector.on_piece();
         Some(Bytes::from_owner(piece))
     }
 
     fn end(&mut self, trailers: &HeaderMap) {
-        if let Some(seen) = &mut self.seen {
-            seen.trailers(trailers);
+        if let Some(observation) = &mut self.observation {
+            observation.trailers(trailers);
         }
     }
 
     /// Ends the response with a status, because there is no memory for the rest.
     fn reject(&mut self) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
         self.ended = true;
-        let status = (self.budgets.explain)(Rejected::Outgoing);
-        if self.is_plain {
+        let status = (self.budgets.to_status)(SocketRejection::Outgoing);
+        if self.is_http {
             return Poll::Ready(Some(Err(status)));
         }
         let mut trailers = HeaderMap::new();
@@ -162,7 +162,7 @@ impl<B> Given<B> {
     }
 }
 
-impl<B: Body<Data = Bytes, Error = Status> + Unpin> Body for Given<B> {
+impl<B: Body<Data = Bytes, Error = Status> + Unpin> Body for ResponseBody<B> {
     type Data = Bytes;
     type Error = Status;
 
@@ -178,7 +178,7 @@ impl<B: Body<Data = Bytes, Error = Status> + Unpin> Body for Given<B> {
         }
         let Some(body) = &mut self.body else { return self.reject() };
         let polled = Pin::new(body).poll_frame(context);
-        self.works(polled.is_pending());
+        self.set_working(polled.is_pending());
         let frame = match polled {
             Poll::Ready(Some(Ok(frame))) => frame,
             other => {
@@ -198,11 +198,11 @@ impl<B: Body<Data = Bytes, Error = Status> + Unpin> Body for Given<B> {
             Ok(bytes) => bytes,
             Err(frame) => return Poll::Ready(Some(Ok(frame))),
         };
-        if bytes.len() > SMALL && self.rights.whole.is_none() {
-            let Ok(held) = self.budgets.outgoing.take(self.connection, bytes.len(), &self.cut) else {
+        if bytes.len() > UNCOUNTED_BYTES && self.permits.whole.is_none() {
+            let Ok(permit) = self.budgets.outgoing.acquire(self.connection, bytes.len(), &self.token) else {
                 return self.reject();
             };
-            self.rights.part = Some(Arc::new(held));
+            self.permits.part = Some(Arc::new(permit));
         }
         self.rest = Some(bytes);
         let piece = self.piece().unwrap_or_default();

@@ -1,11 +1,11 @@
 //! Serves the connections of a Unix socket, limits what their calls hold, and ends them with the member.
 
-use super::admission::{Activity, Open};
-use super::fair_share::Cut;
-use super::metrics::{Observed, Seen};
-use super::request_body::{Budgets, Counted, InHand, Rejected, Weight};
-use super::response_body::Given;
-use super::stall_detector::{PIECE, Wire};
+use super::admission::{Activity, OpenCall};
+use super::fair_share::CancelToken;
+use super::metrics::{CallObservation, CallObserver};
+use super::request_body::{Budgets, PagePermitExtension, RequestBody, ResponseMemory, SocketRejection};
+use super::response_body::ResponseBody;
+use super::stall_detector::{PIECE_BYTES, StallDetector};
 use super::{Accept, Caller, Connection, Incoming};
 use hyper::rt::Executor;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -34,53 +34,51 @@ use tonic::transport::server::Connected;
 /// Receive windows in bytes: of a call, and of a connection. Larger ones would gain nothing over a local
 /// socket. The transport holds back small frames until half of the connection's window is used, and counts
 /// 256 bytes for each: this is exactly enough for [`STREAMS`] small calls at once.
-const WINDOWS: (u32, u32) = (64 << 10, 512 * STREAMS);
+const WINDOWS: (u32, u32) = (64 << 10, 512 * MAX_STREAMS);
 /// Largest number of open calls of one connection. gRPC libraries queue further ones without an error, so this exceeds the
 /// limit of subscriptions: a client reaches that limit and its error first, and has streams left for other requests.
-const STREAMS: u32 = 1_280;
+const MAX_STREAMS: u32 = 1_280;
 /// Largest size of a call's headers, in bytes.
-const HEADERS: u32 = 8 << 10;
+const MAX_HEADER_BYTES: u32 = 8 << 10;
 /// Largest size of a request's head over HTTP/1.1, in bytes, and largest number of headers: more
 /// is answered with 431.
-const HEAD: usize = 16 << 10;
-const HEAD_LINES: usize = 64;
+const MAX_HEAD_BYTES: usize = 16 << 10;
+const MAX_HEAD_LINES: usize = 64;
 /// Time for the head of a request over HTTP/1.1, and for an idle connection until the next one.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
-/// Pause between two checks for what is held too long.
-const LOOK: Duration = Duration::from_millis(500);
-/// Time that an idle connection gets to close at the end, and time without any progress after which a
-/// connection is dropped if only its callers are waited for.
-const GOODBYE: Duration = Duration::from_millis(200);
-/// Time that a connection gets at the end to read its responses.
-const LAST_TAKING: Duration = Duration::from_millis(600);
+/// Interval between checks for expired shares.
+const EXPIRY_INTERVAL: Duration = Duration::from_millis(500);
+/// At shutdown: the grace period of an idle connection, and how long one that waits only for its callers may make no progress.
+const CLOSE_GRACE: Duration = Duration::from_millis(200);
+/// At shutdown: how long a client may take to read its responses.
+const DRAIN_TIMEOUT: Duration = Duration::from_millis(600);
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 const PING_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Spawns the calls of a connection, so that each can be ended from outside.
+/// Spawns the calls of a connection, so that each can be cancelled.
 #[derive(Clone, Default)]
-struct Calls(Arc<Mutex<Option<Arc<Cut>>>>);
+struct CallExecutor(Arc<Mutex<Option<Arc<CancelToken>>>>);
 
-impl Calls {
-    /// Assigns `cut` to the next call that is spawned. The transport spawns a call before it begins another.
-    fn next(&self, cut: Arc<Cut>) {
-        *self.0.lock() = Some(cut);
+impl CallExecutor {
+    /// Assigns `token` to the next call that is spawned. The transport spawns a call before it begins another.
+    fn next(&self, token: Arc<CancelToken>) {
+        *self.0.lock() = Some(token);
     }
 
-    /// Ready when the call must end that was not spawned. Over HTTP/1.1 no call is spawned: the
-    /// connection itself carries them out, one at a time, and ends with one that is ended. Must be
-    /// polled after the connection.
-    fn poll_cut(&self, context: &Context<'_>) -> Poll<()> {
+    /// Ready when a call that was not spawned is cancelled. HTTP/1.1 spawns no calls: the connection runs them one at a
+    /// time, and closes when one is cancelled. Must be polled after the connection.
+    fn poll_cancelled(&self, context: &Context<'_>) -> Poll<()> {
         match &*self.0.lock() {
-            Some(cut) => cut.poll(context).map(|_| ()),
+            Some(token) => token.poll(context).map(|_| ()),
             None => Poll::Pending,
         }
     }
 
-    /// Serves until the connection ends; returns `None` if its call must end first.
+    /// Serves until the connection ends; returns `None` if its call is cancelled first.
     async fn serve<F: Future>(&self, mut serving: Pin<&mut F>) -> Option<F::Output> {
         std::future::poll_fn(|context| match serving.as_mut().poll(context) {
             Poll::Ready(served) => Poll::Ready(Some(served)),
-            Poll::Pending => self.poll_cut(context).map(|()| None),
+            Poll::Pending => self.poll_cancelled(context).map(|()| None),
         })
         .await
     }
@@ -88,34 +86,34 @@ impl Calls {
 
 /// How a socket serves requests that are not gRPC calls, over HTTP/1.1 and HTTP/2.
 #[derive(Clone)]
-pub struct Plain {
+pub struct HttpApi {
     /// The handlers.
     pub routes: Routes,
     /// Formats a rejection.
     pub problem: fn(&Status) -> Response<Body>,
     /// Whether a request's body is consumed as it arrives, whatever its length.
-    pub flows: fn(&Parts) -> bool,
+    pub is_streaming: fn(&Parts) -> bool,
 }
 
 /// How a socket's connections are served.
-pub struct Terms {
+pub struct ServeOptions {
     /// The budgets for what calls hold.
     pub budgets: Budgets,
     /// User ids that may call; empty: all users.
     pub allowed: Vec<u32>,
     /// What the socket serves besides gRPC; `None`: nothing.
-    pub plain: Option<Plain>,
+    pub http_api: Option<HttpApi>,
     /// How the calls are counted.
-    pub observed: Observed,
+    pub observer: CallObserver,
 }
 
-impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Calls {
+impl<F: Future<Output = ()> + Send + 'static> Executor<F> for CallExecutor {
     fn execute(&self, call: F) {
-        let cut = self.0.lock().take();
+        let token = self.0.lock().take();
         tokio::spawn(async move {
             let mut call = pin!(call);
-            std::future::poll_fn(|context| match &cut {
-                Some(cut) if cut.poll(context).is_ready() => Poll::Ready(()),
+            std::future::poll_fn(|context| match &token {
+                Some(token) if token.poll(context).is_ready() => Poll::Ready(()),
                 _ => call.as_mut().poll(context),
             })
             .await;
@@ -125,145 +123,151 @@ impl<F: Future<Output = ()> + Send + 'static> Executor<F> for Calls {
 
 /// Passes the calls of one connection to the services.
 #[derive(Clone)]
-struct Entrance {
+struct ConnectionService {
     routes: Routes,
-    plain: Option<Plain>,
+    http_api: Option<HttpApi>,
     budgets: Budgets,
-    calls: Calls,
+    calls: CallExecutor,
     caller: Caller,
     connection: u64,
-    wire: Arc<Wire>,
+    detector: Arc<StallDetector>,
     activity: Arc<Activity>,
     /// User ids that may call; empty: all.
     allowed: Arc<[u32]>,
-    observed: Observed,
+    observer: CallObserver,
     /// Whether the connection is admitted.
     admitted: Arc<AtomicBool>,
     /// Signals that the connection was not admitted and must end.
     rejected: Arc<Notify>,
 }
 
-type Answer = Result<Response<Given<Body>>, Infallible>;
+type ResponseResult = Result<Response<ResponseBody<Body>>, Infallible>;
 
-impl Entrance {
-    /// Admits the connection at its first call, so that a rejection can be reported as the call's answer.
-    fn admit(&self) -> Result<(), Rejected> {
+impl ConnectionService {
+    /// Admits the connection at its first call, so that a rejection can be reported as the call's response.
+    fn admit(&self) -> Result<(), SocketRejection> {
         if self.admitted.load(Ordering::Relaxed) {
             return Ok(());
         }
         match self.caller.uid() {
             _ if self.allowed.is_empty() => {}
             Some(uid) if self.allowed.contains(&uid) => {}
-            Some(uid) => return Err(Rejected::User(uid)),
-            None => return Err(Rejected::UnknownUser),
+            Some(uid) => return Err(SocketRejection::User(uid)),
+            None => return Err(SocketRejection::UnknownUser),
         }
         self.caller.admit()?;
         self.admitted.store(true, Ordering::Relaxed);
         Ok(())
     }
 
-    /// Answers a call with a rejection. The connection stays open until the response is sent.
-    fn reject(&self, why: Rejected, (open, mut seen): (Open, Seen), plain: Option<&Plain>) -> Ready<Answer> {
-        let status = (self.budgets.explain)(why);
-        let answer = match plain {
-            Some(plain) => (plain.problem)(&status),
+    /// Responds to a call with a rejection. The connection stays open until the response is sent.
+    fn reject(
+        &self,
+        why: SocketRejection,
+        (open, mut observation): (OpenCall, CallObservation),
+        http_api: Option<&HttpApi>,
+    ) -> Ready<ResponseResult> {
+        let status = (self.budgets.to_status)(why);
+        let response = match http_api {
+            Some(http_api) => (http_api.problem)(&status),
             None => status.into_http(),
         };
-        seen.answered(answer.headers(), answer.extensions());
+        observation.on_response(response.headers(), response.extensions());
         let (budgets, connection) = (&self.budgets, self.connection);
-        ready(Ok(answer.map(|body| {
-            let ends = (Arc::default(), self.wire.clone());
-            let given = Given::new(body, budgets, connection, ends, None, Some(open));
-            given.plain(plain.is_some()).seen(seen)
+        ready(Ok(response.map(|body| {
+            let ends = (Arc::default(), self.detector.clone());
+            let body = ResponseBody::new(body, budgets, connection, ends, None, Some(open));
+            body.http(http_api.is_some()).with_observation(observation)
         })))
     }
 
     /// The handlers for the request, if it is not a gRPC call.
-    fn plain(&self, request: &Request<hyper::body::Incoming>) -> Option<Plain> {
+    fn http_api_for(&self, request: &Request<hyper::body::Incoming>) -> Option<HttpApi> {
         let kind = request.headers().get(CONTENT_TYPE).map_or(&b""[..], |kind| kind.as_bytes());
         let is_call = request.version() == Version::HTTP_2 && kind.starts_with(b"application/grpc");
-        if is_call { None } else { self.plain.clone() }
+        if is_call { None } else { self.http_api.clone() }
     }
 }
 
-impl hyper::service::Service<Request<hyper::body::Incoming>> for Entrance {
-    type Response = Response<Given<Body>>;
+impl hyper::service::Service<Request<hyper::body::Incoming>> for ConnectionService {
+    type Response = Response<ResponseBody<Body>>;
     type Error = Infallible;
-    type Future = Pin<Box<dyn Future<Output = Answer> + Send>>;
+    type Future = Pin<Box<dyn Future<Output = ResponseResult> + Send>>;
 
     fn call(&self, request: Request<hyper::body::Incoming>) -> Self::Future {
-        let cut = Cut::of(&self.wire);
-        self.calls.next(cut.clone());
+        let token = CancelToken::of(&self.detector);
+        self.calls.next(token.clone());
         let open = self.activity.open();
-        let plain = self.plain(&request);
+        let http_api = self.http_api_for(&request);
         let (mut parts, body) = request.into_parts();
-        let seen = self.observed.begin(&mut parts, plain.is_some());
+        let observation = self.observer.begin(&mut parts, http_api.is_some());
         if let Err(why) = self.admit() {
-            self.budgets.tally.connections_rejected.inc();
+            self.budgets.socket_metrics.connections_rejected.inc();
             self.rejected.notify_one();
-            return Box::pin(self.reject(why, (open, seen), plain.as_ref()));
+            return Box::pin(self.reject(why, (open, observation), http_api.as_ref()));
         }
-        let Ok(call) = self.budgets.calls.take(self.connection, 1, &cut) else {
-            return Box::pin(self.reject(Rejected::Calls, (open, seen), plain.as_ref()));
+        let Ok(call) = self.budgets.calls.acquire(self.connection, 1, &token) else {
+            return Box::pin(self.reject(SocketRejection::Calls, (open, observation), http_api.as_ref()));
         };
         parts.extensions.insert(self.caller.clone());
-        let counted = match &plain {
-            Some(plain) if (plain.flows)(&parts) => {
-                Ok(Counted::flowing(body, &self.budgets, self.connection))
+        let counted = match &http_api {
+            Some(http_api) if (http_api.is_streaming)(&parts) => {
+                Ok(RequestBody::streaming(body, &self.budgets, self.connection))
             }
-            Some(_) => Counted::plain(body, &self.budgets, self.connection),
-            None => Counted::new(body, &self.budgets, self.connection, parts.uri.path()),
+            Some(_) => RequestBody::http(body, &self.budgets, self.connection),
+            None => RequestBody::new(body, &self.budgets, self.connection, parts.uri.path()),
         };
         let work = self.activity.work();
         let body = match counted {
-            Ok(body) => body.working(work.clone()).over(parts.version),
-            Err(why) => return Box::pin(self.reject(why, (open, seen), plain.as_ref())),
+            Ok(body) => body.with_work(work.clone()).with_version(parts.version),
+            Err(why) => return Box::pin(self.reject(why, (open, observation), http_api.as_ref())),
         };
-        let is_plain = plain.is_some();
-        let mut routes = plain.map_or_else(|| self.routes.clone(), |plain| plain.routes);
-        let answering = routes.call(Request::from_parts(parts, body));
-        let (budgets, connection, wire) = (self.budgets.clone(), self.connection, self.wire.clone());
+        let is_http = http_api.is_some();
+        let mut routes = http_api.map_or_else(|| self.routes.clone(), |http_api| http_api.routes);
+        let responding = routes.call(Request::from_parts(parts, body));
+        let (budgets, connection, detector) = (self.budgets.clone(), self.connection, self.detector.clone());
         Box::pin(async move {
-            let mut seen = seen;
-            let mut answer = answering.await?;
-            seen.answered(answer.headers(), answer.extensions());
-            let weight = answer.extensions_mut().remove::<Weight>();
-            let in_hand = answer.extensions_mut().remove::<InHand>();
-            let answer = answer.map(|body| {
-                let given = Given::new(body, &budgets, connection, (cut, wire), Some(call), Some(open));
-                given.plain(is_plain).weighing(weight).seen(seen).working(work)
+            let mut observation = observation;
+            let mut response = responding.await?;
+            observation.on_response(response.headers(), response.extensions());
+            let memory = response.extensions_mut().remove::<ResponseMemory>();
+            let page_permit = response.extensions_mut().remove::<PagePermitExtension>();
+            let response = response.map(|body| {
+                let body =
+                    ResponseBody::new(body, &budgets, connection, (token, detector), Some(call), Some(open));
+                body.http(is_http).with_memory(memory).with_observation(observation).with_work(work)
             });
             // The response is counted from here on.
-            drop(in_hand);
-            Ok(answer)
+            drop(page_permit);
+            Ok(response)
         })
     }
 }
 
-fn builder(calls: Calls, takes_plain: bool) -> auto::Builder<Calls> {
+fn builder(calls: CallExecutor, serves_http: bool) -> auto::Builder<CallExecutor> {
     let mut builder = auto::Builder::new(calls);
-    if !takes_plain {
+    if !serves_http {
         builder = builder.http2_only();
     }
     builder
         .http1()
         .timer(TokioTimer::new())
         .header_read_timeout(HEAD_TIMEOUT)
-        .max_headers(HEAD_LINES)
-        .max_buf_size(HEAD);
+        .max_headers(MAX_HEAD_LINES)
+        .max_buf_size(MAX_HEAD_BYTES);
     builder
         .http2()
         .timer(TokioTimer::new())
         .initial_stream_window_size(WINDOWS.0)
         .initial_connection_window_size(WINDOWS.1)
-        .max_concurrent_streams(STREAMS)
+        .max_concurrent_streams(MAX_STREAMS)
         // The default, 20, ends the connection of a client that cancels many calls at once on a busy machine.
-        .max_pending_accept_reset_streams(STREAMS as usize)
+        .max_pending_accept_reset_streams(MAX_STREAMS as usize)
         // By default a connection ends with the 1,024th call that the member resets on it, for example because
         // the client still sends after its response. The budgets of all calls bound what such calls can use.
         .max_local_error_reset_streams(None)
-        .max_header_list_size(HEADERS)
-        .max_send_buf_size(PIECE)
+        .max_header_list_size(MAX_HEADER_BYTES)
+        .max_send_buf_size(PIECE_BYTES)
         .keep_alive_interval(KEEP_ALIVE)
         .keep_alive_timeout(PING_TIMEOUT);
     builder
@@ -273,10 +277,10 @@ fn builder(calls: Calls, takes_plain: bool) -> auto::Builder<Calls> {
 #[derive(Clone)]
 struct Socket {
     routes: Routes,
-    plain: Option<Plain>,
+    http_api: Option<HttpApi>,
     budgets: Budgets,
     allowed: Arc<[u32]>,
-    observed: Observed,
+    observer: CallObserver,
     end: watch::Receiver<bool>,
 }
 
@@ -286,27 +290,27 @@ impl Socket {
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let Socket { routes, plain, budgets, allowed, observed, mut end } = self;
-        let (calls, tally) = (Calls::default(), budgets.tally.clone());
+        let Socket { routes, http_api, budgets, allowed, observer, mut end } = self;
+        let (calls, socket_metrics) = (CallExecutor::default(), budgets.socket_metrics.clone());
         let (admitted, rejected) = (Arc::<AtomicBool>::default(), Arc::<Notify>::default());
-        let (activity, wire) = (connection.activity(), Arc::<Wire>::default());
+        let (activity, detector) = (connection.activity(), Arc::<StallDetector>::default());
         let connection_id = budgets.connection();
-        let builder = builder(calls.clone(), plain.is_some());
-        let entrance = Entrance {
+        let builder = builder(calls.clone(), http_api.is_some());
+        let service = ConnectionService {
             routes,
-            plain,
+            http_api,
             budgets,
             allowed,
             calls: calls.clone(),
             caller: connection.connect_info(),
             connection: connection_id,
-            wire: wire.clone(),
+            detector: detector.clone(),
             activity: activity.clone(),
-            observed,
+            observer,
             admitted: admitted.clone(),
             rejected: rejected.clone(),
         };
-        let mut serving = pin!(builder.serve_connection(TokioIo::new(connection), entrance));
+        let mut serving = pin!(builder.serve_connection(TokioIo::new(connection), service));
         tokio::select! {
             served = calls.serve(serving.as_mut()) => {
                 if let Some(Err(error)) = served {
@@ -317,35 +321,35 @@ impl Socket {
             // A connection that has not identified itself loses nothing when it is closed.
             _ = end.wait_for(|end| *end) => if !admitted.load(Ordering::Relaxed) { return },
             () = rejected.notified() => {}
-            () = activity.displaced() => drop(tally.connections_displaced.inc()),
-            () = wire.stalled() => {
-                tally.connections_stalled.inc();
+            () = activity.displaced() => drop(socket_metrics.connections_displaced.inc()),
+            () = detector.stalled() => {
+                socket_metrics.connections_stalled.inc();
                 return;
             }
         }
         serving.as_mut().graceful_shutdown();
         tokio::select! {
-            // On a busy machine the time may be over before the last response was sent: that comes first.
+            // On a busy machine the timeout may expire before the last response is sent, so poll the connection first.
             biased;
             // The outcome no longer matters.
             _ = calls.serve(serving.as_mut()) => {}
-            () = wire.stalled() => {}
-            () = is_left(&activity, &wire) => {}
+            () = detector.stalled() => {}
+            () = drained_or_timed_out(&activity, &detector) => {}
         }
     }
 }
 
-/// Resolves once a connection that must end waits only for its own client, and that for too long.
-async fn is_left(activity: &Activity, wire: &Wire) {
-    let (mut pieces, mut last) = (wire.pieces(), Instant::now() + LAST_TAKING);
+/// Resolves once a closing connection is idle, or has waited too long for its own client.
+async fn drained_or_timed_out(activity: &Activity, detector: &StallDetector) {
+    let (mut pieces, mut last) = (detector.pieces(), Instant::now() + DRAIN_TIMEOUT);
     loop {
-        tokio::time::sleep(GOODBYE).await;
-        let before = std::mem::replace(&mut pieces, wire.pieces());
+        tokio::time::sleep(CLOSE_GRACE).await;
+        let before = std::mem::replace(&mut pieces, detector.pieces());
         if activity.is_idle() {
             return;
         }
         if !activity.waits_for_callers() {
-            last = Instant::now() + LAST_TAKING;
+            last = Instant::now() + DRAIN_TIMEOUT;
         } else if pieces == before || Instant::now() >= last {
             return;
         }
@@ -356,21 +360,21 @@ async fn is_left(activity: &Activity, wire: &Wire) {
 pub async fn serve<L: Accept>(
     routes: Routes,
     mut incoming: Incoming<L>,
-    Terms { budgets, allowed, plain, observed }: Terms,
+    ServeOptions { budgets, allowed, http_api, observer }: ServeOptions,
     end: impl Future<Output = ()> + Send,
 ) {
     let (ending, ended) = watch::channel(false);
     let (routes, allowed) = (routes.prepare(), allowed.into());
-    let socket = Socket { routes, plain, budgets, allowed, observed, end: ended };
+    let socket = Socket { routes, http_api, budgets, allowed, observer, end: ended };
     let mut connections = JoinSet::new();
-    let mut look = tokio::time::interval(LOOK);
+    let mut expiry = tokio::time::interval(EXPIRY_INTERVAL);
     let mut end = pin!(end);
     loop {
         tokio::select! {
             () = &mut end => break,
             connection = incoming.next() => drop(connections.spawn(socket.clone().serve(connection))),
             Some(_) = connections.join_next() => {}
-            _ = look.tick() => socket.budgets.expire(),
+            _ = expiry.tick() => socket.budgets.expire(),
         }
     }
     drop(incoming);
@@ -378,7 +382,7 @@ pub async fn serve<L: Accept>(
     while !connections.is_empty() {
         tokio::select! {
             _ = connections.join_next() => {}
-            _ = look.tick() => socket.budgets.expire(),
+            _ = expiry.tick() => socket.budgets.expire(),
         }
     }
 }

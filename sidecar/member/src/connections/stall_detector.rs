@@ -1,42 +1,41 @@
-//! Detects connections that no longer read from the socket: as long as they do not, the transport keeps
-//! ended answers in memory.
+//! Detects connections that no longer read from the socket: they make the transport keep cancelled responses in memory.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
 
 /// Bytes that are handed to the transport at a time; the transport buffers one more piece for each call.
-pub(super) const PIECE: usize = 16 << 10;
+pub(super) const PIECE_BYTES: usize = 16 << 10;
 
-/// Time for which an ended share may stay in memory because its connection reads nothing.
+/// Time for which a cancelled share may stay in memory because its connection reads nothing.
 const GRACE: Duration = Duration::from_millis(200);
 
-/// Counts the ended shares of one connection that are still in memory.
+/// Counts the cancelled shares of one connection that are still in memory.
 #[derive(Debug, Default)]
-pub(super) struct Wire {
-    /// Number of shares that were ended.
-    ended: AtomicU64,
+pub(super) struct StallDetector {
+    /// Number of shares that were cancelled.
+    cancelled: AtomicU64,
     /// Number of these that have left memory.
-    left: AtomicU64,
-    more: Notify,
+    freed: AtomicU64,
+    changed: Notify,
     /// Number of pieces of responses that were created: none is created while the client reads nothing.
     pieces: AtomicU64,
 }
 
-impl Wire {
-    /// Records that a share was ended; its content is still in memory.
-    pub(super) fn ended(&self) {
-        self.ended.fetch_add(1, Ordering::AcqRel);
-        self.more.notify_one();
+impl StallDetector {
+    /// Records that a share was cancelled; its content is still in memory.
+    pub(super) fn on_cancelled(&self) {
+        self.cancelled.fetch_add(1, Ordering::AcqRel);
+        self.changed.notify_one();
     }
 
-    /// Records that the content of an ended share has left memory.
-    pub(super) fn left(&self) {
-        self.left.fetch_add(1, Ordering::AcqRel);
+    /// Records that the content of a cancelled share has left memory.
+    pub(super) fn on_freed(&self) {
+        self.freed.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Records that the transport takes a piece of a response, which shows that it has room.
-    pub(super) fn piece(&self) {
+    /// Records that the transport takes a piece of a response, which shows that it has buffer space.
+    pub(super) fn on_piece(&self) {
         self.pieces.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -45,15 +44,14 @@ impl Wire {
         self.pieces.load(Ordering::Relaxed)
     }
 
-    /// Resolves once an ended share has stayed in memory for too long.
+    /// Resolves once a cancelled share has stayed in memory for too long.
     pub(super) async fn stalled(&self) {
         loop {
-            self.more.notified().await;
-            let ended = self.ended.load(Ordering::Acquire);
+            self.changed.notified().await;
+            let cancelled = self.cancelled.load(Ordering::Acquire);
             tokio::time::sleep(GRACE).await;
-            // Shares leave memory roughly in the order in which they were ended, because each
-            // stream gets its turn.
-            if self.left.load(Ordering::Acquire) < ended {
+            // Shares leave memory roughly in the order in which they were cancelled, because streams are served round-robin.
+            if self.freed.load(Ordering::Acquire) < cancelled {
                 return;
             }
         }
@@ -65,13 +63,13 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_stays_is_told() {
-        let wire = Wire::default();
-        wire.ended();
-        wire.left();
-        let waited = tokio::time::timeout(GRACE * 2, wire.stalled()).await;
+    async fn lingering_share_is_detected() {
+        let detector = StallDetector::default();
+        detector.on_cancelled();
+        detector.on_freed();
+        let waited = tokio::time::timeout(GRACE * 2, detector.stalled()).await;
         assert!(waited.is_err(), "what left was taken for what stays");
-        wire.ended();
-        wire.stalled().await;
+        detector.on_cancelled();
+        detector.stalled().await;
     }
 }

@@ -1,8 +1,8 @@
-//! The connections themselves: accepts them, gives them a place, secures them, and hands them to a server.
+//! The connections themselves: accepts them, gives them a slot, secures them, and hands them to a server.
 
-use super::admission::{Activity, Crowded, Place, Source, Table, Ticket};
-use super::authority::Authorities;
-use super::{Known, Limits};
+use super::admission::{Activity, AdmissionTicket, ConnectionLimit, ConnectionSlot, ConnectionTable, Source};
+use super::authority::AuthorityRewriter;
+use super::{KnownPeers, Limits};
 use crate::descriptors;
 use crate::tls::Tls;
 use futures::Stream;
@@ -31,7 +31,7 @@ pub struct Caller {
     remote: Option<SocketAddr>,
     uid: Option<u32>,
     certificates: Option<Arc<Vec<CertificateDer<'static>>>>,
-    ticket: Ticket,
+    ticket: AdmissionTicket,
 }
 
 impl Caller {
@@ -62,7 +62,7 @@ impl Caller {
     ///
     /// # Errors
     /// If there are too many such connections.
-    pub fn admit(&self) -> Result<(), Crowded> {
+    pub fn admit(&self) -> Result<(), ConnectionLimit> {
         self.ticket.admit()
     }
 }
@@ -113,29 +113,34 @@ impl Accept for TcpListener {
 /// The limits on how long a connection may still wait.
 #[derive(Debug)]
 struct Waiting {
-    cut: oneshot::Receiver<()>,
+    evicted: oneshot::Receiver<()>,
     timeout: Pin<Box<Sleep>>,
 }
 
-/// A connection that holds a place.
+/// A connection that holds a slot.
 #[derive(Debug)]
-pub(super) struct Placed<S> {
+pub(super) struct TrackedStream<S> {
     stream: S,
-    place: Place,
+    slot: ConnectionSlot,
     /// `None` once the connection is admitted.
     waiting: Option<Waiting>,
 }
 
-impl<S> Placed<S> {
-    fn new(stream: S, place: Place, cut: oneshot::Receiver<()>, limits: &Limits) -> Placed<S> {
+impl<S> TrackedStream<S> {
+    fn new(
+        stream: S,
+        slot: ConnectionSlot,
+        evicted: oneshot::Receiver<()>,
+        limits: &Limits,
+    ) -> TrackedStream<S> {
         let timeout = Box::pin(tokio::time::sleep(limits.timeout));
-        Placed { stream, place, waiting: Some(Waiting { cut, timeout }) }
+        TrackedStream { stream, slot, waiting: Some(Waiting { evicted, timeout }) }
     }
 
     /// Fails if the connection must be closed. Otherwise the task is woken when that changes.
-    fn look(&mut self, context: &mut Context<'_>) -> io::Result<()> {
+    fn poll_admission(&mut self, context: &mut Context<'_>) -> io::Result<()> {
         let Some(waiting) = &mut self.waiting else { return Ok(()) };
-        match Pin::new(&mut waiting.cut).poll(context) {
+        match Pin::new(&mut waiting.evicted).poll(context) {
             Poll::Ready(Ok(())) => {
                 return Err(io::Error::new(io::ErrorKind::ConnectionAborted, "a newer one took its place"));
             }
@@ -152,34 +157,34 @@ impl<S> Placed<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Placed<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for TrackedStream<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        self.look(context)?;
+        self.poll_admission(context)?;
         Pin::new(&mut self.stream).poll_read(context, buffer)
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Placed<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for TrackedStream<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.look(context)?;
+        self.poll_admission(context)?;
         Pin::new(&mut self.stream).poll_write(context, bytes)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.look(context)?;
+        self.poll_admission(context)?;
         Pin::new(&mut self.stream).poll_flush(context)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.look(context)?;
+        self.poll_admission(context)?;
         Pin::new(&mut self.stream).poll_shutdown(context)
     }
 
@@ -188,7 +193,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Placed<S> {
         context: &mut Context<'_>,
         buffers: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.look(context)?;
+        self.poll_admission(context)?;
         Pin::new(&mut self.stream).poll_write_vectored(context, buffers)
     }
 
@@ -198,16 +203,16 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Placed<S> {
 }
 
 #[derive(Debug)]
-enum Secured<S> {
-    Plain(Placed<S>),
-    Tls(Box<TlsStream<Placed<S>>>),
+enum MaybeTls<S> {
+    Plain(TrackedStream<S>),
+    Tls(Box<TlsStream<TrackedStream<S>>>),
 }
 
 /// A connection that is ready for a server: its TLS handshake, if any, is complete.
 #[derive(Debug)]
 pub struct Connection<S> {
-    stream: Secured<S>,
-    authorities: Option<Authorities>,
+    stream: MaybeTls<S>,
+    rewriter: Option<AuthorityRewriter>,
     remote: Option<SocketAddr>,
     uid: Option<u32>,
 }
@@ -216,11 +221,11 @@ pub struct Connection<S> {
 macro_rules! either {
     ($self:ident, $stream:ident => $call:expr) => {
         match &mut $self.get_mut().stream {
-            Secured::Plain($stream) => {
+            MaybeTls::Plain($stream) => {
                 let $stream = Pin::new($stream);
                 $call
             }
-            Secured::Tls($stream) => {
+            MaybeTls::Tls($stream) => {
                 let $stream = Pin::new($stream);
                 $call
             }
@@ -237,8 +242,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Connection<S> {
         let before = buffer.filled().len();
         let this = self.as_mut();
         let polled = either!(this, stream => stream.poll_read(context, buffer));
-        if let Some(authorities) = &mut self.authorities {
-            authorities.edit(&mut buffer.filled_mut()[before..]);
+        if let Some(rewriter) = &mut self.rewriter {
+            rewriter.edit(&mut buffer.filled_mut()[before..]);
         }
         polled
     }
@@ -267,22 +272,22 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Connection<S> {
 
     fn is_write_vectored(&self) -> bool {
         match &self.stream {
-            Secured::Plain(stream) => stream.is_write_vectored(),
-            Secured::Tls(stream) => stream.is_write_vectored(),
+            MaybeTls::Plain(stream) => stream.is_write_vectored(),
+            MaybeTls::Tls(stream) => stream.is_write_vectored(),
         }
     }
 }
 
 impl<S> Connection<S> {
-    fn place(&self) -> &Place {
+    fn slot(&self) -> &ConnectionSlot {
         match &self.stream {
-            Secured::Plain(placed) => &placed.place,
-            Secured::Tls(stream) => &stream.get_ref().0.place,
+            MaybeTls::Plain(tracked) => &tracked.slot,
+            MaybeTls::Tls(stream) => &stream.get_ref().0.slot,
         }
     }
 
     pub(super) fn activity(&self) -> Arc<Activity> {
-        self.place().activity()
+        self.slot().activity()
     }
 }
 
@@ -290,23 +295,23 @@ impl<S> Connected for Connection<S> {
     type ConnectInfo = Caller;
 
     fn connect_info(&self) -> Caller {
-        let (placed, certificates) = match &self.stream {
-            Secured::Plain(placed) => (placed, None),
-            Secured::Tls(stream) => {
-                let (placed, session) = stream.get_ref();
-                (placed, session.peer_certificates().map(|shown| Arc::new(shown.to_vec())))
+        let (tracked, certificates) = match &self.stream {
+            MaybeTls::Plain(tracked) => (tracked, None),
+            MaybeTls::Tls(stream) => {
+                let (tracked, session) = stream.get_ref();
+                (tracked, session.peer_certificates().map(|chain| Arc::new(chain.to_vec())))
             }
         };
-        Caller { remote: self.remote, uid: self.uid, certificates, ticket: placed.place.ticket() }
+        Caller { remote: self.remote, uid: self.uid, certificates, ticket: tracked.slot.ticket() }
     }
 }
 
 /// The connections of a listener, as they become ready for a server.
 pub struct Incoming<L: Accept> {
     listener: L,
-    table: Arc<Table>,
+    table: Arc<ConnectionTable>,
     tls: Option<Tls>,
-    known: Known,
+    known: KnownPeers,
     handshakes: JoinSet<io::Result<Connection<L::Stream>>>,
     /// Whether the last accept failed, so that the failure is logged once.
     failed: bool,
@@ -314,13 +319,13 @@ pub struct Incoming<L: Accept> {
 
 impl<L: Accept> Incoming<L> {
     /// Accepts the connections of `listener` within `limits`, and secures them if there are certificates.
-    pub fn new(listener: L, limits: Limits, tls: Option<Tls>, known: Known) -> Incoming<L> {
-        let table = Table::new(limits, L::HAS_NO_HOST);
+    pub fn new(listener: L, limits: Limits, tls: Option<Tls>, known: KnownPeers) -> Incoming<L> {
+        let table = ConnectionTable::new(limits, L::HAS_NO_HOST);
         Incoming { listener, table, tls, known, handshakes: JoinSet::new(), failed: false }
     }
 
-    /// The table of the places at this listener.
-    pub fn table(&self) -> Arc<Table> {
+    /// The table of this listener's connection slots.
+    pub fn table(&self) -> Arc<ConnectionTable> {
         self.table.clone()
     }
 
@@ -347,19 +352,19 @@ impl<L: Accept> Incoming<L> {
         }
     }
 
-    /// Gives a connection its place. Returns `None` while its handshake is in progress.
+    /// Allocates a slot for a connection. Returns `None` while its handshake is in progress.
     fn begin(&mut self, stream: L::Stream) -> Option<Connection<L::Stream>> {
         let (remote, uid, source) = L::origin(&stream);
         let is_known = remote.is_some_and(|remote| self.known.has(remote.ip()));
-        let (place, cut) = self.table.enter(source, is_known);
-        let placed = Placed::new(stream, place, cut, self.table.limits());
-        let authorities = L::HAS_NO_HOST.then(Authorities::new);
+        let (slot, evicted) = self.table.enter(source, is_known);
+        let tracked = TrackedStream::new(stream, slot, evicted, self.table.limits());
+        let rewriter = L::HAS_NO_HOST.then(AuthorityRewriter::new);
         let Some(tls) = self.tls.clone() else {
-            return Some(Connection { stream: Secured::Plain(placed), authorities, remote, uid });
+            return Some(Connection { stream: MaybeTls::Plain(tracked), rewriter, remote, uid });
         };
         self.handshakes.spawn(async move {
-            let stream = Secured::Tls(Box::new(tls.accept(placed).await?));
-            Ok(Connection { stream, authorities, remote, uid })
+            let stream = MaybeTls::Tls(Box::new(tls.accept(tracked).await?));
+            Ok(Connection { stream, rewriter, remote, uid })
         });
         None
     }
@@ -367,7 +372,7 @@ impl<L: Accept> Incoming<L> {
     async fn pause(&mut self, error: &io::Error) {
         let is_shortage = descriptors::is_shortage(error);
         if is_shortage {
-            self.table.cut_one();
+            self.table.evict_one();
         }
         if !self.failed {
             self.failed = true;

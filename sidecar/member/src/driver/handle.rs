@@ -86,7 +86,7 @@ pub(crate) enum Command {
 
 /// Reasons why a request has no result.
 #[derive(Debug, thiserror::Error)]
-pub enum Unanswered {
+pub enum RequestError {
     /// The core rejected it.
     #[error(transparent)]
     Rejected(#[from] Rejection),
@@ -191,16 +191,16 @@ impl Handle {
     /// Makes a call and waits for its outcome.
     ///
     /// # Errors
-    /// See [`Unanswered`]. At the deadline the call is cancelled, and the core's answer to that is returned.
+    /// See [`RequestError`]. At the deadline the call is cancelled, and the core's answer to that is returned.
     pub async fn call_and_wait(
         &self,
         operation: Operation,
         deadline: Option<Instant>,
-    ) -> Result<Reply, Unanswered> {
+    ) -> Result<Reply, RequestError> {
         let (reply, answer) = oneshot::channel();
         let request = self
             .call(operation, CallReply::Once(reply))
-            .map_err(|(rejection, _)| Unanswered::Rejected(rejection))?;
+            .map_err(|(rejection, _)| RequestError::Rejected(rejection))?;
         self.wait(request, answer, deadline).await
     }
 
@@ -209,7 +209,7 @@ impl Handle {
         request: RequestId,
         mut answer: oneshot::Receiver<Result<T, Rejection>>,
         deadline: Option<Instant>,
-    ) -> Result<T, Unanswered> {
+    ) -> Result<T, RequestError> {
         let mut waiting = Waiting { handle: self, request, answered: false };
         let outcome = match deadline {
             None => (&mut answer).await,
@@ -220,20 +220,24 @@ impl Handle {
                     waiting.answered = true;
                     match tokio::time::timeout(CANCEL_GRACE, answer).await {
                         Ok(Ok(outcome)) => Ok(outcome),
-                        Ok(Err(_)) | Err(_) => return Err(Unanswered::Deadline),
+                        Ok(Err(_)) | Err(_) => return Err(RequestError::Deadline),
                     }
                 }
             },
         };
         waiting.answered = true;
-        Ok(outcome.map_err(|_| Unanswered::Stopping)??)
+        Ok(outcome.map_err(|_| RequestError::Stopping)??)
     }
 
     /// Returns a read point: what this member has applied by then is as fresh as `consistency` asks for.
     ///
     /// # Errors
-    /// See [`Unanswered`].
-    pub async fn read_point(&self, consistency: Consistency, deadline: Instant) -> Result<Index, Unanswered> {
+    /// See [`RequestError`].
+    pub async fn read_point(
+        &self,
+        consistency: Consistency,
+        deadline: Instant,
+    ) -> Result<Index, RequestError> {
         let (reply, answer) = oneshot::channel();
         let request = self.request();
         self.tell(Command::Read(request, consistency, reply));
@@ -243,22 +247,26 @@ impl Handle {
     /// Waits until `index` is applied here, and returns the last applied index.
     ///
     /// # Errors
-    /// [`Unanswered::Behind`] at the deadline.
-    pub async fn applied(&self, index: Index, deadline: Instant) -> Result<Index, Unanswered> {
+    /// [`RequestError::Behind`] at the deadline.
+    pub async fn applied(&self, index: Index, deadline: Instant) -> Result<Index, RequestError> {
         let mut positions = self.0.window.watch();
         let reached = positions.wait_for(|position| position.index >= index);
         match tokio::time::timeout_at(deadline, reached).await {
             Ok(Ok(position)) => Ok(position.index),
-            Ok(Err(_)) => Err(Unanswered::Stopping),
-            Err(_) => Err(Unanswered::Behind { applied: self.position().index }),
+            Ok(Err(_)) => Err(RequestError::Stopping),
+            Err(_) => Err(RequestError::Behind { applied: self.position().index }),
         }
     }
 
     /// Sends an administrator's command and waits for its outcome.
     ///
     /// # Errors
-    /// See [`Unanswered`].
-    pub async fn admin(&self, command: AdminCommand, deadline: Instant) -> Result<AdminOutcome, Unanswered> {
+    /// See [`RequestError`].
+    pub async fn admin(
+        &self,
+        command: AdminCommand,
+        deadline: Instant,
+    ) -> Result<AdminOutcome, RequestError> {
         let (reply, answer) = oneshot::channel();
         let request = self.request();
         self.tell(Command::Admin(request, command, reply));
@@ -269,30 +277,30 @@ impl Handle {
     ///
     /// # Errors
     /// If the driver has stopped.
-    pub async fn status(&self) -> Result<Report, Unanswered> {
+    pub async fn status(&self) -> Result<Report, RequestError> {
         let (reply, answer) = oneshot::channel();
         self.tell(Command::Status(reply));
-        answer.await.map_err(|_| Unanswered::Stopping)
+        answer.await.map_err(|_| RequestError::Stopping)
     }
 
     /// The configurations and leaderships so far.
     ///
     /// # Errors
     /// If the driver has stopped.
-    pub async fn history(&self) -> Result<History, Unanswered> {
+    pub async fn history(&self) -> Result<History, RequestError> {
         let (reply, answer) = oneshot::channel();
         self.tell(Command::History(reply));
-        answer.await.map_err(|_| Unanswered::Stopping)
+        answer.await.map_err(|_| RequestError::Stopping)
     }
 
     /// The consumers, checkpoints and positions of the application.
     ///
     /// # Errors
     /// If the driver has stopped.
-    pub async fn application(&self) -> Result<Application, Unanswered> {
+    pub async fn application(&self) -> Result<Application, RequestError> {
         let (reply, answer) = oneshot::channel();
         self.tell(Command::Application(reply));
-        answer.await.map_err(|_| Unanswered::Stopping)
+        answer.await.map_err(|_| RequestError::Stopping)
     }
 
     /// The earlier response to an append, if this member has applied an append that it
@@ -406,7 +414,7 @@ impl Handle {
         self.tell(Command::Space(volume, full_peers));
     }
 
-    /// Ends the driver; waiting requests are answered with [`Unanswered::Stopping`].
+    /// Ends the driver; waiting requests are answered with [`RequestError::Stopping`].
     pub fn stop(&self) {
         self.tell(Command::Stop);
     }

@@ -20,7 +20,7 @@ mod responses;
 pub use entry_cache::{Position, Window};
 pub(crate) use handle::Command;
 use handle::Ends;
-pub use handle::{APPENDS_IN_FLIGHT_BYTES, CallOutcome, CallReply, Handle, Unanswered};
+pub use handle::{APPENDS_IN_FLIGHT_BYTES, CallOutcome, CallReply, Handle, RequestError};
 pub use peers::Identity;
 pub(crate) use peers::Link;
 pub use reports::{Application, Facts, History, Report};

@@ -3,7 +3,7 @@
 
 use super::{Config, StartError, finish_recovery, open_disk, server};
 use crate::checkpoints::blocking;
-use crate::connections::{Incoming, Known, Limits};
+use crate::connections::{Incoming, KnownPeers, Limits};
 use crate::server::admin::Access;
 use crate::server::health::Health;
 use crate::server::listen;
@@ -59,12 +59,12 @@ impl Starting<'_> {
             if !std::mem::replace(&mut told, true) {
                 tracing::error!("{why}");
             }
-            self.health.waits(Some(why.clone()));
+            self.health.set_wait_reason(Some(why.clone()));
             tokio::select! {
                 () = self.more_space() => {}
                 Err(error) = self.reject_all(why) => return Err(error),
             }
-            self.health.waits(None);
+            self.health.set_wait_reason(None);
         }
     }
 
@@ -88,8 +88,8 @@ impl Starting<'_> {
     async fn reject_all(&self, why: String) -> Result<(), StartError> {
         let Some(address) = self.config.admin_listen else { return Ok(()) };
         let tls = self.tls.cloned();
-        let service = Access::of_port(tls.as_ref()).without_space(why);
-        let incoming = Incoming::new(listen::tcp(address).await?, self.limits, tls, Known::default());
+        let service = Access::for_port(tls.as_ref()).disk_full_service(why);
+        let incoming = Incoming::new(listen::tcp(address).await?, self.limits, tls, KnownPeers::default());
         // Only a server that has a signal for its end takes its connections with it.
         let serving =
             server().serve_with_incoming_shutdown(service, incoming.stream(), std::future::pending());

@@ -49,8 +49,8 @@ impl Supervisor {
                     // The caller may be gone; it asks again.
                     let _ = reply.send(member);
                 }
-                Some(Renewal { member, left, reply }) = renewals.recv() => {
-                    if let Err(why) = self.may_renew(member, left).await {
+                Some(Renewal { member, left_cluster, reply }) = renewals.recv() => {
+                    if let Err(why) = self.may_renew(member, left_cluster).await {
                         drop(reply.send(Err(why)));
                         continue;
                     }
@@ -65,7 +65,7 @@ impl Supervisor {
     }
 
     /// Allows a member to give up its identity only if it has no vote, or no longer has one.
-    async fn may_renew(&self, member: MemberId, left: Option<ClusterId>) -> Result<(), String> {
+    async fn may_renew(&self, member: MemberId, left_cluster: Option<ClusterId>) -> Result<(), String> {
         let report = self.shared.handle().status().await.map_err(|e| e.to_string())?;
         let own = report.status.member;
         if member != own {
@@ -73,7 +73,7 @@ impl Supervisor {
                 "this disk belongs to member {own}, not to {member}: look at its status again"
             ));
         }
-        if left.is_some() && left == report.status.cluster {
+        if left_cluster.is_some() && left_cluster == report.status.cluster {
             return match report.status.leader {
                 None => Ok(()),
                 Some(leader) => Err(format!("{} leads that cluster: it has a quorum", leader.member)),

@@ -13,7 +13,7 @@ mod disks;
 pub use disks::PeerDiskService;
 
 use crate::checkpoints::{Checkpoints, blocking};
-use crate::driver::{Report, Unanswered};
+use crate::driver::{Report, RequestError};
 use crate::storage::{self, LogReader, StorageError};
 use crate::transport::Context;
 use std::collections::{BTreeMap, BTreeSet};
@@ -95,7 +95,7 @@ pub enum Rejected {
     Disk(#[from] StorageError),
     /// The core does not answer.
     #[error(transparent)]
-    Unanswered(#[from] Unanswered),
+    Request(#[from] RequestError),
     /// The member ended before the new log was in use. Its next start uses the old one or the new one.
     #[error("this member ends: ask again once it has started")]
     Ended,
@@ -103,8 +103,8 @@ pub enum Rejected {
 
 impl Rejected {
     /// Whether the same request may succeed a moment later.
-    pub fn passes(&self) -> bool {
-        matches!(self, Rejected::Busy | Rejected::Unanswered(_) | Rejected::Ended | Rejected::Survivor { .. })
+    pub fn is_transient(&self) -> bool {
+        matches!(self, Rejected::Busy | Rejected::Request(_) | Rejected::Ended | Rejected::Survivor { .. })
     }
 }
 

@@ -33,8 +33,8 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::service::{Interceptor, Routes};
 use tonic::{Request, Response, Status};
 
-/// Time that the preStop hook gets to hand leadership over (docs: operator-rules.md, "Pod").
-const PREPARE_STOP: Duration = Duration::from_secs(10);
+/// Timeout for the leadership transfer in the preStop hook (docs: operator-rules.md, "Pod").
+const PREPARE_STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Rules for who may call.
 #[derive(Clone, Debug)]
@@ -47,12 +47,15 @@ pub enum Access {
 
 impl Access {
     /// The rule of the admin port of a member with these certificates.
-    pub(crate) fn of_port(tls: Option<&Tls>) -> Access {
+    pub(crate) fn for_port(tls: Option<&Tls>) -> Access {
         tls.map_or(Access::Listener, |tls| Access::Operator(Box::new(tls.clone())))
     }
 
-    /// The admin service of a member that waits for space: it rejects every call with `DISK_FULL` and this message.
-    pub(crate) fn without_space(self, why: String) -> InterceptedService<Routes, impl Interceptor + Clone> {
+    /// The admin service of a member that is waiting for disk space: it rejects every call with `DISK_FULL` and this message.
+    pub(crate) fn disk_full_service(
+        self,
+        why: String,
+    ) -> InterceptedService<Routes, impl Interceptor + Clone> {
         InterceptedService::new(Routes::default(), move |request: Request<()>| {
             self.check(&request)?;
             Err(failure::status(failure::rejected(Reason::DiskFull, &why)))
@@ -62,7 +65,7 @@ impl Access {
     /// The only access check. It denies by default.
     fn check(&self, request: &Request<()>) -> Result<(), Status> {
         let caller = Caller::of(request.extensions())?;
-        let admit = || caller.admit().map_err(super::crowded);
+        let admit = || caller.admit().map_err(super::connection_limit_status);
         let Access::Operator(tls) = self else { return admit() };
         match tls.holder(caller.certificates()) {
             Holder::Operator => admit(),
@@ -79,8 +82,8 @@ impl Access {
 pub struct Renewal {
     /// The id that is given up, which protects against renewing the wrong disk.
     pub member: MemberId,
-    /// The cluster that a recovery has replaced: the member may give up its place there, although it votes.
-    pub left: Option<ClusterId>,
+    /// The cluster that a recovery has replaced: the member may leave it even though it is a voter.
+    pub left_cluster: Option<ClusterId>,
     /// Receives the new id, or why the request was rejected.
     pub reply: oneshot::Sender<Result<MemberId, String>>,
 }
@@ -95,9 +98,9 @@ pub struct AdminService {
 
 /// The access check as an interceptor.
 #[derive(Clone, Debug)]
-pub struct Gate(Access);
+pub struct AccessInterceptor(Access);
 
-impl Interceptor for Gate {
+impl Interceptor for AccessInterceptor {
     fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
         self.0.check(&request)?;
         Ok(request)
@@ -111,8 +114,8 @@ impl AdminService {
     }
 
     /// The service behind the access check, for a router.
-    pub fn server(&self, access: Access) -> InterceptedService<AdminServer<AdminService>, Gate> {
-        AdminServer::with_interceptor(self.clone(), Gate(access))
+    pub fn server(&self, access: Access) -> InterceptedService<AdminServer<AdminService>, AccessInterceptor> {
+        AdminServer::with_interceptor(self.clone(), AccessInterceptor(access))
     }
 
     /// The calls that only the commands in the sidecar's own container use.
@@ -120,9 +123,9 @@ impl AdminService {
         LocalServer::new(self.clone())
     }
 
-    async fn ask(&self, command: AdminCommand, deadline: Instant) -> Result<AdminOutcome, Status> {
+    async fn execute(&self, command: AdminCommand, deadline: Instant) -> Result<AdminOutcome, Status> {
         let outcome = self.shared.handle().admin(command, deadline).await;
-        outcome.map_err(|error| failure::status(failure::unanswered(&error)))
+        outcome.map_err(|error| failure::status(failure::request_error(&error)))
     }
 
     async fn change(
@@ -141,7 +144,7 @@ impl AdminService {
                 .map_err(|_| invalid("an operation id has 16 bytes"))?,
             change: change(MemberId(member), name),
         };
-        match self.ask(command, deadline).await? {
+        match self.execute(command, deadline).await? {
             AdminOutcome::Changed { configuration, in_force, retired } => Ok(Response::new(ChangeResponse {
                 configuration: Some(convert::configuration(&configuration)),
                 in_force,
@@ -199,7 +202,7 @@ impl Admin for AdminService {
     ) -> Result<Response<InitializeResponse>, Status> {
         let deadline = deadline::of(request.metadata());
         let command = AdminCommand::Initialize(genesis(request.into_inner())?);
-        match self.ask(command, deadline).await? {
+        match self.execute(command, deadline).await? {
             AdminOutcome::Initialized(digest) => Ok(Response::new(InitializeResponse {
                 genesis_digest: bytes::Bytes::copy_from_slice(&digest.0),
             })),
@@ -214,7 +217,7 @@ impl Admin for AdminService {
             cluster: cluster_id_of(&cluster_id)?,
             digest: wire::digest(&genesis_digest).map_err(|_| invalid("a genesis digest has 32 bytes"))?,
         };
-        match self.ask(command, deadline).await? {
+        match self.execute(command, deadline).await? {
             AdminOutcome::Joined => Ok(Response::new(JoinResponse {})),
             other => Err(unexpected(&other)),
         }
@@ -243,7 +246,7 @@ impl Admin for AdminService {
         let TransferLeaderRequest { cluster_id, to } = request.into_inner();
         let command =
             AdminCommand::TransferLeader { cluster: cluster_id_of(&cluster_id)?, to: to.map(MemberId) };
-        match self.ask(command, deadline).await? {
+        match self.execute(command, deadline).await? {
             AdminOutcome::Transferred(leader) => {
                 Ok(Response::new(TransferLeaderResponse { leader: leader.0 }))
             }
@@ -258,10 +261,10 @@ impl Admin for AdminService {
         let deadline = deadline::of(request.metadata());
         let ChangeSettingsRequest { cluster_id, expected_version, settings } = request.into_inner();
         let handle = self.shared.handle();
-        let failed = |error| failure::status(failure::unanswered(&error));
-        let seen = handle.status().await.map_err(failed)?.status;
+        let failed = |error| failure::status(failure::request_error(&error));
+        let current = handle.status().await.map_err(failed)?.status;
         let cluster = cluster_id_of(&cluster_id)?;
-        let (Some(actual), Some(base)) = (seen.cluster, seen.settings) else {
+        let (Some(actual), Some(base)) = (current.cluster, current.settings) else {
             let message = "this member knows no settings yet: it belongs to no cluster, or waits for the log";
             return Err(failure::status(failure::rejected(Reason::NotActive, message)));
         };
@@ -289,14 +292,14 @@ impl Admin for AdminService {
     async fn renew(&self, request: Request<RenewRequest>) -> Result<Response<RenewResponse>, Status> {
         let RenewRequest { member, left_cluster_id } = request.into_inner();
         let member = MemberId(member);
-        let left = match left_cluster_id.is_empty() {
+        let left_cluster = match left_cluster_id.is_empty() {
             true => None,
             false => Some(cluster_id_of(&left_cluster_id)?),
         };
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let stopping = || failure::status(failure::stopping());
-        self.renewals.send(Renewal { member, left, reply }).await.map_err(|_| stopping())?;
-        match answer.await.map_err(|_| stopping())? {
+        self.renewals.send(Renewal { member, left_cluster, reply }).await.map_err(|_| stopping())?;
+        match response.await.map_err(|_| stopping())? {
             Ok(member) => Ok(Response::new(RenewResponse { member: member.0 })),
             Err(why) => Err(failure::status(failure::rejected(Reason::NotRenewable, why))),
         }
@@ -309,7 +312,7 @@ impl Admin for AdminService {
         let PlanRecoveryRequest { cluster_id, survivors } = request.into_inner();
         let survivors = survivors.into_iter().map(MemberId).collect();
         let planned =
-            self.recovery.plan(cluster_id_of(&cluster_id)?, &survivors).await.map_err(not_recovered)?;
+            self.recovery.plan(cluster_id_of(&cluster_id)?, &survivors).await.map_err(recovery_error)?;
         let plan = &planned.plan;
         let lost = plan.lost.iter().filter(|lost| lost.chosen).count();
         Ok(Response::new(PlanRecoveryResponse {
@@ -335,7 +338,7 @@ impl Admin for AdminService {
             destroyed: destroyed.into_iter().map(MemberId).collect(),
             new_cluster: cluster_id_of(&new_cluster_id)?,
         };
-        let member = self.recovery.recover(order).await.map_err(not_recovered)?;
+        let member = self.recovery.recover(order).await.map_err(recovery_error)?;
         Ok(Response::new(RecoverResponse { member: member.0 }))
     }
 }
@@ -349,11 +352,11 @@ fn survivor(survivor: &Survivor) -> synod_proto::admin::v1::Survivor {
     }
 }
 
-fn not_recovered(rejected: Rejected) -> Status {
+fn recovery_error(rejected: Rejected) -> Status {
     let reason = match &rejected {
         Rejected::OtherCluster(_) => Reason::OtherCluster,
         Rejected::Full { .. } => Reason::DiskFull,
-        rejected if rejected.passes() => Reason::Stopping,
+        rejected if rejected.is_transient() => Reason::Stopping,
         _ => Reason::NotRenewable,
     };
     failure::status(failure::rejected(reason, rejected))
@@ -365,7 +368,7 @@ impl Local for AdminService {
         &self,
         _: Request<PrepareStopRequest>,
     ) -> Result<Response<PrepareStopResponse>, Status> {
-        match self.ask(AdminCommand::PrepareStop, Instant::now() + PREPARE_STOP).await? {
+        match self.execute(AdminCommand::PrepareStop, Instant::now() + PREPARE_STOP_TIMEOUT).await? {
             AdminOutcome::StopPrepared => Ok(Response::new(PrepareStopResponse {})),
             other => Err(unexpected(&other)),
         }

@@ -59,7 +59,7 @@ pub(super) fn readiness(status: &Status) -> Result<(), String> {
     }
 }
 
-/// Says which voters a member with an unreadable last WAL record waits for.
+/// Lists the voters that a member with an unreadable last WAL record waits for.
 fn undecided(status: &Status) -> String {
     let awaited: Vec<String> =
         status.undecided.iter().flatten().map(|(id, name)| format!("{name} ({id})")).collect();
@@ -162,12 +162,12 @@ pub(super) fn settings(settings: &Settings) -> v1::Settings {
         chain_interval: _,
         format_level,
     } = settings;
-    let short = |span| u32::try_from(millis(span)).unwrap_or(u32::MAX);
+    let millis_u32 = |span| u32::try_from(millis(span)).unwrap_or(u32::MAX);
     v1::Settings {
         version: *version,
         election: Some(v1::Election {
-            heartbeat_ms: short(election.heartbeat),
-            timeout_ms: short(election.timeout),
+            heartbeat_ms: millis_u32(election.heartbeat),
+            timeout_ms: millis_u32(election.timeout),
         }),
         reads: Some(v1::Reads { leases: *leases, clock_drift_percent: Some(*clock_drift_percent) }),
         limits: Some(v1::Limits {
@@ -194,8 +194,8 @@ pub(super) fn changed_settings(base: Settings, wanted: &v1::Settings) -> Setting
     if let Some(election) = wanted.election {
         let v1::Election { heartbeat_ms, timeout_ms } = election;
         next.election = ElectionSettings {
-            heartbeat: or(span(u64::from(heartbeat_ms)), default.election.heartbeat),
-            timeout: or(span(u64::from(timeout_ms)), default.election.timeout),
+            heartbeat: or_default_value(span(u64::from(heartbeat_ms)), default.election.heartbeat),
+            timeout: or_default_value(span(u64::from(timeout_ms)), default.election.timeout),
         };
     }
     if let Some(v1::Reads { leases, clock_drift_percent }) = wanted.reads {
@@ -205,10 +205,10 @@ pub(super) fn changed_settings(base: Settings, wanted: &v1::Settings) -> Setting
     if let Some(limits) = wanted.limits {
         let v1::Limits { entry_bytes, call_bytes, session_rows, session_idle_ms } = limits;
         next.limits = Limits {
-            entry_bytes: or(entry_bytes, default.limits.entry_bytes),
-            call_bytes: or(call_bytes, default.limits.call_bytes),
-            session_rows: or(session_rows, default.limits.session_rows),
-            session_idle: or(span(session_idle_ms), default.limits.session_idle),
+            entry_bytes: or_default_value(entry_bytes, default.limits.entry_bytes),
+            call_bytes: or_default_value(call_bytes, default.limits.call_bytes),
+            session_rows: or_default_value(session_rows, default.limits.session_rows),
+            session_idle: or_default_value(span(session_idle_ms), default.limits.session_idle),
         };
     }
     if let Some(v1::Retention { entries, bytes, age_ms }) = wanted.retention {
@@ -218,7 +218,7 @@ pub(super) fn changed_settings(base: Settings, wanted: &v1::Settings) -> Setting
     next
 }
 
-fn or<T: Default + PartialEq>(wanted: T, default: T) -> T {
+fn or_default_value<T: Default + PartialEq>(wanted: T, default: T) -> T {
     if wanted == T::default() { default } else { wanted }
 }
 
@@ -233,8 +233,8 @@ fn entries(payloads: Vec<Bytes>, new: Vec<v1::NewEntry>) -> Result<Vec<Entry>, B
     }
     let headers: usize = new.iter().map(|entry| entry.headers.len()).sum();
     if headers > limits::CALL_HEADERS {
-        let most = limits::CALL_HEADERS;
-        let message = format!("a call has at most {most} headers, not {headers}: send several calls");
+        let max = limits::CALL_HEADERS;
+        let message = format!("a call has at most {max} headers, not {headers}: send several calls");
         return Err(Box::new(failure::rejected(Reason::CallTooLarge, message)));
     }
     let entry = |v1::NewEntry { payload, headers }| Entry::new(payload, &headers);

@@ -6,26 +6,25 @@ use tonic::codegen::http::HeaderMap;
 use tonic::metadata::MetadataMap;
 
 /// Time limit of a call without a deadline.
-const DEFAULT: Duration = Duration::from_secs(30);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// When to answer a call: slightly before the caller's own deadline (`grpc-timeout`), because a response that
-/// says what is known is worth more than the transport's bare "deadline exceeded". On a busy machine either
-/// side may be some tens of milliseconds late.
+/// The deadline for responding: slightly before the caller's own (`grpc-timeout`), because an error with details is more
+/// useful than the transport's bare "deadline exceeded". On a busy machine either side may be some tens of milliseconds late.
 pub(super) fn of(metadata: &MetadataMap) -> Instant {
-    let span = match told(metadata.as_ref()) {
+    let span = match requested_timeout(metadata.as_ref()) {
         Some(span) => span - (span / 10).min(Duration::from_millis(100)),
-        None => DEFAULT,
+        None => DEFAULT_TIMEOUT,
     };
     Instant::now() + span
 }
 
-/// The latest time for any answer, after which the transport ends the call without an explanation; `None` if
+/// The hard deadline for a response, after which the transport ends the call without error details; `None` if
 /// the call has no deadline.
-pub(super) fn last(headers: &HeaderMap) -> Option<Instant> {
-    told(headers).map(|span| Instant::now() + span - (span / 40).min(Duration::from_millis(25)))
+pub(super) fn hard_deadline(headers: &HeaderMap) -> Option<Instant> {
+    requested_timeout(headers).map(|span| Instant::now() + span - (span / 40).min(Duration::from_millis(25)))
 }
 
-fn told(headers: &HeaderMap) -> Option<Duration> {
+fn requested_timeout(headers: &HeaderMap) -> Option<Duration> {
     headers.get("grpc-timeout").and_then(|value| value.to_str().ok()).and_then(parse)
 }
 

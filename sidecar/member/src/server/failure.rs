@@ -1,7 +1,7 @@
-//! Failures of calls: each has a reason for programs, which maps to the same gRPC code on every call, and
-//! a sentence for people.
+//! Failures of calls: each has a reason for programs, which maps to the same gRPC code on every call, and a
+//! human-readable message.
 
-use crate::driver::Unanswered;
+use crate::driver::RequestError;
 use crate::space::NoRoom;
 use crate::storage::StorageError;
 use std::time::Duration;
@@ -49,7 +49,7 @@ pub(super) fn state(state: &MemberState) -> v1::MemberState {
     }
 }
 
-/// The member does not take part in a cluster.
+/// The member is not active in a cluster.
 pub fn not_active(state: &MemberState, why: &str) -> Failure {
     let state = self::state(state).into();
     Failure { state, ..rejected(Reason::NotActive, why) }
@@ -114,58 +114,61 @@ fn identity(error: &IdentityRejected) -> Failure {
 
 /// A call that the core rejected.
 pub fn rejection(rejection: &Rejection) -> Failure {
-    let plain = |reason| rejected(reason, rejection);
+    let with_reason = |reason| rejected(reason, rejection);
     match rejection {
-        Rejection::NoLeader => plain(Reason::NoLeader).retry_after(RETRY_LEADER),
-        Rejection::NotConfirmed => plain(Reason::Deadline).retry_after(RETRY_LEADER),
-        Rejection::OutcomeUnknown => plain(Reason::OutcomeUnknown),
-        Rejection::UnexpectedIndex { tail } => Failure { tail: Some(tail.0), ..plain(Reason::ExpectedIndex) },
-        Rejection::Fenced { epoch } => Failure { fencing_epoch: Some(epoch.0), ..plain(Reason::Fenced) },
-        Rejection::Backpressure => plain(Reason::Backpressure).retry_after(RETRY_BACKPRESSURE),
-        Rejection::QuorumFull => plain(Reason::DiskFull),
+        Rejection::NoLeader => with_reason(Reason::NoLeader).retry_after(RETRY_LEADER),
+        Rejection::NotConfirmed => with_reason(Reason::Deadline).retry_after(RETRY_LEADER),
+        Rejection::OutcomeUnknown => with_reason(Reason::OutcomeUnknown),
+        Rejection::UnexpectedIndex { tail } => {
+            Failure { tail: Some(tail.0), ..with_reason(Reason::ExpectedIndex) }
+        }
+        Rejection::Fenced { epoch } => {
+            Failure { fencing_epoch: Some(epoch.0), ..with_reason(Reason::Fenced) }
+        }
+        Rejection::Backpressure => with_reason(Reason::Backpressure).retry_after(RETRY_BACKPRESSURE),
+        Rejection::QuorumFull => with_reason(Reason::DiskFull),
         Rejection::Call(error) => call(error),
         Rejection::Identity(error) => identity(error),
-        Rejection::Settings(SettingsError::VersionMoved { .. }) => plain(Reason::VersionMoved),
-        Rejection::Settings(_) => plain(Reason::InvalidSettings),
+        Rejection::Settings(SettingsError::VersionMoved { .. }) => with_reason(Reason::VersionMoved),
+        Rejection::Settings(_) => with_reason(Reason::InvalidSettings),
         Rejection::Consumer(CallRejected::Compacted { first }) => compacted(*first, None),
         Rejection::Consumer(CallRejected::BeyondTail { tail }) => {
-            Failure { tail: Some(tail.0), ..plain(Reason::BeyondTail) }
+            Failure { tail: Some(tail.0), ..with_reason(Reason::BeyondTail) }
         }
-        Rejection::Consumer(CallRejected::NoSuchConsumer { .. }) => plain(Reason::UnknownConsumer),
-        Rejection::Consumer(_) => plain(Reason::TooManyConsumers),
+        Rejection::Consumer(CallRejected::NoSuchConsumer { .. }) => with_reason(Reason::UnknownConsumer),
+        Rejection::Consumer(_) => with_reason(Reason::TooManyConsumers),
         Rejection::NotActive(state) => not_active(state, state.explanation()),
         Rejection::Change(error) => change(error),
-        Rejection::NotCaughtUp { .. } => plain(Reason::NotCaughtUp),
-        Rejection::NotLeader { .. } => plain(Reason::NotLeader),
-        Rejection::OtherCluster { .. } => plain(Reason::OtherCluster),
-        Rejection::OtherGenesis => plain(Reason::OtherGenesis),
-        Rejection::NotListed(_) => plain(Reason::NotListed),
-        Rejection::Genesis(_) => plain(Reason::InvalidGenesis),
-        Rejection::FormatLevel { .. } => plain(Reason::FormatLevel),
-        Rejection::NotEveryMember { .. } => plain(Reason::NotEveryMember),
-        Rejection::Unreadable => plain(Reason::Unreadable),
-        Rejection::NotTransferred => plain(Reason::NotTransferred),
+        Rejection::NotCaughtUp { .. } => with_reason(Reason::NotCaughtUp),
+        Rejection::NotLeader { .. } => with_reason(Reason::NotLeader),
+        Rejection::OtherCluster { .. } => with_reason(Reason::OtherCluster),
+        Rejection::OtherGenesis => with_reason(Reason::OtherGenesis),
+        Rejection::NotListed(_) => with_reason(Reason::NotListed),
+        Rejection::Genesis(_) => with_reason(Reason::InvalidGenesis),
+        Rejection::FormatLevel { .. } => with_reason(Reason::FormatLevel),
+        Rejection::NotEveryMember { .. } => with_reason(Reason::NotEveryMember),
+        Rejection::Unreadable => with_reason(Reason::Unreadable),
+        Rejection::NotTransferred => with_reason(Reason::NotTransferred),
     }
 }
 
-/// A request without a result from the core. A core that stops may have proposed a request that
-/// it did not answer.
-pub fn unanswered(error: &Unanswered) -> Failure {
+/// Converts an error of the driver. A stopping core may have proposed a request without responding to it.
+pub fn request_error(error: &RequestError) -> Failure {
     match error {
-        Unanswered::Rejected(inner) => rejection(inner),
-        Unanswered::Deadline => {
+        RequestError::Rejected(inner) => rejection(inner),
+        RequestError::Deadline => {
             rejected(Reason::Deadline, "the deadline passed before this member had an answer")
         }
-        Unanswered::Behind { applied } => {
+        RequestError::Behind { applied } => {
             let failure = rejected(Reason::Behind, error).retry_after(RETRY_LEADER);
             Failure { tail: Some(applied.0), ..failure }
         }
-        Unanswered::Stopping => stopping(),
+        RequestError::Stopping => stopping(),
     }
 }
 
 /// An append that the core rejected.
-pub fn rejection_of_append(inner: &Rejection) -> Failure {
+pub fn append_rejection(inner: &Rejection) -> Failure {
     match inner {
         Rejection::OutcomeUnknown => {
             let message = "whether it was appended is not known: under a key or in a session try it again, otherwise read \
@@ -178,16 +181,16 @@ pub fn rejection_of_append(inner: &Rejection) -> Failure {
     .of_append()
 }
 
-/// An append without a result from the core.
-pub fn unanswered_append(error: &Unanswered) -> Failure {
+/// Converts an error of the driver for an append.
+pub fn append_error(error: &RequestError) -> Failure {
     match error {
         // The core received the append, and may have proposed it.
-        Unanswered::Deadline => {
+        RequestError::Deadline => {
             let message = "the deadline passed, and whether it was appended is not known";
             rejected(Reason::OutcomeUnknown, message)
         }
-        Unanswered::Rejected(inner) => rejection_of_append(inner),
-        error => unanswered(error),
+        RequestError::Rejected(inner) => append_rejection(inner),
+        error => request_error(error),
     }
     .of_append()
 }
@@ -207,7 +210,7 @@ pub fn compacted(first: Index, checkpoint: Option<Index>) -> Failure {
 pub fn storage(error: &StorageError) -> Failure {
     match error {
         error if error.is_damage() => rejected(Reason::Damaged, error),
-        // The error says nothing about the data on disk: another member may answer, or this one in a moment.
+        // The error says nothing about the data on disk: a retry may succeed, here or at another member.
         error => rejected(Reason::DiskUnavailable, error).retry_after(RETRY_LEADER),
     }
 }
@@ -218,12 +221,12 @@ mod tests {
 
     /// A client decides by the state whether to wait for this member or to use another one.
     #[test]
-    fn an_inactive_member_says_in_which_state_it_is() {
+    fn inactive_member_reports_its_state() {
         let states = [MemberState::Uninitialized, MemberState::Recovering, MemberState::Removed];
         for state in states {
-            let told = rejection(&Rejection::NotActive(state.clone()));
-            assert_eq!(told.state(), super::state(&state));
-            assert!(!told.message.is_empty());
+            let failure = rejection(&Rejection::NotActive(state.clone()));
+            assert_eq!(failure.state(), super::state(&state));
+            assert!(!failure.message.is_empty());
         }
     }
 }

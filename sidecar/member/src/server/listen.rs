@@ -37,22 +37,22 @@ pub enum ListenError {
         path: PathBuf,
     },
     /// The system reported an error.
-    #[error("cannot listen on {place}: {source}{}", about(place))]
+    #[error("cannot listen on {address}: {source}{}", advice(address))]
     System {
         /// A path or an address.
-        place: String,
+        address: String,
         /// The system's error.
         source: io::Error,
     },
 }
 
 /// Advice about the path, to be added to the system's error.
-fn about(place: &str) -> &'static str {
-    Path::new(place).parent().filter(|folder| folder.is_dir()).map_or("", synod_storage::inodes::advice)
+fn advice(address: &str) -> &'static str {
+    Path::new(address).parent().filter(|folder| folder.is_dir()).map_or("", synod_storage::inodes::advice)
 }
 
-fn system(place: impl ToString, source: io::Error) -> ListenError {
-    ListenError::System { place: place.to_string(), source }
+fn system(address: impl ToString, source: io::Error) -> ListenError {
+    ListenError::System { address: address.to_string(), source }
 }
 
 /// Identifies a file independently of its name.
@@ -67,12 +67,12 @@ impl Inode {
 
 /// A socket file that this process created.
 #[derive(Debug)]
-pub struct Bound {
+pub struct SocketFile {
     path: PathBuf,
     inode: Inode,
 }
 
-impl Bound {
+impl SocketFile {
     /// Removes the file, unless another one has replaced it. Must be called while the listener is open:
     /// afterwards another process may use the name.
     pub fn remove(&self) {
@@ -89,7 +89,7 @@ impl Bound {
 ///
 /// # Errors
 /// See [`ListenError`].
-pub async fn unix(path: &Path, mode: u32) -> Result<(UnixListener, Bound), ListenError> {
+pub async fn unix(path: &Path, mode: u32) -> Result<(UnixListener, SocketFile), ListenError> {
     if path.as_os_str().len() > SOCKET_PATH_BYTES {
         return Err(ListenError::PathTooLong { path: path.to_owned() });
     }
@@ -97,7 +97,7 @@ pub async fn unix(path: &Path, mode: u32) -> Result<(UnixListener, Bound), Liste
     if let Some(folder) = path.parent() {
         std::fs::create_dir_all(folder).map_err(failed)?;
     }
-    let mut stale = left_behind(path).await?;
+    let mut stale = stale_socket(path).await?;
     let mut bound = bind(path).await;
     // The socket of a dead process uses an inode, which may be the last one.
     if bound.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::StorageFull)
@@ -109,9 +109,9 @@ pub async fn unix(path: &Path, mode: u32) -> Result<(UnixListener, Bound), Liste
     let (listener, temporary) = bound.map_err(failed)?;
     let placed = std::fs::set_permissions(&temporary, std::fs::Permissions::from_mode(mode))
         .and_then(|()| Inode::of(&temporary))
-        .and_then(|inode| place(&temporary, path, stale).map(|placed| placed.then_some(inode)));
+        .and_then(|inode| move_into_place(&temporary, path, stale).map(|placed| placed.then_some(inode)));
     match placed {
-        Ok(Some(inode)) => Ok((listener, Bound { path: path.to_owned(), inode })),
+        Ok(Some(inode)) => Ok((listener, SocketFile { path: path.to_owned(), inode })),
         failure => {
             // A file that stays is harmless.
             drop(std::fs::remove_file(&temporary));
@@ -121,7 +121,7 @@ pub async fn unix(path: &Path, mode: u32) -> Result<(UnixListener, Bound), Liste
 }
 
 /// The socket that a dead process left at `path`, if there is one.
-async fn left_behind(path: &Path) -> Result<Option<Inode>, ListenError> {
+async fn stale_socket(path: &Path) -> Result<Option<Inode>, ListenError> {
     let Ok(found) = std::fs::symlink_metadata(path) else { return Ok(None) };
     if !found.file_type().is_socket() {
         return Err(ListenError::NotASocket { path: path.to_owned() });
@@ -156,7 +156,7 @@ async fn bind(path: &Path) -> io::Result<(UnixListener, PathBuf)> {
 
 /// Renames a socket to its final path, which must be free or hold the stale socket. Returns `false` if
 /// another socket is there.
-fn place(temporary: &Path, path: &Path, stale: Option<Inode>) -> io::Result<bool> {
+fn move_into_place(temporary: &Path, path: &Path, stale: Option<Inode>) -> io::Result<bool> {
     let rename = |flags| renameat_with(CWD, temporary, CWD, path, flags);
     if let Some(stale) = stale {
         match rename(RenameFlags::EXCHANGE) {
@@ -234,7 +234,7 @@ mod tests {
 
     /// Unaccepted connections fill the queue: the listener is busy, but alive.
     #[tokio::test]
-    async fn a_busy_socket_is_not_taken_for_a_stale_one() {
+    async fn busy_socket_is_not_mistaken_for_stale() {
         let dir = tempfile::tempdir().unwrap();
         let path = socket(&dir);
         let address = rustix::net::SocketAddrUnix::new(&path).unwrap();
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn files_of_others_stay() {
+    async fn foreign_files_are_not_removed() {
         let dir = tempfile::tempdir().unwrap();
         let path = socket(&dir);
         for name in ["a.new", "b"] {
@@ -269,7 +269,7 @@ mod tests {
 
     /// Another process has started to listen there since the check.
     #[test]
-    fn a_newer_listener_keeps_its_place() {
+    fn newer_listener_is_not_replaced() {
         let dir = tempfile::tempdir().unwrap();
         let (path, temporary) = (socket(&dir), dir.path().join("t"));
         drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
@@ -279,8 +279,8 @@ mod tests {
         let live = Inode::of(&path).unwrap();
         let _own = std::os::unix::net::UnixListener::bind(&temporary).unwrap();
         assert_ne!(stale, live);
-        for judged in [Some(stale), None] {
-            assert!(!place(&temporary, &path, judged).unwrap());
+        for presumed_stale in [Some(stale), None] {
+            assert!(!move_into_place(&temporary, &path, presumed_stale).unwrap());
             assert_eq!(Inode::of(&path).unwrap(), live);
         }
     }

@@ -3,7 +3,7 @@
 //! After a restore or a recovery, or if a cluster was deleted and created again, the same socket leads to a different
 //! history. Each of them creates a new cluster id, so that id identifies the log.
 
-use super::{excluded, failure};
+use super::{failure, inactive_failure};
 use crate::shared::Shared;
 use std::sync::Arc;
 use synod_paxos::ClusterId;
@@ -21,7 +21,7 @@ pub(crate) fn log_id(shared: &Shared) -> Option<String> {
 /// The error for a request that needs a log, at a member that has none yet.
 pub(super) fn no_log(shared: &Shared) -> Failure {
     // The member may have joined a cluster just now.
-    excluded(shared)
+    inactive_failure(shared)
         .unwrap_or_else(|| failure::rejected(Reason::NotActive, "this member is joining its cluster"))
 }
 

@@ -1,9 +1,9 @@
 //! Names of calls and reasons of responses, for metrics and traces. Both come from small fixed
 //! sets, whatever callers send.
 
-use super::grpc::append_stream::STREAMED;
-use super::http::{Why, call_name};
-use crate::connections::{Calls, DONE, Observed};
+use super::grpc::append_stream::STREAMED_APPEND;
+use super::http::{FailureReason, call_name};
+use crate::connections::{CallMetrics, CallObserver, REASON_OK};
 use prost::Message;
 use prost_types::FileDescriptorSet;
 use std::collections::BTreeMap;
@@ -20,13 +20,13 @@ const OTHER: &str = "other";
 ///
 /// The failures of appends are exported from the start. A counter that first appears with a value has no rate,
 /// and the first failures are those that matter.
-pub(crate) fn observed(calls: &Calls) -> Observed {
-    for call in ["Log.Append", STREAMED, "POST /v1/entries"] {
+pub(crate) fn observer(calls: &CallMetrics) -> CallObserver {
+    for call in ["Log.Append", STREAMED_APPEND, "POST /v1/entries"] {
         for reason in [Reason::NoLeader, Reason::OutcomeUnknown, Reason::Deadline, Reason::Backpressure] {
-            let _ = calls.answered.get_or_create(&[("call", call), ("reason", reason.word())]);
+            let _ = calls.completed.get_or_create(&[("call", call), ("reason", reason.word())]);
         }
     }
-    Observed { calls: calls.clone(), name, reason }
+    CallObserver { calls: calls.clone(), name, reason }
 }
 
 /// Every method by its path, named like `Log.Append`. The map is created once and never freed.
@@ -48,20 +48,20 @@ fn methods() -> &'static BTreeMap<String, &'static str> {
     })
 }
 
-fn name(request: &Parts, is_plain: bool) -> &'static str {
-    match is_plain {
+fn name(request: &Parts, is_http: bool) -> &'static str {
+    match is_http {
         true => call_name(&request.method, request.uri.path()).unwrap_or(OTHER),
         false => methods().get(request.uri.path()).copied().unwrap_or(OTHER),
     }
 }
 
 fn reason(headers: &HeaderMap, extensions: &Extensions) -> Option<&'static str> {
-    if let Some(Why(reason)) = extensions.get() {
+    if let Some(FailureReason(reason)) = extensions.get() {
         return Some(reason.word());
     }
     let status = Status::from_header_map(headers)?;
     if status.code() == Code::Ok {
-        return Some(DONE);
+        return Some(REASON_OK);
     }
     Some(Failure::from_status(&status).map_or(OTHER, |failure| failure.reason().word()))
 }
@@ -74,24 +74,24 @@ mod tests {
     #[test]
     fn calls_have_names() {
         assert_eq!(methods()["/synod.v1.Log/AppendStream"], "Log.AppendStream");
-        let asked = |path: &str| tonic::codegen::http::Request::get(path).body(()).unwrap().into_parts().0;
-        assert_eq!(name(&asked("/synod.v1.Log/Read"), false), "Log.Read");
-        assert_eq!(name(&asked("/v1/consumers/billing"), true), "GET /v1/consumers/{name}");
+        let request = |path: &str| tonic::codegen::http::Request::get(path).body(()).unwrap().into_parts().0;
+        assert_eq!(name(&request("/synod.v1.Log/Read"), false), "Log.Read");
+        assert_eq!(name(&request("/v1/consumers/billing"), true), "GET /v1/consumers/{name}");
         // An unknown request does not create a name.
-        for (path, is_plain) in [("/synod.v1.Log/Read", true), ("/v1/entries", false), ("/x", true)] {
-            assert_eq!(name(&asked(path), is_plain), OTHER, "{path}");
+        for (path, is_http) in [("/synod.v1.Log/Read", true), ("/v1/entries", false), ("/x", true)] {
+            assert_eq!(name(&request(path), is_http), OTHER, "{path}");
         }
     }
 
     #[test]
-    fn answers_have_reasons() {
+    fn responses_have_reasons() {
         let (mut headers, none) = (HeaderMap::new(), Extensions::new());
         assert_eq!(reason(&headers, &none), None);
         let failure = Failure::new(Reason::ExpectedIndex, "the last index is 7");
         failure.to_status().add_header(&mut headers).unwrap();
         assert_eq!(reason(&headers, &none), Some("EXPECTED_INDEX"));
         let mut plain = Extensions::new();
-        plain.insert(Why(Reason::Invalid));
+        plain.insert(FailureReason(Reason::Invalid));
         assert_eq!(reason(&HeaderMap::new(), &plain), Some("INVALID"));
     }
 }

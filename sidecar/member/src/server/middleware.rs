@@ -20,7 +20,7 @@ use tonic::server::NamedService;
 use tonic::{Code, Status};
 
 /// The error to return instead, if the transport produced `status`: our own errors always have details.
-pub(super) fn explain(status: &Status) -> Option<Status> {
+pub(super) fn add_details(status: &Status) -> Option<Status> {
     if !status.details().is_empty() {
         return None;
     }
@@ -38,42 +38,42 @@ pub(super) fn explain(status: &Status) -> Option<Status> {
 
 /// A service whose transport errors are replaced by errors with a reason.
 #[derive(Clone, Debug)]
-pub struct Explained<S> {
+pub struct WithErrorDetails<S> {
     service: S,
     /// Named in every response.
     log: LogHeader,
 }
 
-impl<S> Explained<S> {
-    pub(super) fn new(service: S, shared: Arc<Shared>) -> Explained<S> {
-        Explained { service, log: LogHeader::new(shared) }
+impl<S> WithErrorDetails<S> {
+    pub(super) fn new(service: S, shared: Arc<Shared>) -> WithErrorDetails<S> {
+        WithErrorDetails { service, log: LogHeader::new(shared) }
     }
 }
 
-impl<S: NamedService> NamedService for Explained<S> {
+impl<S: NamedService> NamedService for WithErrorDetails<S> {
     const NAME: &'static str = S::NAME;
 }
 
-type Answer = Result<http::Response<Body>, Infallible>;
+type ResponseResult = Result<http::Response<Body>, Infallible>;
 
 /// A response in progress. At the deadline the transport would end the call with CANCELLED and no
-/// message. This future answers first, since it is polled before the transport checks its own timer,
+/// message. This future responds first, since it is polled before the transport checks its own timer,
 /// which was also started later.
-pub struct Answering<F> {
+pub struct ResponseFuture<F> {
     /// `None` if the call was rejected before.
-    answer: Option<Pin<Box<F>>>,
+    inner: Option<Pin<Box<F>>>,
     rejected: Option<Failure>,
     log: LogHeader,
     deadline: Option<Pin<Box<Sleep>>>,
     is_append: bool,
 }
 
-fn explained(answer: Answer, is_append: bool) -> Answer {
-    let response = answer?;
+fn with_details(result: ResponseResult, is_append: bool) -> ResponseResult {
+    let response = result?;
     let Some(status) = Status::from_header_map(response.headers()) else { return Ok(response) };
-    let explained = explain(&status);
-    let is_ours = explained.is_none();
-    let status = explained.unwrap_or(status);
+    let detailed = add_details(&status);
+    let is_ours = detailed.is_none();
+    let status = detailed.unwrap_or(status);
     match Failure::from_status(&status) {
         // The codec does not know which call the message belongs to.
         Some(failure) if is_append && failure.outcome() == Outcome::Unspecified => {
@@ -84,25 +84,25 @@ fn explained(answer: Answer, is_append: bool) -> Answer {
     }
 }
 
-impl<F: Future<Output = Answer>> Answering<F> {
+impl<F: Future<Output = ResponseResult>> ResponseFuture<F> {
     fn new(
-        answer: Option<F>,
+        inner: Option<F>,
         rejected: Option<Failure>,
         log: LogHeader,
         deadline: Option<Instant>,
         is_append: bool,
-    ) -> Answering<F> {
+    ) -> ResponseFuture<F> {
         let deadline = deadline.map(|at| Box::pin(tokio::time::sleep_until(at)));
-        Answering { answer: answer.map(Box::pin), rejected, log, deadline, is_append }
+        ResponseFuture { inner: inner.map(Box::pin), rejected, log, deadline, is_append }
     }
 
-    fn answer(&mut self, context: &mut Context<'_>) -> Poll<Answer> {
+    fn poll_response(&mut self, context: &mut Context<'_>) -> Poll<ResponseResult> {
         let of_append = |failure: Failure| if self.is_append { failure.of_append() } else { failure };
         if let Some(failure) = self.rejected.take() {
             return Poll::Ready(Ok(of_append(failure).to_status().into_http()));
         }
-        if let Some(Poll::Ready(answer)) = self.answer.as_mut().map(|answer| answer.as_mut().poll(context)) {
-            return Poll::Ready(explained(answer, self.is_append));
+        if let Some(Poll::Ready(result)) = self.inner.as_mut().map(|inner| inner.as_mut().poll(context)) {
+            return Poll::Ready(with_details(result, self.is_append));
         }
         let Some(deadline) = self.deadline.as_mut() else { return Poll::Pending };
         if deadline.as_mut().poll(context).is_pending() {
@@ -118,13 +118,13 @@ impl<F: Future<Output = Answer>> Answering<F> {
     }
 }
 
-impl<F: Future<Output = Answer>> Future for Answering<F> {
-    type Output = Answer;
+impl<F: Future<Output = ResponseResult>> Future for ResponseFuture<F> {
+    type Output = ResponseResult;
 
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Answer> {
-        let answer = self.answer(context);
-        answer.map(|answer| {
-            answer.map(|mut response| {
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<ResponseResult> {
+        let result = self.poll_response(context);
+        result.map(|result| {
+            result.map(|mut response| {
                 self.log.put(response.headers_mut());
                 response
             })
@@ -132,13 +132,13 @@ impl<F: Future<Output = Answer>> Future for Answering<F> {
     }
 }
 
-impl<S, B> Service<http::Request<B>> for Explained<S>
+impl<S, B> Service<http::Request<B>> for WithErrorDetails<S>
 where
     S: Service<http::Request<B>, Response = http::Response<Body>, Error = Infallible>,
 {
     type Response = http::Response<Body>;
     type Error = Infallible;
-    type Future = Answering<S::Future>;
+    type Future = ResponseFuture<S::Future>;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         self.service.poll_ready(context)
@@ -146,10 +146,10 @@ where
 
     fn call(&mut self, request: http::Request<B>) -> Self::Future {
         let is_append = request.uri().path().ends_with("Log/Append");
-        let deadline = deadline::last(request.headers());
+        let deadline = deadline::hard_deadline(request.headers());
         let rejected = self.log.rejection(request.headers());
-        let answer = rejected.is_none().then(|| self.service.call(request));
-        Answering::new(answer, rejected, self.log.clone(), deadline, is_append)
+        let inner = rejected.is_none().then(|| self.service.call(request));
+        ResponseFuture::new(inner, rejected, self.log.clone(), deadline, is_append)
     }
 }
 
@@ -158,21 +158,22 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    async fn asked(path: &str) -> Failure {
+    async fn timed_out(path: &str) -> Failure {
         let mut headers = http::HeaderMap::new();
         headers.insert("grpc-timeout", http::HeaderValue::from_static("1m"));
-        let never = std::future::pending::<Answer>();
-        let (last, is_append) = (deadline::last(&headers), path.ends_with("Log/Append"));
-        let response = Answering::new(Some(never), None, LogHeader::none(), last, is_append).await.unwrap();
+        let never = std::future::pending::<ResponseResult>();
+        let (last, is_append) = (deadline::hard_deadline(&headers), path.ends_with("Log/Append"));
+        let response =
+            ResponseFuture::new(Some(never), None, LogHeader::none(), last, is_append).await.unwrap();
         Failure::from_status(&Status::from_header_map(response.headers()).unwrap()).unwrap()
     }
 
     /// Regression: calls with tight deadlines ended with a bare CANCELLED.
     #[tokio::test]
-    async fn a_deadline_is_told_in_our_words() {
-        let append = asked("/synod.v1.Log/Append").await;
+    async fn deadline_error_has_a_reason() {
+        let append = timed_out("/synod.v1.Log/Append").await;
         assert_eq!((append.reason(), append.outcome()), (Reason::OutcomeUnknown, Outcome::Unknown));
-        let tail = asked("/synod.v1.Log/Tail").await;
+        let tail = timed_out("/synod.v1.Log/Tail").await;
         assert_eq!((tail.reason(), tail.outcome()), (Reason::Deadline, Outcome::Unspecified));
     }
 }

@@ -22,11 +22,11 @@ pub use grpc::consumers::ConsumersService;
 pub use grpc::log::LogService;
 pub(crate) use validation::check_request;
 
-use crate::connections::{Caller, Calls, Crowded, Rejected};
+use crate::connections::{CallMetrics, Caller, ConnectionLimit, SocketRejection};
 use crate::driver::Handle;
 use crate::shared::Shared;
 use crate::space::Space;
-use session_quota::Shares;
+use session_quota::SessionQuotas;
 use std::sync::Arc;
 use synod_paxos::value::{Identity, Operation};
 use synod_proto::v1::{AppendResponse, Failure, Outcome, Reason};
@@ -34,10 +34,10 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::{Request, Status};
 
 /// Largest number of subscriptions and role watches of one member (docs: reliability.md, "Bounds").
-pub const SUBSCRIBERS: usize = 1_024;
-/// Largest number of simultaneous reads at one member. Each holds up to two pages that its caller has not
-/// taken, or waits for a read point.
-pub const READS: usize = 1_024;
+pub const MAX_SUBSCRIBERS: usize = 1_024;
+/// Largest number of simultaneous reads at one member. Each holds up to two pages that its caller has not read yet, or
+/// waits for a read point.
+pub const MAX_READS: usize = 1_024;
 
 /// Decides whether a request may be accepted.
 #[derive(Clone, Debug)]
@@ -45,15 +45,15 @@ pub struct Guard {
     space: Space,
     subscribers: Arc<Semaphore>,
     reads: Arc<Semaphore>,
-    sessions: Arc<Shares>,
-    calls: Calls,
+    sessions: Arc<SessionQuotas>,
+    calls: CallMetrics,
 }
 
 impl Guard {
     /// Accepts requests as long as there is space. `calls` counts the appends of a stream, which are not
     /// calls of their own.
-    pub fn new(space: Space, calls: Calls) -> Guard {
-        let (subscribers, reads) = (Semaphore::new(SUBSCRIBERS), Semaphore::new(READS));
+    pub fn new(space: Space, calls: CallMetrics) -> Guard {
+        let (subscribers, reads) = (Semaphore::new(MAX_SUBSCRIBERS), Semaphore::new(MAX_READS));
         let (subscribers, reads) = (Arc::new(subscribers), Arc::new(reads));
         Guard { space, subscribers, reads, sessions: Arc::default(), calls }
     }
@@ -62,31 +62,30 @@ impl Guard {
         self.space.rejects().map_or(Ok(()), |why| Err(Box::new(failure::disk_full(why))))
     }
 
-    /// The right to read or to wait for a read point, until it is dropped.
-    fn reader(&self) -> Result<OwnedSemaphorePermit, Box<Failure>> {
+    /// Acquires a permit to read or to wait for a read point.
+    fn read_permit(&self) -> Result<OwnedSemaphorePermit, Box<Failure>> {
         self.reads.clone().try_acquire_owned().map_err(|_| {
             let message =
-                format!("{READS} reads are under way here already: take what they give, or try again");
+                format!("{MAX_READS} reads are under way here already: take what they give, or try again");
             let failure = failure::rejected(Reason::Backpressure, message);
             Box::new(failure.retry_after(failure::RETRY_BACKPRESSURE))
         })
     }
 
-    fn subscriber(&self) -> Result<OwnedSemaphorePermit, Box<Failure>> {
+    fn subscriber_permit(&self) -> Result<OwnedSemaphorePermit, Box<Failure>> {
         self.subscribers.clone().try_acquire_owned().map_err(|_| {
             let message =
-                format!("{SUBSCRIBERS} subscriptions and role watches are open already: close some, or use another member");
+                format!("{MAX_SUBSCRIBERS} subscriptions and role watches are open already: close some, or use another member");
             Box::new(failure::rejected(Reason::Subscribers, message))
         })
     }
 }
 
-/// The earlier response to an append that a full disk rejects, if the append repeats one in the log:
-/// that needs no space.
-async fn repeated(handle: &Handle, operation: &Operation) -> Option<AppendResponse> {
+/// The original response, if the append is a duplicate of one in the log. This needs no space, so it works on a full disk.
+async fn duplicate_response(handle: &Handle, operation: &Operation) -> Option<AppendResponse> {
     let append = operation.as_append()?;
     if append.identity == Identity::None {
-        // Without an identity, a repeat cannot be recognised.
+        // Without an identity, a duplicate cannot be recognised.
         return None;
     }
     let append = append.clone();
@@ -95,58 +94,58 @@ async fn repeated(handle: &Handle, operation: &Operation) -> Option<AppendRespon
 
 /// Rejects calls to the log if this member is not active in its cluster: its data may no longer be the log's,
 /// however fresh the response would be.
-fn active(shared: &Shared) -> Result<(), Status> {
-    excluded(shared).map_or(Ok(()), |failure| Err(failure::status(failure)))
+fn ensure_active(shared: &Shared) -> Result<(), Status> {
+    inactive_failure(shared).map_or(Ok(()), |failure| Err(failure::status(failure)))
 }
 
 /// Why this member serves no calls to the log; `None` if it does.
-fn excluded(shared: &Shared) -> Option<Failure> {
+fn inactive_failure(shared: &Shared) -> Option<Failure> {
     let handle = shared.handle();
     let facts = handle.current();
     facts.excluded().map(|why| failure::not_active(&facts.state, why))
 }
 
 /// The error for a connection that cannot be admitted.
-fn crowded(error: Crowded) -> Status {
+fn connection_limit_status(error: ConnectionLimit) -> Status {
     failure::status(failure::rejected(Reason::Connections, error.to_string()))
 }
 
 /// The error for what a socket rejects before a service sees it, in the same form as the services' errors.
-pub fn explain(why: Rejected) -> Status {
+pub fn rejection_status(why: SocketRejection) -> Status {
     let busy = failure::rejected(Reason::Backpressure, why).retry_after(failure::RETRY_BACKPRESSURE);
     failure::status(match why {
-        Rejected::Connection(_) => failure::rejected(Reason::Connections, why),
-        Rejected::User(_) | Rejected::UnknownUser => failure::rejected(Reason::Uid, why),
-        Rejected::Calls | Rejected::Incoming => busy,
+        SocketRejection::Connection(_) => failure::rejected(Reason::Connections, why),
+        SocketRejection::User(_) | SocketRejection::UnknownUser => failure::rejected(Reason::Uid, why),
+        SocketRejection::Calls | SocketRejection::Incoming => busy,
         // This ends a response that has begun, so the operation may have been carried out.
-        Rejected::Outgoing => Failure { outcome: Outcome::Unknown.into(), ..busy },
-        Rejected::Late => failure::rejected(Reason::Stalled, why),
-        Rejected::Entries | Rejected::Body => failure::rejected(Reason::CallTooLarge, why),
+        SocketRejection::Outgoing => Failure { outcome: Outcome::Unknown.into(), ..busy },
+        SocketRejection::Late => failure::rejected(Reason::Stalled, why),
+        SocketRejection::Entries | SocketRejection::Body => failure::rejected(Reason::CallTooLarge, why),
     })
 }
 
 /// The users that may use the socket (docs: security.md, "Who is trusted").
 #[derive(Clone, Debug)]
-pub struct Callers {
+pub struct AllowedUsers {
     /// Empty: everyone who can open the file.
     allowed: Arc<[u32]>,
 }
 
-impl Callers {
+impl AllowedUsers {
     /// Allows only these user ids; an empty list allows all.
-    pub fn new(allowed: &[u32]) -> Callers {
-        Callers { allowed: allowed.into() }
+    pub fn new(allowed: &[u32]) -> AllowedUsers {
+        AllowedUsers { allowed: allowed.into() }
     }
 }
 
-impl tonic::service::Interceptor for Callers {
+impl tonic::service::Interceptor for AllowedUsers {
     fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
         let caller = Caller::of(request.extensions())?;
         let is_allowed =
             self.allowed.is_empty() || caller.uid().is_some_and(|uid| self.allowed.contains(&uid));
         match caller.uid() {
             _ if is_allowed => {
-                caller.admit().map_err(crowded)?;
+                caller.admit().map_err(connection_limit_status)?;
                 Ok(request)
             }
             Some(uid) => {

@@ -9,31 +9,31 @@ use synod_paxos::{SessionId, Settings};
 use synod_proto::v1::{Failure, Reason};
 use tokio::time::Instant;
 
-/// Each user may have one part in this many of the session table, at one member.
-const PARTS: u32 = 8;
+/// A user's quota at one member is the size of the session table divided by this.
+const QUOTA_DIVISOR: u32 = 8;
 /// Smallest limit, for a small table.
-const LEAST: u32 = 16;
+const MIN_QUOTA: u32 = 16;
 
 /// The sessions that users opened through this member, and when.
 #[derive(Debug, Default)]
-pub(super) struct Shares {
+pub(super) struct SessionQuotas {
     /// Sessions by user id; `None`: the system does not report the caller's user.
     by_user: Mutex<HashMap<Option<u32>, BTreeMap<SessionId, Instant>>>,
 }
 
-impl Shares {
+impl SessionQuotas {
     /// Checks whether `user` may open one more session. Sessions that were opened longer ago than the idle
     /// limit do not count.
     pub(super) fn may_open(&self, user: Option<u32>, settings: &Settings) -> Result<(), Box<Failure>> {
-        let share = (settings.limits.session_rows / PARTS).max(LEAST) as usize;
+        let quota = (settings.limits.session_rows / QUOTA_DIVISOR).max(MIN_QUOTA) as usize;
         let mut by_user = self.by_user.lock();
         let opened = by_user.entry(user).or_default();
-        forget_old(opened, settings.limits.session_idle);
-        if opened.len() < share {
+        remove_expired(opened, settings.limits.session_idle);
+        if opened.len() < quota {
             return Ok(());
         }
         let message = format!(
-            "this user has opened {share} sessions at this member, its share of the table: close some, or wait until they \
+            "this user has opened {quota} sessions at this member, its share of the table: close some, or wait until they \
              expire"
         );
         Err(Box::new(failure::rejected(Reason::TooManySessions, message)))
@@ -53,7 +53,7 @@ impl Shares {
     }
 }
 
-fn forget_old(opened: &mut BTreeMap<SessionId, Instant>, idle: Duration) {
+fn remove_expired(opened: &mut BTreeMap<SessionId, Instant>, idle: Duration) {
     opened.retain(|_, at| at.elapsed() <= idle);
 }
 
@@ -62,19 +62,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_user_does_not_take_the_share_of_another() {
+    fn quota_is_per_user() {
         let mut settings = Settings::default();
         settings.limits.session_rows = 160;
-        let shares = Shares::default();
+        let quotas = SessionQuotas::default();
         for session in 1..=20 {
-            assert!(shares.may_open(Some(1_000), &settings).is_ok());
-            shares.opened(Some(1_000), SessionId(session));
+            assert!(quotas.may_open(Some(1_000), &settings).is_ok());
+            quotas.opened(Some(1_000), SessionId(session));
         }
-        let rejected = shares.may_open(Some(1_000), &settings).map_err(|failure| failure.reason());
+        let rejected = quotas.may_open(Some(1_000), &settings).map_err(|failure| failure.reason());
         assert_eq!(rejected, Err(Reason::TooManySessions));
-        assert!(shares.may_open(Some(1_001), &settings).is_ok());
-        assert!(shares.may_open(None, &settings).is_ok());
-        shares.closed(SessionId(2));
-        assert!(shares.may_open(Some(1_000), &settings).is_ok());
+        assert!(quotas.may_open(Some(1_001), &settings).is_ok());
+        assert!(quotas.may_open(None, &settings).is_ok());
+        quotas.closed(SessionId(2));
+        assert!(quotas.may_open(Some(1_000), &settings).is_ok());
     }
 }

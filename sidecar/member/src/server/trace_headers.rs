@@ -6,9 +6,9 @@ use synod_paxos::{Settings, limits};
 use synod_proto::v1::SubscribeResponse;
 
 /// Adds the trace of an append to each of its entries. An entry keeps its own trace if it has one. Nothing is
-/// added if the trace is not sampled, the log does not support headers yet, or there is no room: an append is
+/// added if the trace is not sampled, the log does not support headers yet, or it would exceed a size limit: an append is
 /// never rejected because of its trace.
-pub(super) fn carried(operation: Operation, trace: Option<&Trace>, settings: Option<&Settings>) -> Operation {
+pub(super) fn inject(operation: Operation, trace: Option<&Trace>, settings: Option<&Settings>) -> Operation {
     let (Some(trace), Some(settings)) = (trace, settings) else { return operation };
     if settings.format_level < Settings::TIMES || !trace.is_sampled() {
         return operation;
@@ -64,12 +64,12 @@ mod tests {
 
     fn found(entry: Entry, trace: &str, settings: &Settings) -> Option<String> {
         let append = Append { entries: vec![entry], ..Append::plain(Vec::new()) };
-        let carried = carried(Operation::Append(append), Some(&Trace(trace.to_owned())), Some(settings));
-        carried.as_append().unwrap().entries[0].headers().remove(TRACE)
+        let injected = inject(Operation::Append(append), Some(&Trace(trace.to_owned())), Some(settings));
+        injected.as_append().unwrap().entries[0].headers().remove(TRACE)
     }
 
     #[test]
-    fn a_trace_goes_along_where_there_is_room() {
+    fn trace_is_added_within_the_size_limits() {
         let level = |format_level| Settings { format_level, ..Settings::default() };
         let with = |headers: &[(&str, &str)], bytes| {
             let headers = headers.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
@@ -80,8 +80,8 @@ mod tests {
         assert_eq!(found(with(&[("a", "b")], 1), SAMPLED, &level(4)), sampled);
         assert_eq!(found(with(&[(TRACE, "own")], 1), SAMPLED, &level(4)).as_deref(), Some("own"));
         assert_eq!(found(with(&[], 1), SAMPLED, &level(3)), None);
-        for unseen in [&SAMPLED.replace("-01", "-00"), "", "01", "00-0-0-01"] {
-            assert_eq!(found(with(&[], 1), unseen, &level(4)), None, "{unseen}");
+        for unsampled in [&SAMPLED.replace("-01", "-00"), "", "01", "00-0-0-01"] {
+            assert_eq!(found(with(&[], 1), unsampled, &level(4)), None, "{unsampled}");
         }
         let largest = Settings::default().limits.entry_bytes as usize;
         assert_eq!(found(with(&[], largest), SAMPLED, &level(4)), None);

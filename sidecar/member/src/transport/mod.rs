@@ -19,7 +19,7 @@ pub use dial::Dialer;
 pub(crate) use link::Outbox;
 pub use peers::{PeerSource, parse_peers};
 
-use crate::connections::Known;
+use crate::connections::KnownPeers;
 use crate::driver::{Handle, Identity};
 use crate::shared::Shared;
 use crate::tls::Tls;
@@ -166,7 +166,7 @@ pub struct Context {
     /// Local address for connections to peers; `None`: the system chooses.
     pub(crate) dial_from: Option<IpAddr>,
     /// Addresses at which members were reached: connections from there are preferred.
-    pub(crate) known: Known,
+    pub(crate) known: KnownPeers,
     contacts: broadcast::Sender<Contact>,
     /// Members to which this one has an outgoing connection.
     linked: Arc<Mutex<BTreeMap<MemberId, Linked>>>,
@@ -180,7 +180,7 @@ impl Context {
     /// A context for the running core.
     pub fn new(shared: Arc<Shared>, tls: Option<Tls>, dial_from: Option<IpAddr>) -> Context {
         let contacts = broadcast::Sender::new(64);
-        let known = Known::default();
+        let known = KnownPeers::default();
         // The core has drawn its seed in the same way, so this does not fail; 0 would only disable the check.
         let process = crate::clock::seed().unwrap_or(0);
         Context {

@@ -32,8 +32,8 @@ const CODES: [(u32, u32, &[u8]); 4] = [
 
 fn code(byte: u8) -> (u32, u32) {
     let find = |(length, first, bytes): &(u32, u32, &[u8])| {
-        let place = bytes.iter().position(|other| *other == byte)?;
-        Some((*length, first + u32::try_from(place).unwrap()))
+        let position = bytes.iter().position(|other| *other == byte)?;
+        Some((*length, first + u32::try_from(position).unwrap()))
     };
     CODES.iter().find_map(find).unwrap()
 }
@@ -42,7 +42,7 @@ fn coded(text: &[u8]) -> Vec<u8> {
     let mut bits: Vec<u8> = Vec::new();
     for byte in text {
         let (length, code) = code(*byte);
-        bits.extend((0..length).rev().map(|place| u8::from(code >> place & 1 == 1)));
+        bits.extend((0..length).rev().map(|position| u8::from(code >> position & 1 == 1)));
     }
     bits.resize(bits.len().next_multiple_of(8), 1);
     bits.chunks(8).map(|bits| bits.iter().fold(0, |byte, bit| byte << 1 | bit)).collect()
@@ -51,8 +51,8 @@ fn coded(text: &[u8]) -> Vec<u8> {
 fn decoded(bytes: &[u8]) -> Vec<u8> {
     let mut text = Vec::new();
     let (mut length, mut bits) = (0, 0);
-    for place in 0..8 * bytes.len() {
-        bits = bits << 1 | u32::from(bytes[place / 8] >> (7 - place % 8) & 1);
+    for position in 0..8 * bytes.len() {
+        bits = bits << 1 | u32::from(bytes[position / 8] >> (7 - position % 8) & 1);
         length += 1;
         let known = CODES.iter().find(|(long, first, all)| {
             *long == length && (*first..first + u32::try_from(all.len()).unwrap()).contains(&bits)
@@ -66,13 +66,13 @@ fn decoded(bytes: &[u8]) -> Vec<u8> {
 }
 
 fn integer(out: &mut Vec<u8>, pattern: u8, bits: u32, value: u32) {
-    let most = (1 << bits) - 1;
-    if value < most {
+    let max = (1 << bits) - 1;
+    if value < max {
         out.push(pattern | u8::try_from(value).unwrap());
         return;
     }
-    out.push(pattern | u8::try_from(most).unwrap());
-    let mut rest = value - most;
+    out.push(pattern | u8::try_from(max).unwrap());
+    let mut rest = value - max;
     while rest >= 0x80 {
         out.push(u8::try_from(rest & 0x7f).unwrap() | 0x80);
         rest >>= 7;
@@ -129,12 +129,12 @@ fn frame(kind: u8, flags: u8, payload: &[u8]) -> Vec<u8> {
 
 /// The output for these bytes, passed on in pieces of these sizes.
 fn edited(bytes: &[u8], pieces: &[usize]) -> Vec<u8> {
-    let (mut authorities, mut bytes) = (Authorities::new(), bytes.to_vec());
+    let (mut rewriter, mut bytes) = (AuthorityRewriter::new(), bytes.to_vec());
     let mut sizes = pieces.iter().cycle();
     let mut begin = 0;
     while begin < bytes.len() {
         let end = sizes.next().map_or(bytes.len(), |size| (begin + size).min(bytes.len()));
-        authorities.edit(&mut bytes[begin..end]);
+        rewriter.edit(&mut bytes[begin..end]);
         begin = end;
     }
     bytes
@@ -186,8 +186,10 @@ fn connection(block: &[u8], cut: usize, padding: Option<u8>, priority: bool) -> 
     let then = bytes.len() + FRAME_HEADER;
     bytes.extend(frame(CONTINUATION, 4, second));
     bytes.extend(frame(0, 1, b"data: 100% /, A%2F"));
-    let places = (0..first.len()).map(|place| at + place).chain((0..second.len()).map(|place| then + place));
-    (bytes, places.collect())
+    let positions = (0..first.len())
+        .map(|position| at + position)
+        .chain((0..second.len()).map(|position| then + position));
+    (bytes, positions.collect())
 }
 
 proptest! {
@@ -201,21 +203,21 @@ proptest! {
         pieces in prop::collection::vec(1..40_usize, 1..6),
     ) {
         let (block, values) = block(&fields);
-        let (bytes, places) = connection(&block, cut, padding, priority);
+        let (bytes, positions) = connection(&block, cut, padding, priority);
         let after = edited(&bytes, &pieces);
         prop_assert_eq!(&edited(&bytes, &[]), &after);
         let mut expected = bytes.clone();
         for (form, range) in values {
             let is_empty = range.is_empty();
-            for place in range.clone() {
-                expected[places[place]] = after[places[place]];
+            for position in range.clone() {
+                expected[positions[position]] = after[positions[position]];
             }
-            let value: Vec<u8> = range.map(|place| after[places[place]]).collect();
+            let value: Vec<u8> = range.map(|position| after[positions[position]]).collect();
             let value = match form {
                 Form::Plain => value,
                 Form::Coded => decoded(&value),
             };
-            prop_assert!(value.iter().all(|byte| is_taken(*byte)), "{}", String::from_utf8_lossy(&value));
+            prop_assert!(value.iter().all(|byte| is_allowed(*byte)), "{}", String::from_utf8_lossy(&value));
             prop_assert_eq!(value.is_empty(), is_empty);
         }
         prop_assert_eq!(expected, after);
@@ -238,9 +240,9 @@ fn paths_become_authorities() {
     let of = |name: Name, form, value: &str| {
         let field = Field::Literal { how: (0x40, 6), name, form, value: value.as_bytes().to_vec() };
         let (bytes, values) = block(&[Field::Indexed(2), field, Field::Indexed(62)]);
-        let (bytes, places) = connection(&bytes, 9, None, false);
+        let (bytes, positions) = connection(&bytes, 9, None, false);
         let after = edited(&bytes, &[7]);
-        let value: Vec<u8> = values[0].1.clone().map(|place| after[places[place]]).collect();
+        let value: Vec<u8> = values[0].1.clone().map(|position| after[positions[position]]).collect();
         String::from_utf8(match form {
             Form::Plain => value,
             Form::Coded => decoded(&value),

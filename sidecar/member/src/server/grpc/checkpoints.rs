@@ -1,11 +1,11 @@
 //! The checkpoints service on the socket.
 
-use crate::checkpoints::{CHUNK_BYTES, Checkpoints as Kept, Error, Saving, named, out};
+use crate::checkpoints::{CHUNK_BYTES, Checkpoints as CheckpointManager, Error, Saving, named, out};
 use crate::server::middleware;
-use crate::server::middleware::Explained;
+use crate::server::middleware::WithErrorDetails;
 use crate::server::read::consistency;
 use crate::server::read::flow_control;
-use crate::server::read::flow_control::paced;
+use crate::server::read::flow_control::with_flow_control;
 use crate::server::{deadline, failure};
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
@@ -25,37 +25,37 @@ use tonic::{Request, Response, Status, Streaming};
 
 /// Largest message that is read, in bytes: larger than the bound of a chunk, so that a chunk beyond it
 /// gets its own error.
-const LARGEST_MESSAGE: usize = 2 << 20;
+const MAX_MESSAGE_BYTES: usize = 2 << 20;
 /// Number of fetches that one member serves at a time.
-const FETCHES: usize = 64;
-/// Time that a caller gets to send or read the next part of a state.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
+const MAX_FETCHES: usize = 64;
+/// Timeout for sending or reading the next chunk of a state.
+pub(crate) const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 /// Retry hint when too many transfers are in progress.
-const RETRY: Duration = Duration::from_millis(500);
+const RETRY_BUSY: Duration = Duration::from_millis(500);
 
 /// The service on one member's socket.
 #[derive(Clone)]
 pub struct CheckpointsService {
-    kept: Kept,
+    manager: CheckpointManager,
     fetches: Arc<Semaphore>,
 }
 
 impl CheckpointsService {
     /// The checkpoints of this member.
-    pub(crate) fn kept(&self) -> &Kept {
-        &self.kept
+    pub(crate) fn manager(&self) -> &CheckpointManager {
+        &self.manager
     }
 
     /// The service, for a router.
-    pub fn server(kept: Kept) -> Explained<CheckpointsServer<CheckpointsService>> {
-        let shared = kept.shared().clone();
-        let service = CheckpointsServer::new(CheckpointsService::new(kept));
-        Explained::new(service.max_decoding_message_size(LARGEST_MESSAGE), shared)
+    pub fn server(manager: CheckpointManager) -> WithErrorDetails<CheckpointsServer<CheckpointsService>> {
+        let shared = manager.shared().clone();
+        let service = CheckpointsServer::new(CheckpointsService::new(manager));
+        WithErrorDetails::new(service.max_decoding_message_size(MAX_MESSAGE_BYTES), shared)
     }
 
     /// The service itself, for callers in this process.
-    pub(crate) fn new(kept: Kept) -> CheckpointsService {
-        CheckpointsService { kept, fetches: Arc::new(Semaphore::new(FETCHES)) }
+    pub(crate) fn new(manager: CheckpointManager) -> CheckpointsService {
+        CheckpointsService { manager, fetches: Arc::new(Semaphore::new(MAX_FETCHES)) }
     }
 
     pub(crate) async fn begin(&self, begin: SaveBegin) -> Result<Saving, Status> {
@@ -65,7 +65,7 @@ impl CheckpointsService {
             (None, None) => None,
             _ => return Err(invalid("give the length and the digest of the state, or neither")),
         };
-        self.kept.begin(Index(index), announced, offset).await.map_err(|error| rejected(&error))
+        self.manager.begin(Index(index), announced, offset).await.map_err(|error| to_status(&error))
     }
 }
 
@@ -86,44 +86,47 @@ fn maybe_digest(bytes: &[u8]) -> Result<Option<Digest>, Status> {
     }
 }
 
-fn failed(error: &Error) -> Failure {
-    let plain = |reason| failure::rejected(reason, error);
+fn to_failure(error: &Error) -> Failure {
+    let with_reason = |reason| failure::rejected(reason, error);
     match error {
-        Error::Full { .. } => plain(Reason::DiskFull),
-        Error::Disk { .. } => plain(Reason::Disk),
-        Error::Mismatch => plain(Reason::Mismatch),
-        Error::Offset { .. } => plain(Reason::Offset),
-        Error::BeyondTail { tail } => Failure { tail: Some(tail.0), ..plain(Reason::BeyondTail) },
+        Error::Full { .. } => with_reason(Reason::DiskFull),
+        Error::Disk { .. } => with_reason(Reason::Disk),
+        Error::Mismatch => with_reason(Reason::Mismatch),
+        Error::Offset { .. } => with_reason(Reason::Offset),
+        Error::BeyondTail { tail } => Failure { tail: Some(tail.0), ..with_reason(Reason::BeyondTail) },
         Error::Compacted { first } => failure::compacted(*first, None),
-        Error::Superseded { newest } => Failure { checkpoint: Some(newest.0), ..plain(Reason::Superseded) },
-        Error::Busy => plain(Reason::Backpressure).retry_after(RETRY),
-        Error::TooSlow => plain(Reason::Stalled),
-        Error::Unknown => plain(Reason::NoCheckpoint),
-        Error::Behind => plain(Reason::Behind).retry_after(RETRY),
-        Error::NobodyHasIt(_) => plain(Reason::NoSource),
-        Error::Unanswered(error) => failure::unanswered(error),
-        Error::NotActive => plain(Reason::NotActive),
+        Error::Superseded { newest } => {
+            Failure { checkpoint: Some(newest.0), ..with_reason(Reason::Superseded) }
+        }
+        Error::Busy => with_reason(Reason::Backpressure).retry_after(RETRY_BUSY),
+        Error::TooSlow => with_reason(Reason::Stalled),
+        Error::Unknown => with_reason(Reason::NoCheckpoint),
+        Error::Behind => with_reason(Reason::Behind).retry_after(RETRY_BUSY),
+        Error::NobodyHasIt(_) => with_reason(Reason::NoSource),
+        Error::Request(error) => failure::request_error(error),
+        Error::NotActive => with_reason(Reason::NotActive),
         Error::Stopping => failure::stopping(),
     }
 }
 
-pub(crate) fn rejected(error: &Error) -> Status {
+pub(crate) fn to_status(error: &Error) -> Status {
     if matches!(error, Error::Disk { .. }) {
         tracing::error!(%error, "a checkpoint cannot be kept");
     }
-    failure::status(failed(error))
+    failure::status(to_failure(error))
 }
 
 /// The error for a caller that sends no further part of a state.
 pub(crate) fn stalled() -> Status {
-    let message = format!("no part of the state came for {} s: go on with another call", TIMEOUT.as_secs());
+    let message =
+        format!("no part of the state came for {} s: go on with another call", CHUNK_TIMEOUT.as_secs());
     failure::status(failure::rejected(Reason::Stalled, message))
 }
 
 /// The next part of a state.
-async fn next(parts: &mut Streaming<SaveCheckpointRequest>) -> Result<Part, Status> {
-    let part = tokio::time::timeout(TIMEOUT, parts.message()).await.map_err(|_| stalled())?;
-    let part = part.map_err(|status| middleware::explain(&status).unwrap_or(status))?;
+async fn next_part(parts: &mut Streaming<SaveCheckpointRequest>) -> Result<Part, Status> {
+    let part = tokio::time::timeout(CHUNK_TIMEOUT, parts.message()).await.map_err(|_| stalled())?;
+    let part = part.map_err(|status| middleware::add_details(&status).unwrap_or(status))?;
     let part = part.ok_or_else(|| invalid("the stream ended without `finish`: nothing was saved"))?;
     part.part.ok_or_else(|| invalid("a message holds no part"))
 }
@@ -137,14 +140,14 @@ impl Checkpoints for CheckpointsService {
         request: Request<Streaming<SaveCheckpointRequest>>,
     ) -> Result<Response<SaveCheckpointResponse>, Status> {
         let mut parts = request.into_inner();
-        let shared = self.kept.shared().clone();
+        let shared = self.manager.shared().clone();
         let saving = async {
-            let Part::Begin(begin) = next(&mut parts).await? else {
+            let Part::Begin(begin) = next_part(&mut parts).await? else {
                 return Err(invalid("the first message is `begin`"));
             };
             let mut saving = self.begin(begin).await?;
             loop {
-                match next(&mut parts).await? {
+                match next_part(&mut parts).await? {
                     Part::Begin(_) => return Err(invalid("`begin` is the first message only")),
                     Part::Chunk(chunk) if chunk.len() > CHUNK_BYTES => {
                         let message = format!("a chunk has at most {CHUNK_BYTES} bytes, not {}", chunk.len());
@@ -152,13 +155,13 @@ impl Checkpoints for CheckpointsService {
                         return Err(failure::status(failure));
                     }
                     Part::Chunk(chunk) => {
-                        saving.check_rate(chunk.len()).map_err(|error| rejected(&error))?;
-                        saving.push(chunk).await.map_err(|error| rejected(&error))?;
+                        saving.check_rate(chunk.len()).map_err(|error| to_status(&error))?;
+                        saving.push(chunk).await.map_err(|error| to_status(&error))?;
                     }
                     Part::Finish(SaveFinish { length, digest }) => {
                         let digest = maybe_digest(&digest)?;
                         let saved = saving.finish(length, digest).await;
-                        return saved.map_err(|error| rejected(&error));
+                        return saved.map_err(|error| to_status(&error));
                     }
                 }
             }
@@ -174,7 +177,7 @@ impl Checkpoints for CheckpointsService {
         let Some(checkpoint) = named(request.into_inner().checkpoint) else {
             return Err(invalid("name the state by its index, length and SHA-256"));
         };
-        let bytes = self.kept.standing(&checkpoint);
+        let bytes = self.manager.standing(&checkpoint);
         Ok(Response::new(ResumeResponse { bytes }))
     }
 
@@ -183,40 +186,41 @@ impl Checkpoints for CheckpointsService {
         let FetchCheckpointRequest { index, digest, offset, consistency } = request.into_inner();
         let digest = maybe_digest(&digest)?;
         let permit = self.fetches.clone().try_acquire_owned().map_err(|_| {
-            let message = format!("{FETCHES} checkpoints are being fetched here already: try again later");
+            let message =
+                format!("{MAX_FETCHES} checkpoints are being fetched here already: try again later");
             let failure = failure::rejected(Reason::Backpressure, message);
-            failure::status(failure.retry_after(RETRY))
+            failure::status(failure.retry_after(RETRY_BUSY))
         })?;
         let index = index.map(Index);
-        let fresh = || consistency::point(self.kept.shared(), consistency, deadline);
+        let fresh = || consistency::read_point(self.manager.shared(), consistency, deadline);
         let found = match digest {
             None => {
                 fresh().await?;
-                self.kept.named(index, None).await
+                self.manager.named(index, None).await
             }
             // A caller that resumes a download has already learned the checkpoint's name, so no fresh view is
             // needed first. A member that has just started may not have applied yet what it served before.
-            Some(_) => match self.kept.named(index, digest).await {
+            Some(_) => match self.manager.named(index, digest).await {
                 Err(Error::Unknown) => match fresh().await {
-                    Ok(_) => self.kept.named(index, digest).await,
+                    Ok(_) => self.manager.named(index, digest).await,
                     Err(_) => Err(Error::Behind),
                 },
                 found => found,
             },
         };
-        let found = found.map_err(|error| rejected(&error))?;
+        let found = found.map_err(|error| to_status(&error))?;
         if offset > found.length {
             return Err(invalid("the offset is behind the end of the state"));
         }
         let head = FetchCheckpointResponse { checkpoint: Some(out(&found)), chunk: Bytes::new() };
-        let chunks = self.kept.read(found, offset).map(move |chunk| {
+        let chunks = self.manager.read(found, offset).map(move |chunk| {
             // The transfer counts until the last chunk is sent.
             let _permit = &permit;
-            let chunk = chunk.map_err(|error| rejected(&error))?;
+            let chunk = chunk.map_err(|error| to_status(&error))?;
             Ok(FetchCheckpointResponse { checkpoint: None, chunk })
         });
         let stopped = {
-            let shared = self.kept.shared().clone();
+            let shared = self.manager.shared().clone();
             async move { shared.stopped().await }
         };
         let chunks = futures::stream::iter([Ok(head)]).chain(chunks.take_until(stopped));
@@ -224,7 +228,7 @@ impl Checkpoints for CheckpointsService {
             let message = "this reader took nothing for a minute: fetch again, from the offset that it has";
             failure::rejected(Reason::SlowReader, message)
         };
-        Ok(Response::new(Box::pin(paced(chunks, flow_control::TIMEOUT, slow))))
+        Ok(Response::new(Box::pin(with_flow_control(chunks, flow_control::SLOW_READER_TIMEOUT, slow))))
     }
 
     async fn list(
@@ -233,8 +237,8 @@ impl Checkpoints for CheckpointsService {
     ) -> Result<Response<ListCheckpointsResponse>, Status> {
         let deadline = deadline::of(request.metadata());
         let consistency = request.into_inner().consistency;
-        consistency::point(self.kept.shared(), consistency, deadline).await?;
-        let listed = self.kept.list().await.map_err(|error| rejected(&error))?;
+        consistency::read_point(self.manager.shared(), consistency, deadline).await?;
+        let listed = self.manager.list().await.map_err(|error| to_status(&error))?;
         let listed = listed
             .iter()
             .map(|listed| ListedCheckpoint { checkpoint: Some(out(&listed.checkpoint)), here: listed.here });

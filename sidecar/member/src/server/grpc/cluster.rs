@@ -1,9 +1,9 @@
-//! The cluster service on the socket: the answering member and what it knows. The admin service uses its
+//! The cluster service on the socket: the status of this member and its view of the cluster. The admin service uses its
 //! status and history, too.
 
 use crate::driver::Facts;
-use crate::server::middleware::Explained;
-use crate::server::{Guard, active, convert, failure};
+use crate::server::middleware::WithErrorDetails;
+use crate::server::{Guard, convert, ensure_active, failure};
 use crate::shared::Shared;
 use futures::Stream;
 use std::pin::Pin;
@@ -33,9 +33,9 @@ const FEATURES: [&str; 10] = [
     "watch-role",
 ];
 /// Largest message that is read, in bytes: the requests are empty.
-const LARGEST_MESSAGE: usize = 4 << 10;
+const MAX_MESSAGE_BYTES: usize = 4 << 10;
 /// Time without a change after which a stream repeats its last message.
-const REPEAT: Duration = Duration::from_secs(10);
+const RESEND_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The service on one member's socket.
 #[derive(Clone)]
@@ -46,9 +46,9 @@ pub struct ClusterService {
 
 impl ClusterService {
     /// The service, for a router.
-    pub fn server(shared: Arc<Shared>, guard: Guard) -> Explained<ClusterServer<ClusterService>> {
+    pub fn server(shared: Arc<Shared>, guard: Guard) -> WithErrorDetails<ClusterServer<ClusterService>> {
         let service = ClusterServer::new(ClusterService::new(shared.clone(), guard));
-        Explained::new(service.max_decoding_message_size(LARGEST_MESSAGE), shared)
+        WithErrorDetails::new(service.max_decoding_message_size(MAX_MESSAGE_BYTES), shared)
     }
 
     /// The service itself, for callers in this process.
@@ -59,7 +59,7 @@ impl ClusterService {
 
 pub(crate) async fn status(shared: &Shared) -> Result<StatusResponse, Status> {
     let report = shared.handle().status().await;
-    let report = report.map_err(|error| failure::status(failure::unanswered(&error)))?;
+    let report = report.map_err(|error| failure::status(failure::request_error(&error)))?;
     let identity = shared.identity().borrow().clone();
     let mut status = convert::status(&report, &identity, shared.space());
     if status.state() == v1::MemberState::Recovering
@@ -72,7 +72,7 @@ pub(crate) async fn status(shared: &Shared) -> Result<StatusResponse, Status> {
 
 pub(crate) async fn history(shared: &Shared) -> Result<HistoryResponse, Status> {
     let history = shared.handle().history().await;
-    let history = history.map_err(|error| failure::status(failure::unanswered(&error)))?;
+    let history = history.map_err(|error| failure::status(failure::request_error(&error)))?;
     Ok(convert::history(&history))
 }
 
@@ -89,17 +89,17 @@ fn role(facts: &Facts) -> WatchRoleResponse {
 type Roles = Pin<Box<dyn Stream<Item = Result<WatchRoleResponse, Status>> + Send>>;
 
 /// Reports the current role and each change.
-struct Watching {
+struct RoleWatcher {
     shared: Arc<Shared>,
     facts: watch::Receiver<Facts>,
     last: Option<WatchRoleResponse>,
 }
 
-impl Watching {
+impl RoleWatcher {
     async fn next(&mut self) -> Result<WatchRoleResponse, Status> {
         loop {
             let now = role(&self.facts.borrow_and_update());
-            active(&self.shared)?;
+            ensure_active(&self.shared)?;
             // Before it has applied any leadership, as after a start, the member knows neither its
             // own role nor another's.
             let is_known = now.fencing_epoch > 0;
@@ -112,7 +112,7 @@ impl Watching {
                     changed.map_err(|_| failure::status(failure::stopping()))?;
                 }
                 () = self.shared.stopped() => return Err(failure::status(failure::stopping())),
-                () = tokio::time::sleep(REPEAT), if is_known => return Ok(now),
+                () = tokio::time::sleep(RESEND_INTERVAL), if is_known => return Ok(now),
             }
         }
     }
@@ -131,9 +131,9 @@ impl Cluster for ClusterService {
     }
 
     async fn members(&self, _: Request<MembersRequest>) -> Result<Response<MembersResponse>, Status> {
-        active(&self.shared)?;
+        ensure_active(&self.shared)?;
         let report = self.shared.handle().status().await;
-        let report = report.map_err(|error| failure::status(failure::unanswered(&error)))?;
+        let report = report.map_err(|error| failure::status(failure::request_error(&error)))?;
         let leader = report.status.leader.map(|ballot| ballot.member);
         let connected =
             |member| report.status.peers.iter().any(|peer| peer.member == member && peer.connected);
@@ -178,12 +178,12 @@ impl Cluster for ClusterService {
     }
 
     async fn watch_role(&self, _: Request<WatchRoleRequest>) -> Result<Response<Roles>, Status> {
-        active(&self.shared)?;
-        let permit = self.guard.subscriber().map_err(|failure| failure::status(*failure))?;
+        ensure_active(&self.shared)?;
+        let permit = self.guard.subscriber_permit().map_err(|failure| failure::status(*failure))?;
         let facts = self.shared.handle().facts();
-        let watching = Watching { shared: self.shared.clone(), facts, last: None };
-        let roles = futures::stream::try_unfold((watching, permit), |(mut watching, permit)| async move {
-            Ok(Some((watching.next().await?, (watching, permit))))
+        let watcher = RoleWatcher { shared: self.shared.clone(), facts, last: None };
+        let roles = futures::stream::try_unfold((watcher, permit), |(mut watcher, permit)| async move {
+            Ok(Some((watcher.next().await?, (watcher, permit))))
         });
         Ok(Response::new(Box::pin(roles)))
     }

@@ -1,10 +1,10 @@
 //! The consumers service on the socket: durable, named positions that hold back trimming.
 //!
-//! All calls are safe to repeat: a position moves back only by an explicit seek, and a
+//! All calls are idempotent: a position moves back only by an explicit seek, and a
 //! removed one stays removed.
 
-use crate::driver::{Application, Handle, Unanswered};
-use crate::server::middleware::Explained;
+use crate::driver::{Application, Handle, RequestError};
+use crate::server::middleware::WithErrorDetails;
 use crate::server::read::consistency;
 use crate::server::{Guard, deadline, failure};
 use crate::shared::Shared;
@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
 /// Largest message that is read, in bytes: a name and a number need less.
-const LARGEST_MESSAGE: usize = 4 << 10;
+const MAX_MESSAGE_BYTES: usize = 4 << 10;
 
 /// The service on one member's socket.
 #[derive(Clone)]
@@ -34,9 +34,9 @@ pub struct ConsumersService {
 
 impl ConsumersService {
     /// The service, for a router.
-    pub fn server(shared: Arc<Shared>, guard: Guard) -> Explained<ConsumersServer<ConsumersService>> {
+    pub fn server(shared: Arc<Shared>, guard: Guard) -> WithErrorDetails<ConsumersServer<ConsumersService>> {
         let service = ConsumersServer::new(ConsumersService::new(shared.clone(), guard));
-        Explained::new(service.max_decoding_message_size(LARGEST_MESSAGE), shared)
+        WithErrorDetails::new(service.max_decoding_message_size(MAX_MESSAGE_BYTES), shared)
     }
 
     /// The service itself, for callers in this process.
@@ -45,12 +45,12 @@ impl ConsumersService {
     }
 
     /// Sets a position. Returns the resulting one, and whether the call registered the consumer.
-    async fn set(&self, operation: Operation, deadline: Instant) -> Result<(u64, bool), Rejected> {
+    async fn set(&self, operation: Operation, deadline: Instant) -> Result<(u64, bool), ConsumerError> {
         match self.shared.handle().call_and_wait(operation, Some(deadline)).await {
             Ok(Reply::ConsumerSet(index)) => Ok((index.0, false)),
             Ok(Reply::ConsumerNew(index)) => Ok((index.0, true)),
             Ok(other) => unreachable!("the core answered a consumer with {other:?}"),
-            Err(error) => Err(Rejected(error)),
+            Err(error) => Err(ConsumerError(error)),
         }
     }
 
@@ -60,22 +60,22 @@ impl ConsumersService {
     }
 
     async fn positions(&self, handle: &Handle) -> Result<Application, Status> {
-        handle.application().await.map_err(|error| failure::status(failure::unanswered(&error)))
+        handle.application().await.map_err(|error| failure::status(failure::request_error(&error)))
     }
 }
 
-/// An operation that the core did not carry out.
-struct Rejected(Unanswered);
+/// The error of a consumer operation.
+struct ConsumerError(RequestError);
 
-impl Rejected {
+impl ConsumerError {
     fn status(&self) -> Status {
-        failure::status(failure::unanswered(&self.0))
+        failure::status(failure::request_error(&self.0))
     }
 
     /// The first index of the log, if the operation was rejected because the log begins later than expected.
-    fn begins_at(&self) -> Option<Index> {
+    fn first_index(&self) -> Option<Index> {
         match &self.0 {
-            Unanswered::Rejected(Rejection::Consumer(CallRejected::Compacted { first })) => Some(*first),
+            RequestError::Rejected(Rejection::Consumer(CallRejected::Compacted { first })) => Some(*first),
             _ => None,
         }
     }
@@ -92,7 +92,7 @@ impl Consumers for ConsumersService {
         let expiry = expiry.map(|expiry| synod_proto::span(&expiry).unwrap_or(Duration::MAX));
         // A new position can only hold back trimming, which would free space.
         self.guard.may_append().map_err(|failure| failure::status(*failure))?;
-        let is_anywhere = index.is_none();
+        let from_first_retained = index.is_none();
         let mut wanted = index.map_or_else(|| self.shared.handle().first_index().previous(), Index);
         loop {
             let (name, index) = (name.clone(), wanted);
@@ -106,7 +106,7 @@ impl Consumers for ConsumersService {
                     return Ok(Response::new(RegisterConsumerResponse { index, created, lag }));
                 }
                 // The log was trimmed in the meantime. Its start only moves forward, so the loop ends.
-                Err(rejected) => match rejected.begins_at().filter(|_| is_anywhere) {
+                Err(rejected) => match rejected.first_index().filter(|_| from_first_retained) {
                     Some(first) if first.previous() > wanted => wanted = first.previous(),
                     _ => return Err(rejected.status()),
                 },
@@ -133,8 +133,8 @@ impl Consumers for ConsumersService {
         let SeekConsumerRequest { name, index } = request.into_inner();
         // A position that moves back can only hold back trimming, which would free space.
         self.guard.may_append().map_err(|failure| failure::status(*failure))?;
-        let put = self.set(Operation::SeekConsumer { name, index: Index(index) }, deadline).await;
-        let (index, _) = put.map_err(|rejected| rejected.status())?;
+        let moved = self.set(Operation::SeekConsumer { name, index: Index(index) }, deadline).await;
+        let (index, _) = moved.map_err(|rejected| rejected.status())?;
         Ok(Response::new(SeekConsumerResponse { index, lag: self.lag(index) }))
     }
 
@@ -146,7 +146,7 @@ impl Consumers for ConsumersService {
         let name = request.into_inner().name;
         let handle = self.shared.handle();
         let removed = handle.call_and_wait(Operation::RemoveConsumer { name }, Some(deadline)).await;
-        removed.map_err(|error| Rejected(error).status())?;
+        removed.map_err(|error| ConsumerError(error).status())?;
         Ok(Response::new(RemoveConsumerResponse {}))
     }
 
@@ -156,8 +156,8 @@ impl Consumers for ConsumersService {
     ) -> Result<Response<ListConsumersResponse>, Status> {
         let deadline = deadline::of(request.metadata());
         let consistency = request.into_inner().consistency;
-        let _permit = self.guard.reader().map_err(|failure| failure::status(*failure))?;
-        let (handle, _) = consistency::point(&self.shared, consistency, deadline).await?;
+        let _permit = self.guard.read_permit().map_err(|failure| failure::status(*failure))?;
+        let (handle, _) = consistency::read_point(&self.shared, consistency, deadline).await?;
         let positions = self.positions(&handle).await?;
         let consumers = positions.consumers.iter().map(|(name, index)| consumer(&positions, name, *index));
         Ok(Response::new(ListConsumersResponse {
@@ -173,8 +173,8 @@ impl Consumers for ConsumersService {
     ) -> Result<Response<GetConsumerResponse>, Status> {
         let deadline = deadline::of(request.metadata());
         let GetConsumerRequest { name, consistency } = request.into_inner();
-        let _permit = self.guard.reader().map_err(|failure| failure::status(*failure))?;
-        let (handle, _) = consistency::point(&self.shared, consistency, deadline).await?;
+        let _permit = self.guard.read_permit().map_err(|failure| failure::status(*failure))?;
+        let (handle, _) = consistency::read_point(&self.shared, consistency, deadline).await?;
         let positions = self.positions(&handle).await?;
         let Some(index) = positions.consumers.get(&name).copied() else {
             let message = format!("no consumer is registered as {name:?}: register it first");

@@ -1,16 +1,16 @@
 //! The log service on the socket.
 
 use super::append_stream;
-use crate::connections::{Caller, InHand, Weight};
-use crate::server::middleware::Explained;
+use crate::connections::{Caller, PagePermitExtension, ResponseMemory};
+use crate::server::middleware::WithErrorDetails;
 use crate::server::read::consistency;
 use crate::server::read::flow_control;
-use crate::server::read::flow_control::paced;
+use crate::server::read::flow_control::with_flow_control;
 use crate::server::read::pages;
-use crate::server::read::pages::{PAGE, Reading};
+use crate::server::read::pages::{PAGE, PageReader};
 use crate::server::read::subscription;
-use crate::server::read::subscription::Following;
-use crate::server::{Guard, active, convert, deadline, failure, repeated, trace_headers};
+use crate::server::read::subscription::Subscription;
+use crate::server::{Guard, convert, deadline, duplicate_response, ensure_active, failure, trace_headers};
 use crate::shared::Shared;
 use crate::spans::Trace;
 use futures::{Stream, TryStreamExt};
@@ -29,21 +29,21 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
 /// Largest message that is read, in bytes: more than a valid call can have.
-const LARGEST_MESSAGE: usize = 4 << 20;
+const MAX_MESSAGE_BYTES: usize = 4 << 20;
 /// Approximate limits of the largest page that can be requested: entries and bytes.
-const READ_MOST: (usize, usize) = (4_096, 1 << 20);
+const MAX_PAGE: (usize, usize) = (4_096, 1 << 20);
 
 pub(crate) type Messages = Pin<Box<dyn Stream<Item = Result<SubscribeResponse, Status>> + Send>>;
 
 /// Approximate memory that an entry of a page takes besides its payload, in bytes.
-const ENTRY: usize = 96;
+const ENTRY_OVERHEAD: usize = 96;
 
 /// Approximate memory that a header takes besides its name and value, in bytes.
-const HEADER: usize = 96;
+const HEADER_OVERHEAD: usize = 96;
 
 /// Approximate memory that the headers of an entry take, in bytes.
 fn headers(entry: &Entry) -> usize {
-    entry.headers.iter().map(|(name, value)| name.len() + value.len() + HEADER).sum()
+    entry.headers.iter().map(|(name, value)| name.len() + value.len() + HEADER_OVERHEAD).sum()
 }
 
 /// The service on one member's socket.
@@ -55,9 +55,9 @@ pub struct LogService {
 
 impl LogService {
     /// The service, for a router.
-    pub fn server(shared: Arc<Shared>, guard: Guard) -> Explained<LogServer<LogService>> {
+    pub fn server(shared: Arc<Shared>, guard: Guard) -> WithErrorDetails<LogServer<LogService>> {
         let service = LogServer::new(LogService::new(shared.clone(), guard));
-        Explained::new(service.max_decoding_message_size(LARGEST_MESSAGE), shared)
+        WithErrorDetails::new(service.max_decoding_message_size(MAX_MESSAGE_BYTES), shared)
     }
 
     /// The service itself, for callers in this process.
@@ -65,34 +65,34 @@ impl LogService {
         LogService { shared, guard }
     }
 
-    /// Carries out an operation in the log.
+    /// Executes an operation through the log.
     async fn call(&self, operation: Operation, deadline: Instant) -> Result<Reply, Status> {
-        active(&self.shared)?;
+        ensure_active(&self.shared)?;
         self.guard.may_append().map_err(|failure| failure::status(*failure))?;
         let outcome = self.shared.handle().call_and_wait(operation, Some(deadline)).await;
-        outcome.map_err(|error| failure::status(failure::unanswered(&error)))
+        outcome.map_err(|error| failure::status(failure::request_error(&error)))
     }
 }
 
 #[tonic::async_trait]
 impl Log for LogService {
-    type AppendStreamStream = append_stream::Answers;
+    type AppendStreamStream = append_stream::Responses;
     type SubscribeStream = Messages;
 
     async fn append(&self, request: Request<AppendRequest>) -> Result<Response<AppendResponse>, Status> {
         let deadline = deadline::of(request.metadata());
-        active(&self.shared)?;
+        ensure_active(&self.shared)?;
         let trace = request.extensions().get::<Trace>().cloned();
         let append = convert::append(request.into_inner());
         let append = append.map_err(|failure| failure::status(failure.of_append()))?;
         let handle = self.shared.handle();
-        let append = trace_headers::carried(append, trace.as_ref(), handle.current().settings.as_ref());
+        let append = trace_headers::inject(append, trace.as_ref(), handle.current().settings.as_ref());
         if let Err(failure) = self.guard.may_append() {
-            let repeated = repeated(&handle, &append).await;
+            let repeated = duplicate_response(&handle, &append).await;
             return repeated.map(Response::new).ok_or_else(|| failure::status(failure.of_append()));
         }
         let outcome = handle.call_and_wait(append, Some(deadline)).await;
-        let reply = outcome.map_err(|error| failure::status(failure::unanswered_append(&error)))?;
+        let reply = outcome.map_err(|error| failure::status(failure::append_error(&error)))?;
         match convert::appended(reply) {
             Some(appended) => Ok(Response::new(appended)),
             None => unreachable!("the core answered an append with {reply:?}"),
@@ -105,8 +105,9 @@ impl Log for LogService {
     ) -> Result<Response<OpenSessionResponse>, Status> {
         let deadline = deadline::of(request.metadata());
         let user = Caller::of(request.extensions())?.uid();
-        let seen = self.shared.handle().status().await;
-        let settings = seen.map_err(|error| failure::status(failure::unanswered(&error)))?.status.settings;
+        let report = self.shared.handle().status().await;
+        let settings =
+            report.map_err(|error| failure::status(failure::request_error(&error)))?.status.settings;
         if let Some(settings) = &settings {
             self.guard.sessions.may_open(user, settings).map_err(|failure| failure::status(*failure))?;
         }
@@ -133,81 +134,84 @@ impl Log for LogService {
     async fn append_stream(
         &self,
         request: Request<Streaming<AppendStreamRequest>>,
-    ) -> Result<Response<append_stream::Answers>, Status> {
+    ) -> Result<Response<append_stream::Responses>, Status> {
         // The response's headers would name no log, and the stream's later appends would go to an unknown one.
         if self.shared.cluster().is_none() {
             return Err(failure::status(crate::server::log_id::no_log(&self.shared).of_append()));
         }
-        let answers = append_stream::serve(self.shared.clone(), self.guard.clone(), request.into_inner());
-        Ok(Response::new(answers))
+        let responses = append_stream::serve(self.shared.clone(), self.guard.clone(), request.into_inner());
+        Ok(Response::new(responses))
     }
 
     async fn read(&self, request: Request<ReadRequest>) -> Result<Response<ReadResponse>, Status> {
         let deadline = deadline::of(request.metadata());
         let ReadRequest { from, limit, max_bytes, reverse, consistency } = request.into_inner();
-        let place = self.guard.reader().map_err(|failure| failure::status(*failure))?;
+        let read_permit = self.guard.read_permit().map_err(|failure| failure::status(*failure))?;
         if from == 0 && !reverse {
             let message = "indexes begin at 1: read from 1 for the whole log";
             return Err(failure::status(failure::rejected(Reason::Index, message)));
         }
-        let (handle, last) = consistency::point(&self.shared, consistency, deadline).await?;
-        let most = |wanted: u64, default: usize, most: usize| match wanted {
+        let (handle, last) = consistency::read_point(&self.shared, consistency, deadline).await?;
+        let clamp = |wanted: u64, default: usize, max: usize| match wanted {
             0 => default,
-            wanted => usize::try_from(wanted).unwrap_or(most).min(most),
+            wanted => usize::try_from(wanted).unwrap_or(max).min(max),
         };
-        let entries = most(limit, PAGE.0, READ_MOST.0);
-        let bounds = (entries, most(u64::from(max_bytes), PAGE.1, READ_MOST.1));
-        let in_hand = pages::turn().await;
+        let entries = clamp(limit, PAGE.0, MAX_PAGE.0);
+        let bounds = (entries, clamp(u64::from(max_bytes), PAGE.1, MAX_PAGE.1));
+        let page_permit = pages::acquire_permit().await;
         let (entries, next) = if reverse {
             let newest = if from == 0 { last } else { last.min(Index(from)) };
             let entries = match newest < handle.first_index() {
                 true => Vec::new(),
-                false => Reading::page_back(&handle, newest, bounds).await?,
+                false => PageReader::page_backwards(&handle, newest, bounds).await?,
             };
             // When reading backwards, nothing follows the first retained entry.
             let next = entries.last().map_or(0, |oldest| oldest.index - 1);
             (entries, if Index(next) < handle.first_index() { 0 } else { next })
         } else {
-            let mut reading = Reading { handle: handle.clone(), next: Index(from) };
-            reading.check_retained()?;
-            let entries = match reading.next > last {
+            let mut reader = PageReader { handle: handle.clone(), next: Index(from) };
+            reader.check_retained()?;
+            let entries = match reader.next > last {
                 true => Vec::new(),
-                false => reading.page(last, bounds).await?,
+                false => reader.page(last, bounds).await?,
             };
-            (entries, reading.next.0)
+            (entries, reader.next.0)
         };
         let first_index = handle.first_index().0;
-        let bytes = entries.iter().map(|entry| entry.payload.len() + ENTRY + headers(entry)).sum();
+        let bytes = entries.iter().map(|entry| entry.payload.len() + ENTRY_OVERHEAD + headers(entry)).sum();
         let mut response = Response::new(ReadResponse { entries, next, first_index, last_index: last.0 });
-        // A page stays in memory until its reader has taken it.
-        response.extensions_mut().insert(Weight { bytes, place: Some(Arc::new(place)) });
-        if let Some(in_hand) = in_hand {
-            response.extensions_mut().insert(InHand(Arc::new(in_hand)));
+        // A page stays in memory until the client has read it.
+        response.extensions_mut().insert(ResponseMemory { bytes, read_permit: Some(Arc::new(read_permit)) });
+        if let Some(page_permit) = page_permit {
+            response.extensions_mut().insert(PagePermitExtension(Arc::new(page_permit)));
         }
         Ok(response)
     }
 
     async fn subscribe(&self, request: Request<SubscribeRequest>) -> Result<Response<Messages>, Status> {
         let deadline = deadline::of(request.metadata());
-        let permit = self.guard.subscriber().map_err(|failure| failure::status(*failure))?;
+        let permit = self.guard.subscriber_permit().map_err(|failure| failure::status(*failure))?;
         let trace = request.extensions().get::<Trace>().cloned();
-        let following = Following::begin(self.shared.clone(), request.into_inner(), permit, deadline).await?;
-        let messages = futures::stream::try_unfold((following, trace), |(mut following, trace)| async move {
-            let message = following.message().await?;
-            if let Some((message, _)) = &message {
-                trace_headers::delivered(message, trace.as_ref());
-            }
-            Ok(message.map(|message| (message, (following, trace))))
-        });
-        let messages = paced(messages, flow_control::TIMEOUT, subscription::slow);
-        Ok(Response::new(Box::pin(messages.map_ok(|(message, _in_hand)| message))))
+        let subscriber =
+            Subscription::begin(self.shared.clone(), request.into_inner(), permit, deadline).await?;
+        let messages =
+            futures::stream::try_unfold((subscriber, trace), |(mut subscriber, trace)| async move {
+                let message = subscriber.message().await?;
+                if let Some((message, _)) = &message {
+                    trace_headers::delivered(message, trace.as_ref());
+                }
+                Ok(message.map(|message| (message, (subscriber, trace))))
+            });
+        let messages =
+            with_flow_control(messages, flow_control::SLOW_READER_TIMEOUT, subscription::slow_reader);
+        Ok(Response::new(Box::pin(messages.map_ok(|(message, _page_permit)| message))))
     }
 
     async fn tail(&self, request: Request<TailRequest>) -> Result<Response<TailResponse>, Status> {
         let deadline = deadline::of(request.metadata());
-        let _permit = self.guard.reader().map_err(|failure| failure::status(*failure))?;
+        let _permit = self.guard.read_permit().map_err(|failure| failure::status(*failure))?;
         let consistency = request.into_inner().consistency;
-        let (handle, last) = consistency::point(&self.shared, consistency, deadline).await?;
+        let (handle, last) = consistency::read_point(&self.shared, consistency, deadline).await?;
         Ok(Response::new(TailResponse { last_index: last.0, first_index: handle.first_index().0 }))
     }
 }

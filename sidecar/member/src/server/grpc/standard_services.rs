@@ -12,20 +12,20 @@ const NAMES: [&str; 5] =
 
 /// The reflection service for every service of the socket and the details of failures; `None` if the descriptors cannot be read, which is logged.
 pub(crate) fn reflection() -> Option<ServerReflectionServer<impl ServerReflection>> {
-    let spoken = [
+    let descriptor_sets = [
         synod_proto::SOCKET_DESCRIPTORS,
         synod_proto::ERROR_DESCRIPTORS,
         tonic_health::pb::FILE_DESCRIPTOR_SET,
     ];
     let builder = tonic_reflection::server::Builder::configure();
-    let builder = spoken
+    let builder = descriptor_sets
         .into_iter()
         .fold(builder, |builder, descriptors| builder.register_encoded_file_descriptor_set(descriptors));
     let built = builder.build_v1();
     built.inspect_err(|error| tracing::error!(%error, "the descriptors cannot be shown")).ok()
 }
 
-async fn tell(reporter: &HealthReporter, status: ServingStatus) {
+async fn set_status(reporter: &HealthReporter, status: ServingStatus) {
     for name in NAMES {
         reporter.set_service_status(name, status).await;
     }
@@ -40,16 +40,17 @@ pub(crate) async fn report(reporter: HealthReporter, shared: Arc<Shared>) {
         let mut facts = shared.handle().facts();
         loop {
             let serves = facts.borrow_and_update().excluded().is_none();
-            tell(&reporter, if serves { ServingStatus::Serving } else { ServingStatus::NotServing }).await;
+            set_status(&reporter, if serves { ServingStatus::Serving } else { ServingStatus::NotServing })
+                .await;
             tokio::select! {
                 changed = facts.changed() => if changed.is_err() { break },
-                () = shared.stopped() => return tell(&reporter, ServingStatus::NotServing).await,
+                () = shared.stopped() => return set_status(&reporter, ServingStatus::NotServing).await,
             }
         }
         // The core has ended: it is being replaced, or the process stops.
         tokio::select! {
             changed = identity.changed() => if changed.is_err() { return },
-            () = shared.stopped() => return tell(&reporter, ServingStatus::NotServing).await,
+            () = shared.stopped() => return set_status(&reporter, ServingStatus::NotServing).await,
         }
     }
 }

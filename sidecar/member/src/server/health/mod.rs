@@ -3,7 +3,7 @@
 pub(crate) mod disk_usage;
 
 use super::{convert, failure};
-use crate::connections::{Connection, Incoming, Tally};
+use crate::connections::{Connection, Incoming, SocketMetrics};
 use crate::descriptors;
 use crate::driver::{Application, Report};
 use crate::shared::Shared;
@@ -18,7 +18,7 @@ use axum::middleware::map_response;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::serve::Listener;
-use disk_usage::Kept;
+use disk_usage::DiskUsage;
 use parking_lot::Mutex;
 use prometheus_client::encoding::text::{encode_eof, encode_registry};
 use prometheus_client::metrics::counter::Counter;
@@ -31,42 +31,42 @@ use synod_paxos::limits;
 use synod_paxos::status::{MemberState, Role};
 use tokio::net::{TcpListener, TcpStream};
 
-/// Time that the driver's loop gets for one turn before the member counts as hung.
+/// Timeout for one iteration of the driver's loop, after which the member counts as hung.
 const LOOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Number of consumers that have a metric of their own.
-const CONSUMERS_SHOWN: usize = 20;
+const MAX_CONSUMER_METRICS: usize = 20;
 
 /// The state behind the health port. The port opens before the disk does, because recovery may take long.
 #[derive(Clone, Debug, Default)]
 pub struct Health {
     running: Arc<OnceLock<Running>>,
     /// What the member waits for before it opens its disk.
-    waits: Arc<Mutex<Option<String>>>,
+    wait_reason: Arc<Mutex<Option<String>>>,
 }
 
 #[derive(Debug)]
 struct Running {
     shared: Arc<Shared>,
     outbox: Arc<Outbox>,
-    kept: Kept,
+    usage: DiskUsage,
     tls: Option<Tls>,
     /// Metrics that are updated while the member runs.
-    counted: Registry,
+    live_registry: Registry,
 }
 
 impl Health {
     /// Records why the disk cannot be opened yet; `None` when it is tried again.
-    pub(crate) fn waits(&self, why: Option<String>) {
-        *self.waits.lock() = why;
+    pub(crate) fn set_wait_reason(&self, why: Option<String>) {
+        *self.wait_reason.lock() = why;
     }
 
     /// Records that the disk is recovered and the socket is open.
     pub(crate) fn started(&self, context: &Context, metrics: &Metrics) {
         let Context { shared, tls, outbox, .. } = context.clone();
         // This happens once; a second call has no effect.
-        let counted = counted(metrics);
-        let kept = Kept::new(shared.space().dir());
-        drop(self.running.set(Running { shared, outbox, kept, tls, counted }));
+        let live_registry = live_metrics(metrics);
+        let usage = DiskUsage::new(shared.space().dir());
+        drop(self.running.set(Running { shared, outbox, usage, tls, live_registry }));
     }
 
     async fn report(&self) -> Option<Report> {
@@ -115,7 +115,7 @@ pub async fn serve(listener: Incoming<TcpListener>, health: Health) {
     }
 }
 
-fn say(ok: bool, text: impl Into<String>) -> Response {
+fn probe_response(ok: bool, text: impl Into<String>) -> Response {
     let code = if ok { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (code, format!("{}\n", text.into())).into_response()
 }
@@ -123,31 +123,34 @@ fn say(ok: bool, text: impl Into<String>) -> Response {
 /// Reports whether storage is recovered and the socket is open, not whether there is a quorum.
 async fn startup(State(health): State<Health>) -> Response {
     match health.running.get() {
-        Some(_) => say(true, "started"),
-        None => say(false, health.waits.lock().as_deref().unwrap_or("the disk is being recovered")),
+        Some(_) => probe_response(true, "started"),
+        None => probe_response(
+            false,
+            health.wait_reason.lock().as_deref().unwrap_or("the disk is being recovered"),
+        ),
     }
 }
 
 async fn ready(State(health): State<Health>) -> Response {
     match health.report().await {
         Some(report) => match convert::readiness(&report.status) {
-            Ok(()) => say(true, "ready"),
-            Err(why) => say(false, why),
+            Ok(()) => probe_response(true, "ready"),
+            Err(why) => probe_response(false, why),
         },
-        None => say(false, "not started, or stopping"),
+        None => probe_response(false, "not started, or stopping"),
     }
 }
 
-/// Reports whether the driver's loop turns, and nothing else. Before the start, and while another log is read, there is no
-/// loop that could hang.
+/// Reports whether the driver's loop makes progress, and nothing else. Before the start, and while another log is read,
+/// there is no loop that could hang.
 async fn live(State(health): State<Health>) -> Response {
     match health.running.get() {
         Some(running) if !running.shared.is_stopping() => match health.report().await {
-            Some(_) => say(true, "alive"),
-            None if running.shared.is_replacing() => say(true, "another log is being read"),
-            None => say(false, "the loop does not turn"),
+            Some(_) => probe_response(true, "alive"),
+            None if running.shared.is_replacing() => probe_response(true, "another log is being read"),
+            None => probe_response(false, "the loop does not turn"),
         },
-        _ => say(true, "alive"),
+        _ => probe_response(true, "alive"),
     }
 }
 
@@ -155,22 +158,22 @@ async fn metrics(State(health): State<Health>) -> Response {
     let (Some(running), Some(report), Some(application)) =
         (health.running.get(), health.report().await, health.application().await)
     else {
-        return say(false, "not started, or stopping");
+        return probe_response(false, "not started, or stopping");
     };
     let mut text = String::new();
-    let mut now = looked_at(running, &report);
+    let mut now = sampled_metrics(running, &report);
     consumers(&mut now, &application);
     replicated_state(&mut now, &report);
-    kept(&mut now, running.kept.look(LOOP_TIMEOUT).await);
-    let told = encode_registry(&mut text, &running.counted)
+    register_disk_usage(&mut now, running.usage.scan(LOOP_TIMEOUT).await);
+    let encoded = encode_registry(&mut text, &running.live_registry)
         .and_then(|()| encode_registry(&mut text, &now))
         .and_then(|()| encode_eof(&mut text));
-    match told {
+    match encoded {
         Ok(()) => {
             let kind = "application/openmetrics-text; version=1.0.0; charset=utf-8";
             ([(header::CONTENT_TYPE, kind)], text).into_response()
         }
-        Err(error) => say(false, error.to_string()),
+        Err(error) => probe_response(false, error.to_string()),
     }
 }
 
@@ -181,10 +184,14 @@ fn counter(registry: &mut Registry, name: &str, help: &str, value: u64) {
 }
 
 /// Metrics that are updated while the member runs, registered once.
-fn counted(metrics: &Metrics) -> Registry {
+fn live_metrics(metrics: &Metrics) -> Registry {
     let mut registry = Registry::with_prefix("synod");
     let calls = &metrics.calls;
-    registry.register("calls", "Calls that have ended, by call and reason; OK: done", calls.answered.clone());
+    registry.register(
+        "calls",
+        "Calls that have ended, by call and reason; OK: done",
+        calls.completed.clone(),
+    );
     registry.register(
         "call_seconds",
         "Time until a call was answered; of a stream, until it began",
@@ -237,7 +244,7 @@ fn replicated_state(registry: &mut Registry, report: &Report) {
 }
 
 /// Metrics that are read from the core and the system at each scrape.
-fn looked_at(running: &Running, report: &Report) -> Registry {
+fn sampled_metrics(running: &Running, report: &Report) -> Registry {
     let mut registry = Registry::with_prefix("synod");
     let mut gauge = |name: &str, help: &str, value: u64| {
         let gauge = Gauge::<i64>::default();
@@ -316,7 +323,7 @@ fn consumers(registry: &mut Registry, application: &Application) {
     let mut all: Vec<_> = application.consumers.iter().collect();
     all.sort_by_key(|(_, index)| **index);
     let lags = Family::<[(&str, String); 1], Gauge>::default();
-    for (name, index) in all.into_iter().take(CONSUMERS_SHOWN) {
+    for (name, index) in all.into_iter().take(MAX_CONSUMER_METRICS) {
         let lag = application.last_index.0.saturating_sub(index.0);
         lags.get_or_create(&[("consumer", name.clone())]).set(i64::try_from(lag).unwrap_or(i64::MAX));
     }
@@ -345,8 +352,8 @@ fn certificates(registry: &mut Registry, validity: Validity) {
     counter(registry, "certificate_reloads", "Renewed certificate files taken over while running", loads);
 }
 
-fn sockets(registry: &mut Registry, tally: &Tally) {
-    let Tally {
+fn sockets(registry: &mut Registry, socket_metrics: &SocketMetrics) {
+    let SocketMetrics {
         connections_rejected,
         connections_displaced,
         connections_stalled,
@@ -354,9 +361,9 @@ fn sockets(registry: &mut Registry, tally: &Tally) {
         calls_rejected,
         messages_ended,
         messages_rejected,
-        answers_ended,
-        answers_rejected,
-    } = tally;
+        responses_ended,
+        responses_rejected,
+    } = socket_metrics;
     let counters = [
         ("socket_connections_refused", "Connections to the sockets without a place", connections_rejected),
         (
@@ -373,8 +380,8 @@ fn sockets(registry: &mut Registry, tally: &Tally) {
         ("socket_calls_refused", "Calls without a place", calls_rejected),
         ("socket_messages_ended", "Messages that were late or gave way to others", messages_ended),
         ("socket_messages_refused", "Messages without memory", messages_rejected),
-        ("socket_answers_ended", "Answers that were not taken in time or gave way", answers_ended),
-        ("socket_answers_refused", "Answers without memory", answers_rejected),
+        ("socket_answers_ended", "Answers that were not taken in time or gave way", responses_ended),
+        ("socket_answers_refused", "Answers without memory", responses_rejected),
     ];
     for (name, help, counter) in counters {
         registry.register(name, help, counter.clone());
@@ -394,7 +401,7 @@ fn descriptors(registry: &mut Registry) {
 }
 
 /// A gauge with a value for each of `values`, named by `label`.
-fn by(
+fn labelled_gauge(
     registry: &mut Registry,
     (name, help, label): (&str, &str, &'static str),
     values: impl IntoIterator<Item = (&'static str, u64)>,
@@ -406,7 +413,7 @@ fn by(
     registry.register(name, help, gauges);
 }
 
-/// What waits in this member, beside what may.
+/// The size and the limit of each queue.
 fn queues(registry: &mut Registry, running: &Running, unwritten: usize) {
     let [appends, inbox] = running.shared.handle().waiting();
     let writes = (unwritten, limits::ACCEPT_BACKLOG_BYTES);
@@ -414,14 +421,22 @@ fn queues(registry: &mut Registry, running: &Running, unwritten: usize) {
         [("appends", appends), ("inbox", inbox), ("writes", writes), ("outbox", running.outbox.fullest())];
     let help =
         "Bytes that wait: appends for an answer, peers' messages, writes to the disk, the peer with the most";
-    by(registry, ("queue_bytes", help, "queue"), queues.map(|(name, (bytes, _))| (name, bytes as u64)));
+    labelled_gauge(
+        registry,
+        ("queue_bytes", help, "queue"),
+        queues.map(|(name, (bytes, _))| (name, bytes as u64)),
+    );
     let help = "Bytes that may wait; then appends are refused, and peers' messages wait or are sent again";
-    by(registry, ("queue_limit_bytes", help, "queue"), queues.map(|(name, (_, limit))| (name, limit as u64)));
+    labelled_gauge(
+        registry,
+        ("queue_limit_bytes", help, "queue"),
+        queues.map(|(name, (_, limit))| (name, limit as u64)),
+    );
 }
 
-/// What takes the space on the disk.
-fn kept(registry: &mut Registry, bytes: Vec<(&'static str, u64)>) {
-    by(registry, ("kept_bytes", "Bytes on the disk, by what they are kept for", "part"), bytes);
+/// Disk usage by category.
+fn register_disk_usage(registry: &mut Registry, bytes: Vec<(&'static str, u64)>) {
+    labelled_gauge(registry, ("kept_bytes", "Bytes on the disk, by what they are kept for", "part"), bytes);
 }
 
 fn disk(registry: &mut Registry, space: &Space) {

@@ -1,10 +1,10 @@
-//! Checkpoints over HTTP: the list, and states as the bodies of requests and answers.
+//! Checkpoints over HTTP: the list, and states as the bodies of requests and responses.
 
 use super::problem::Problem;
-use super::{Answer, Api, Asked, json};
+use super::{Api, ApiRequest, ApiResult, json};
 use crate::checkpoints::CHUNK_BYTES;
 use crate::server::failure;
-use crate::server::grpc::checkpoints::{TIMEOUT, rejected, stalled};
+use crate::server::grpc::checkpoints::{CHUNK_TIMEOUT, stalled, to_status};
 use crate::views;
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, Response, StatusCode, header};
@@ -15,7 +15,7 @@ use serde::Serialize;
 use std::future::ready;
 use std::ops::Range;
 use std::time::Duration;
-use synod_paxos::value::Checkpoint as Named;
+use synod_paxos::value::Checkpoint as CheckpointId;
 use synod_paxos::{Digest, Index};
 use synod_proto::v1::checkpoints_server::Checkpoints as _;
 use synod_proto::v1::{
@@ -24,10 +24,10 @@ use synod_proto::v1::{
 use tonic::Status;
 
 /// Bytes of a state that are collected before they are written to the disk.
-const GATHERED: usize = 256 << 10;
-const _: () = assert!(GATHERED < CHUNK_BYTES);
-/// Bytes that are read of a rejected body, so that its sender gets to read the error.
-const LISTENED_TO: usize = 4 << 20;
+const WRITE_BUFFER_BYTES: usize = 256 << 10;
+const _: () = assert!(WRITE_BUFFER_BYTES < CHUNK_BYTES);
+/// Maximum bytes drained from a rejected body, so that the client can still read the error.
+const MAX_DRAIN_BYTES: usize = 4 << 20;
 
 /// The newest checkpoints.
 #[derive(Debug, Serialize, JsonSchema)]
@@ -51,55 +51,57 @@ pub(super) struct Checkpoint {
 
 /// The received part of a state.
 #[derive(Debug, Serialize, JsonSchema)]
-pub(super) struct Standing {
+#[schemars(rename = "Standing")]
+pub(super) struct UploadProgress {
     /// Number of bytes that the member has. Send the rest with this as `offset`.
     bytes: u64,
 }
 
-fn shown(checkpoint: &v1::Checkpoint, here: bool) -> Checkpoint {
+fn to_json(checkpoint: &v1::Checkpoint, here: bool) -> Checkpoint {
     let v1::Checkpoint { index, length, digest } = checkpoint;
     Checkpoint { index: *index, length: *length, digest: views::hex(digest), here }
 }
 
-pub(super) async fn list(api: &Api, asked: Asked) -> Answer {
-    let request = ListCheckpointsRequest { consistency: Some(asked.query.freshness()?) };
-    let listed = api.checkpoints.list(super::request(request, asked.query.timeout()?)).await?.into_inner();
+pub(super) async fn list(api: &Api, incoming: ApiRequest) -> ApiResult {
+    let request = ListCheckpointsRequest { consistency: Some(incoming.query.consistency()?) };
+    let listed = api.checkpoints.list(super::request(request, incoming.query.timeout()?)).await?.into_inner();
     let checkpoints = listed.checkpoints.iter();
-    let checkpoints = checkpoints.filter_map(|listed| Some(shown(listed.checkpoint.as_ref()?, listed.here)));
+    let checkpoints =
+        checkpoints.filter_map(|listed| Some(to_json(listed.checkpoint.as_ref()?, listed.here)));
     json(&Checkpoints { checkpoints: checkpoints.collect() })
 }
 
 /// The index from the path.
-fn index(asked: &Asked) -> Result<u64, Problem> {
-    let is_number = !asked.name.is_empty() && asked.name.bytes().all(|byte| byte.is_ascii_digit());
-    let index = asked.name.parse().ok().filter(|_| is_number);
+fn index(incoming: &ApiRequest) -> Result<u64, Problem> {
+    let is_number = !incoming.name.is_empty() && incoming.name.bytes().all(|byte| byte.is_ascii_digit());
+    let index = incoming.name.parse().ok().filter(|_| is_number);
     index.ok_or_else(|| Problem::invalid("the index in the path is no number from 0 to 2^64 - 1"))
 }
 
 /// Reports how many bytes of a state are already here. The state is identified by index, length and digest.
-pub(super) async fn resume(api: &Api, asked: Asked) -> Answer {
-    let digest = asked.query.digest("digest")?.unwrap_or(Digest([0; 32]));
-    let length = asked.query.number("length")?.unwrap_or_default();
-    let named = Named { index: Index(index(&asked)?), length, digest };
-    json(&Standing { bytes: api.checkpoints.kept().standing(&named) })
+pub(super) async fn resume(api: &Api, incoming: ApiRequest) -> ApiResult {
+    let digest = incoming.query.digest("digest")?.unwrap_or(Digest([0; 32]));
+    let length = incoming.query.number("length")?.unwrap_or_default();
+    let id = CheckpointId { index: Index(index(&incoming)?), length, digest };
+    json(&UploadProgress { bytes: api.checkpoints.manager().standing(&id) })
 }
 
 /// Saves the body as a state.
-pub(super) async fn save(api: &Api, asked: Asked) -> Answer {
-    let begun = begun(&asked);
-    let mut parts = asked.body.into_data_stream();
+pub(super) async fn save(api: &Api, incoming: ApiRequest) -> ApiResult {
+    let parsed = parse_save(&incoming);
+    let mut parts = incoming.body.into_data_stream();
     let shared = api.shared.clone();
     let saved = async {
-        let (begin, digest) = begun?;
+        let (begin, digest) = parsed?;
         tokio::select! {
-            saved = take(api, begin, digest, &mut parts) => saved,
+            saved = receive_state(api, begin, digest, &mut parts) => saved,
             () = shared.stopped() => Err(failure::status(failure::stopping()).into()),
         }
     };
     match saved.await {
-        Ok(saved) => json(&shown(&crate::checkpoints::out(&saved), true)),
+        Ok(saved) => json(&to_json(&crate::checkpoints::out(&saved), true)),
         Err(problem) => {
-            listen(&mut parts).await;
+            drain(&mut parts).await;
             Err(problem)
         }
     }
@@ -109,12 +111,12 @@ type Parts = axum::body::BodyDataStream;
 
 /// The checkpoint to save, and its digest. If the length is given as well, an interrupted
 /// transfer can be resumed.
-fn begun(asked: &Asked) -> Result<(SaveBegin, Option<Digest>), Problem> {
-    let index = index(asked)?;
-    let digest = asked.query.digest("digest")?;
-    let offset = asked.query.number("offset")?.unwrap_or_default();
+fn parse_save(incoming: &ApiRequest) -> Result<(SaveBegin, Option<Digest>), Problem> {
+    let index = index(incoming)?;
+    let digest = incoming.query.digest("digest")?;
+    let offset = incoming.query.number("offset")?.unwrap_or_default();
     let length =
-        asked.headers.get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
+        incoming.headers.get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
     let length = length.and_then(|rest: u64| offset.checked_add(rest));
     let (length, announced) = match (length, digest) {
         (Some(length), Some(digest)) => (Some(length), Bytes::copy_from_slice(&digest.0)),
@@ -126,53 +128,52 @@ fn begun(asked: &Asked) -> Result<(SaveBegin, Option<Digest>), Problem> {
     Ok((SaveBegin { index, length, digest: announced, offset }, digest))
 }
 
-async fn take(
+async fn receive_state(
     api: &Api,
     begin: SaveBegin,
     digest: Option<Digest>,
     parts: &mut Parts,
-) -> Result<Named, Problem> {
+) -> Result<CheckpointId, Problem> {
     let mut length = begin.offset;
     let mut saving = api.checkpoints.begin(begin).await?;
-    let mut gathered = BytesMut::new();
+    let mut buffer = BytesMut::new();
     loop {
-        let part = tokio::time::timeout(TIMEOUT, parts.next()).await.map_err(|_| stalled())?;
+        let part = tokio::time::timeout(CHUNK_TIMEOUT, parts.next()).await.map_err(|_| stalled())?;
         let Some(part) = part else { break };
         let part = part.map_err(|error| Problem::of_body(&error))?;
-        saving.check_rate(part.len()).map_err(|error| rejected(&error))?;
+        saving.check_rate(part.len()).map_err(|error| to_status(&error))?;
         length += part.len() as u64;
-        gathered.extend_from_slice(&part);
-        while gathered.len() >= GATHERED {
-            let bytes = gathered.split_to(GATHERED).freeze();
-            saving.push(bytes).await.map_err(|error| rejected(&error))?;
+        buffer.extend_from_slice(&part);
+        while buffer.len() >= WRITE_BUFFER_BYTES {
+            let bytes = buffer.split_to(WRITE_BUFFER_BYTES).freeze();
+            saving.push(bytes).await.map_err(|error| to_status(&error))?;
         }
     }
-    if !gathered.is_empty() {
-        saving.push(gathered.freeze()).await.map_err(|error| rejected(&error))?;
+    if !buffer.is_empty() {
+        saving.push(buffer.freeze()).await.map_err(|error| to_status(&error))?;
     }
-    Ok(saving.finish(length, digest).await.map_err(|error| rejected(&error))?)
+    Ok(saving.finish(length, digest).await.map_err(|error| to_status(&error))?)
 }
 
-/// Reads the rest of a rejected body: a client that gets its response while it still sends may take that
-/// for a broken connection.
-async fn listen(parts: &mut Parts) {
-    let mut heard = 0;
-    while heard < LISTENED_TO
-        && let Ok(Some(Ok(part))) = tokio::time::timeout(TIMEOUT, parts.next()).await
+/// Drains a rejected body: a client that gets its response while it still sends may mistake that for a broken connection.
+async fn drain(parts: &mut Parts) {
+    let mut drained = 0;
+    while drained < MAX_DRAIN_BYTES
+        && let Ok(Some(Ok(part))) = tokio::time::timeout(CHUNK_TIMEOUT, parts.next()).await
     {
-        heard += part.len();
+        drained += part.len();
     }
 }
 
-/// Reads the beginning of a state that is rejected as a whole.
-pub(super) async fn discarded(body: Body) -> Body {
-    listen(&mut body.into_data_stream()).await;
+/// Drains the body of a rejected upload, up to a limit.
+pub(super) async fn discard(body: Body) -> Body {
+    drain(&mut body.into_data_stream()).await;
     Body::empty()
 }
 
 type Chunks = std::pin::Pin<Box<dyn Stream<Item = Result<FetchCheckpointResponse, Status>> + Send>>;
 
-async fn opened(
+async fn open(
     api: &Api,
     timeout: Duration,
     request: FetchCheckpointRequest,
@@ -185,23 +186,23 @@ async fn opened(
 }
 
 /// Returns a state, or the requested range of it.
-pub(super) async fn fetch(api: &Api, asked: Asked) -> Answer {
-    let index = match asked.name.as_str() {
+pub(super) async fn fetch(api: &Api, incoming: ApiRequest) -> ApiResult {
+    let index = match incoming.name.as_str() {
         "" => None,
-        _ => Some(index(&asked)?),
+        _ => Some(index(&incoming)?),
     };
-    let (consistency, timeout) = (Some(asked.query.freshness()?), asked.query.timeout()?);
+    let (consistency, timeout) = (Some(incoming.query.consistency()?), incoming.query.timeout()?);
     let request = FetchCheckpointRequest { index, consistency, ..FetchCheckpointRequest::default() };
-    let (found, chunks) = opened(api, timeout, request.clone()).await?;
+    let (found, chunks) = open(api, timeout, request.clone()).await?;
     let tag = format!("\"{}\"", views::hex(&found.digest));
-    let wanted = ranged(&asked.headers, &tag, found.length)?;
+    let wanted = requested_range(&incoming.headers, &tag, found.length)?;
     let all = 0..found.length;
     let Range { start, end } = wanted.clone().unwrap_or(all);
     let chunks = match start {
         0 => chunks,
         _ => {
             let (index, digest) = (Some(found.index), found.digest.clone());
-            opened(api, timeout, FetchCheckpointRequest { index, digest, offset: start, ..request }).await?.1
+            open(api, timeout, FetchCheckpointRequest { index, digest, offset: start, ..request }).await?.1
         }
     };
     let mut response = Response::new(Body::from_stream(up_to(chunks, end - start)));
@@ -214,7 +215,7 @@ pub(super) async fn fetch(api: &Api, asked: Asked) -> Answer {
     head("content-length", &(end - start).to_string());
     head("accept-ranges", "bytes");
     head("etag", &tag);
-    head(INDEX, &found.index.to_string());
+    head(INDEX_HEADER, &found.index.to_string());
     if wanted.is_some() {
         head("content-range", &format!("bytes {start}-{}/{}", end - 1, found.length));
         *response.status_mut() = StatusCode::PARTIAL_CONTENT;
@@ -223,7 +224,7 @@ pub(super) async fn fetch(api: &Api, asked: Asked) -> Answer {
 }
 
 /// Name of the header that contains the index of a state.
-const INDEX: &str = "synod-checkpoint-index";
+const INDEX_HEADER: &str = "synod-checkpoint-index";
 
 /// The first `bytes` bytes of a stream.
 fn up_to(chunks: Chunks, bytes: u64) -> impl Stream<Item = Result<Bytes, Status>> {
@@ -247,7 +248,7 @@ fn up_to(chunks: Chunks, bytes: u64) -> impl Stream<Item = Result<Bytes, Status>
 
 /// The requested range (RFC 9110), if there is one and it applies: a client that has the beginning of this
 /// state requests the rest. Anything but a single byte range is ignored, as the standard specifies.
-fn ranged(headers: &HeaderMap, tag: &str, length: u64) -> Result<Option<Range<u64>>, Problem> {
+fn requested_range(headers: &HeaderMap, tag: &str, length: u64) -> Result<Option<Range<u64>>, Problem> {
     let text = |name: header::HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
     let Some(range) = text(header::RANGE).and_then(|range| range.strip_prefix("bytes=")) else {
         return Ok(None);
@@ -278,14 +279,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranges_are_read_as_the_standard_has_them() {
+    fn ranges_follow_rfc_9110() {
         let of = |range: &str, known: Option<&str>| {
             let mut headers = HeaderMap::new();
             headers.insert(header::RANGE, range.parse().unwrap());
             if let Some(known) = known {
                 headers.insert(header::IF_RANGE, known.parse().unwrap());
             }
-            ranged(&headers, "\"t\"", 10).map_err(|_| ())
+            requested_range(&headers, "\"t\"", 10).map_err(|_| ())
         };
         for (range, wanted) in [
             ("bytes=0-", 0..10),
@@ -299,10 +300,10 @@ mod tests {
             assert_eq!(of(range, Some("\"t\"")), Ok(Some(wanted)), "{range}");
             assert_eq!(of(range, Some("\"u\"")), Ok(None), "{range}");
         }
-        for passed in
+        for ignored in
             ["bytes=", "bytes=-", "bytes=4-3", "bytes=0-1,3-4", "lines=0-1", "bytes=+1-", "bytes=a-b"]
         {
-            assert_eq!(of(passed, None), Ok(None), "{passed}");
+            assert_eq!(of(ignored, None), Ok(None), "{ignored}");
         }
         for beyond in ["bytes=10-", "bytes=11-12", "bytes=-0"] {
             assert_eq!(of(beyond, None), Err(()), "{beyond}");
@@ -310,14 +311,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nothing_comes_behind_the_end_of_a_range() {
+    async fn stream_stops_at_the_end_of_the_range() {
         for (bytes, expected) in [(0, ""), (2, "ab"), (3, "abc"), (4, "abcd"), (9, "abcdef")] {
             let chunks = ["abc", "def"].map(|chunk| {
                 Ok(FetchCheckpointResponse { checkpoint: None, chunk: Bytes::from_static(chunk.as_bytes()) })
             });
-            let given: Vec<_> = up_to(Box::pin(futures::stream::iter(chunks)), bytes).collect().await;
-            let given: Vec<u8> = given.into_iter().flat_map(|chunk| chunk.unwrap()).collect();
-            assert_eq!(given, expected.as_bytes(), "{bytes}");
+            let received: Vec<_> = up_to(Box::pin(futures::stream::iter(chunks)), bytes).collect().await;
+            let received: Vec<u8> = received.into_iter().flat_map(|chunk| chunk.unwrap()).collect();
+            assert_eq!(received, expected.as_bytes(), "{bytes}");
         }
     }
 }

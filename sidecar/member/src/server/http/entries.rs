@@ -1,8 +1,8 @@
 //! Appending, reading and following entries over HTTP.
 
-use super::input::Place;
+use super::input::IndexOrKeyword;
 use super::problem::Problem;
-use super::{Answer, Api, Asked, events, input, json};
+use super::{Api, ApiRequest, ApiResult, events, input, json};
 use crate::entry_json::ShownEntry;
 use crate::server::{failure, log_id};
 use axum::http::HeaderValue;
@@ -57,22 +57,22 @@ pub(super) struct Tail {
     last_index: u64,
 }
 
-pub(super) async fn append(api: &Api, asked: Asked) -> Answer {
-    try_append(api, asked).await.map_err(Problem::of_append)
+pub(super) async fn append(api: &Api, incoming: ApiRequest) -> ApiResult {
+    try_append(api, incoming).await.map_err(Problem::of_append)
 }
 
-async fn try_append(api: &Api, asked: Asked) -> Answer {
-    let is_json = input::is_json(&asked.headers);
-    let body = input::whole(asked.body).await?;
-    let key = input::key(&asked.headers)?;
-    let minted_at = asked.query.number("minted_at")?;
+async fn try_append(api: &Api, incoming: ApiRequest) -> ApiResult {
+    let is_json = input::is_json(&incoming.headers);
+    let body = input::read_body(incoming.body).await?;
+    let key = input::key(&incoming.headers)?;
+    let minted_at = incoming.query.number("minted_at")?;
     if minted_at.is_some() && key.is_none() {
         return Err(Problem::invalid("minted_at goes with the header Idempotency-Key"));
     }
-    let expected_index = asked.query.number("expected_index")?;
-    let fence = asked.query.number("fence")?;
-    let timeout = asked.query.timeout()?;
-    let headers = input::entry_headers(&asked.headers)?;
+    let expected_index = incoming.query.number("expected_index")?;
+    let fence = incoming.query.number("fence")?;
+    let timeout = incoming.query.timeout()?;
+    let headers = input::entry_headers(&incoming.headers)?;
     let new_entries = match is_json {
         true if !headers.is_empty() => {
             let message = "headers of entries stand in the JSON body: {\"text\": ..., \"headers\": {...}}";
@@ -88,36 +88,37 @@ async fn try_append(api: &Api, asked: Asked) -> Answer {
     };
     let identity = key.map(|key| Identity::Key(IdempotencyKey { key, minted_at }));
     let request = AppendRequest { new_entries, expected_index, identity, fence, ..AppendRequest::default() };
-    let request = super::in_trace(super::request(request, timeout), asked.trace);
+    let request = super::with_trace(super::request(request, timeout), incoming.trace);
     let appended = api.log.append(request).await?.into_inner();
     let v1::AppendResponse { first_index, last_index, repeated } = appended;
     json(&Appended { first_index, last_index, repeated })
 }
 
-pub(super) async fn tail(api: &Api, asked: Asked) -> Answer {
-    let request = TailRequest { consistency: Some(asked.query.freshness()?) };
-    let tail = api.log.tail(super::request(request, asked.query.timeout()?)).await?.into_inner();
+pub(super) async fn tail(api: &Api, incoming: ApiRequest) -> ApiResult {
+    let request = TailRequest { consistency: Some(incoming.query.consistency()?) };
+    let tail = api.log.tail(super::request(request, incoming.query.timeout()?)).await?.into_inner();
     json(&Tail { first_index: tail.first_index, last_index: tail.last_index })
 }
 
-pub(super) async fn read(api: &Api, asked: Asked) -> Answer {
-    let reverse = asked.query.flag("reverse")?;
-    let told = start(asked.query.number("from")?)?;
+pub(super) async fn read(api: &Api, incoming: ApiRequest) -> ApiResult {
+    let reverse = incoming.query.flag("reverse")?;
+    let requested = start(incoming.query.number("from")?)?;
     let mut request = ReadRequest {
         from: 0,
-        limit: asked.query.bounded("limit", PAGE.0, PAGE.1)?,
-        max_bytes: u32::try_from(asked.query.bounded("max_bytes", PAGE_BYTES.0, PAGE_BYTES.1)?)
+        limit: incoming.query.bounded("limit", PAGE.0, PAGE.1)?,
+        max_bytes: u32::try_from(incoming.query.bounded("max_bytes", PAGE_BYTES.0, PAGE_BYTES.1)?)
             .unwrap_or(u32::MAX),
         reverse,
-        consistency: Some(asked.query.freshness()?),
+        consistency: Some(incoming.query.consistency()?),
     };
     let page = loop {
         // When reading backwards, 0 stands for the end of the log.
-        request.from = told.unwrap_or_else(|| if reverse { 0 } else { api.first_index() });
-        let page = api.log.read(super::request(request, asked.query.timeout()?)).await.map_err(Problem::from);
+        request.from = requested.unwrap_or_else(|| if reverse { 0 } else { api.first_index() });
+        let page =
+            api.log.read(super::request(request, incoming.query.timeout()?)).await.map_err(Problem::from);
         match page {
             // The log was trimmed in the meantime. Its start only moves forward, so the loop ends.
-            Err(problem) if told.is_none() && !reverse && problem.is_compacted() => {}
+            Err(problem) if requested.is_none() && !reverse && problem.is_compacted() => {}
             page => break page?.into_inner(),
         }
     };
@@ -135,10 +136,10 @@ fn start(from: Option<u64>) -> Result<Option<u64>, Problem> {
 }
 
 /// Where a stream begins, if the request says it.
-fn beginning(query: &input::Query) -> Result<Option<Start>, Problem> {
-    let from = match query.place("from", "now")? {
-        Some(Place::Index(index)) => start(Some(index))?.map(Start::From),
-        Some(Place::Word) => Some(Start::Now(Now {})),
+fn requested_start(query: &input::Query) -> Result<Option<Start>, Problem> {
+    let from = match query.index_or_keyword("from", "now")? {
+        Some(IndexOrKeyword::Index(index)) => start(Some(index))?.map(Start::From),
+        Some(IndexOrKeyword::Keyword) => Some(Start::Now(Now {})),
         None => None,
     };
     let time = query.time("time")?.map(|time| Start::Time(synod_proto::timestamp(time.0)));
@@ -168,29 +169,29 @@ fn resume_index(api: &Api, id: &HeaderValue) -> Result<u64, Problem> {
 
 /// Sends entries as server-sent events. Each event's id is the entry's index and the log id, so that a client that lost the
 /// connection continues after its last entry, and not in a restored log.
-pub(super) async fn follow(api: &Api, asked: Asked) -> Answer {
-    let beginning = beginning(&asked.query)?;
-    let end = asked.query.place("until", "tail")?.map(|until| match until {
-        Place::Index(index) => End::Until(index),
-        Place::Word => End::Tail(AtTail {}),
+pub(super) async fn follow(api: &Api, incoming: ApiRequest) -> ApiResult {
+    let beginning = requested_start(&incoming.query)?;
+    let end = incoming.query.index_or_keyword("until", "tail")?.map(|until| match until {
+        IndexOrKeyword::Index(index) => End::Until(index),
+        IndexOrKeyword::Keyword => End::Tail(AtTail {}),
     });
-    let seen = asked.headers.get("last-event-id").map(|id| resume_index(api, id));
+    let resume_from = incoming.headers.get("last-event-id").map(|id| resume_index(api, id));
     let log = log_id::log_id(&api.shared).ok_or_else(|| failure::status(log_id::no_log(&api.shared)))?;
     let first = api.first_index();
-    let start = seen.transpose()?.map(Start::From).or(beginning).unwrap_or(Start::From(first));
+    let start = resume_from.transpose()?.map(Start::From).or(beginning).unwrap_or(Start::From(first));
     if matches!(start, Start::From(from) if from < first) {
         let newest = api.shared.handle().newest_checkpoint();
         return Err(failure::status(failure::compacted(Index(first), newest)).into());
     }
     let text = if matches!(start, Start::Now(_)) { event_text_from_now } else { event_text };
     let request = SubscribeRequest { start: Some(start), end };
-    let request = super::in_trace(tonic::Request::new(request), asked.trace);
+    let request = super::with_trace(tonic::Request::new(request), incoming.trace);
     let messages = api.log.subscribe(request).await?.into_inner();
-    Ok(events::answer(messages, move |message| text(message, &log)))
+    Ok(events::response(messages, move |message| text(message, &log)))
 }
 
-/// As [`event_text`], for a stream that begins at the end of the log: where that was has an id, so that a client that loses the
-/// connection before the first entry does not begin at a later end.
+/// As [`event_text`], for a stream that starts at the tail. The caught-up event gets an id, so that a client that
+/// reconnects before the first entry resumes there and not at a later tail.
 fn event_text_from_now(message: SubscribeResponse, log: &str) -> Bytes {
     let id = match &message.event {
         Some(Event::CaughtUp(CaughtUp { last_index })) => format!("id: {last_index}@{log}\n"),

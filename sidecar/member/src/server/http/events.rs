@@ -10,7 +10,7 @@ use tonic::Status;
 
 /// A response with one event for each message. The last event is `end`, or `failure` with the problem as its data:
 /// without either, the connection was cut.
-pub(super) fn answer<T: 'static>(
+pub(super) fn response<T: 'static>(
     messages: impl Stream<Item = Result<T, Status>> + Send + Unpin + 'static,
     text: impl Fn(T) -> Bytes + Send + 'static,
 ) -> Response<Body> {

@@ -1,7 +1,7 @@
 //! The version of a member, its features and its limits.
 
-use super::{Answer, Api, json};
-use crate::connections::PLAIN_BODY;
+use super::{Api, ApiResult, json};
+use crate::connections::MAX_HTTP_BODY_BYTES;
 use crate::server::grpc::cluster;
 use crate::views;
 use schemars::JsonSchema;
@@ -95,7 +95,7 @@ impl From<ServerLimits> for Limits {
     }
 }
 
-pub(super) async fn answer(api: &Api) -> Answer {
+pub(super) async fn get(api: &Api) -> ApiResult {
     let status = cluster::status(&api.shared).await?;
     let in_log = status.settings.and_then(|settings| settings.limits);
     let info = api.cluster.server_info(tonic::Request::new(ServerInfoRequest {})).await?.into_inner();
@@ -108,7 +108,7 @@ pub(super) async fn answer(api: &Api) -> Answer {
         reads_format_level: info.reads_format_level,
         entry_bytes: in_log.map(|limits| limits.entry_bytes),
         call_bytes: in_log.map(|limits| limits.call_bytes),
-        body_bytes: PLAIN_BODY,
+        body_bytes: MAX_HTTP_BODY_BYTES,
         limits: info.limits.unwrap_or_default().into(),
     })
 }

@@ -19,20 +19,20 @@ use synod_proto::v1::consistency::Kind;
 use synod_proto::v1::{Consistency, Linearizable, NewEntry, Reason, Sequential, StaleBounded};
 
 /// Largest number of entries in one append.
-pub(super) const ENTRIES: usize = 4_096;
+pub(super) const MAX_ENTRIES: usize = 4_096;
 /// Prefix of the request headers that become headers of the entry, when the body is the entry.
 pub(super) const ENTRY_HEADER: &str = "synod-header-";
 /// Longest timeout that a caller may set, in milliseconds.
-const LONGEST: u64 = 600_000;
+const MAX_TIMEOUT_MS: u64 = 600_000;
 /// Timeout of a call that sets none.
-const DEFAULT: Duration = Duration::from_secs(30);
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A place in the log.
+/// A log position in a query parameter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Place {
+pub(super) enum IndexOrKeyword {
     Index(u64),
-    /// The word that the parameter accepts instead of an index.
-    Word,
+    /// The keyword that the parameter accepts instead of an index.
+    Keyword,
 }
 
 /// The parameters of the query string.
@@ -47,8 +47,8 @@ impl Query {
         for pair in text.unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             let undecodable = || Problem::invalid(format!("{pair} is not percent-encoded UTF-8"));
-            let name = decoded(name, true).ok_or_else(undecodable)?;
-            let value = decoded(value, true).ok_or_else(undecodable)?;
+            let name = percent_decode(name, true).ok_or_else(undecodable)?;
+            let value = percent_decode(value, true).ok_or_else(undecodable)?;
             if !known.contains(&name.as_str()) {
                 let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
                 return Err(Problem::invalid(format!(
@@ -77,13 +77,18 @@ impl Query {
     }
 
     /// An index or `word`, if present.
-    pub(super) fn place(&self, name: &str, word: &str) -> Result<Option<Place>, Problem> {
-        if self.text(name) == Some(word) {
-            return Ok(Some(Place::Word));
+    pub(super) fn index_or_keyword(
+        &self,
+        name: &str,
+        keyword: &str,
+    ) -> Result<Option<IndexOrKeyword>, Problem> {
+        if self.text(name) == Some(keyword) {
+            return Ok(Some(IndexOrKeyword::Keyword));
         }
         let index = self.number(name);
-        let index = index.map_err(|_| Problem::invalid(format!("{name} is neither an index nor {word}")))?;
-        Ok(index.map(Place::Index))
+        let index =
+            index.map_err(|_| Problem::invalid(format!("{name} is neither an index nor {keyword}")))?;
+        Ok(index.map(IndexOrKeyword::Index))
     }
 
     /// A text, if present.
@@ -108,18 +113,18 @@ impl Query {
     }
 
     /// A number from 1 to `most`.
-    pub(super) fn bounded(&self, name: &str, default: u64, most: u64) -> Result<u64, Problem> {
+    pub(super) fn bounded(&self, name: &str, default: u64, max: u64) -> Result<u64, Problem> {
         match self.number(name)? {
             None => Ok(default),
-            Some(number) if (1..=most).contains(&number) => Ok(number),
-            Some(_) => Err(Problem::invalid(format!("{name} goes from 1 to {most}"))),
+            Some(number) if (1..=max).contains(&number) => Ok(number),
+            Some(_) => Err(Problem::invalid(format!("{name} goes from 1 to {max}"))),
         }
     }
 
     /// The timeout of the call.
     pub(super) fn timeout(&self) -> Result<Duration, Problem> {
-        let default = u64::try_from(DEFAULT.as_millis()).unwrap_or(LONGEST);
-        Ok(Duration::from_millis(self.bounded("timeout_ms", default, LONGEST)?))
+        let default = u64::try_from(DEFAULT_TIMEOUT.as_millis()).unwrap_or(MAX_TIMEOUT_MS);
+        Ok(Duration::from_millis(self.bounded("timeout_ms", default, MAX_TIMEOUT_MS)?))
     }
 
     /// A boolean parameter; absent means no.
@@ -132,7 +137,7 @@ impl Query {
     }
 
     /// The requested freshness of the response.
-    pub(super) fn freshness(&self) -> Result<Consistency, Problem> {
+    pub(super) fn consistency(&self) -> Result<Consistency, Problem> {
         let (at_least, bound) = (self.number("at_least")?, self.number("max_staleness_ms")?);
         let kind = match self.0.get("consistency").map(String::as_str) {
             None | Some("linearizable") => Kind::Linearizable(Linearizable {}),
@@ -163,7 +168,7 @@ impl Query {
 }
 
 /// Decodes percent-encoding.
-pub(super) fn decoded(text: &str, plus_is_space: bool) -> Option<String> {
+pub(super) fn percent_decode(text: &str, plus_is_space: bool) -> Option<String> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text.bytes();
     while let Some(byte) = rest.next() {
@@ -181,23 +186,23 @@ pub(super) fn decoded(text: &str, plus_is_space: bool) -> Option<String> {
 }
 
 /// Reads the whole body, which is counted and bounded while it arrives.
-pub(super) async fn whole(body: Body) -> Result<Bytes, Problem> {
+pub(super) async fn read_body(body: Body) -> Result<Bytes, Problem> {
     let mut parts = body.into_data_stream();
-    let mut whole = BytesMut::new();
+    let mut buffer = BytesMut::new();
     while let Some(part) = parts.next().await {
-        whole.extend_from_slice(&part.map_err(|error| Problem::of_body(&error))?);
+        buffer.extend_from_slice(&part.map_err(|error| Problem::of_body(&error))?);
     }
-    Ok(whole.freeze())
+    Ok(buffer.freeze())
 }
 
 /// Reads and discards an unexpected body, so that its sender gets to read the response.
-pub(super) async fn discarded(body: Body) -> Body {
+pub(super) async fn discard(body: Body) -> Body {
     let mut parts = body.into_data_stream();
     while let Some(Ok(_)) = parts.next().await {}
     Body::empty()
 }
 
-/// The idempotency key, which identifies a repeated call.
+/// The idempotency key, which identifies retries of a call.
 pub(super) fn key(headers: &HeaderMap) -> Result<Option<Bytes>, Problem> {
     let mut keys = headers.get_all("idempotency-key").iter();
     let Some(key) = keys.next() else { return Ok(None) };
@@ -262,8 +267,8 @@ impl<'de> Deserialize<'de> for Headers {
                 let mut headers = BTreeMap::new();
                 while let Some((name, value)) = pairs.next_entry::<String, String>()? {
                     if headers.len() == limits::HEADERS {
-                        let most = limits::HEADERS;
-                        return Err(A::Error::custom(format_args!("an entry has at most {most} headers")));
+                        let max = limits::HEADERS;
+                        return Err(A::Error::custom(format_args!("an entry has at most {max} headers")));
                     }
                     if headers.contains_key(&name) {
                         return Err(A::Error::custom(format_args!("the header {name:?} stands there twice")));
@@ -296,7 +301,7 @@ impl<'de> Deserialize<'de> for Bounded {
 
             fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<Bounded, A::Error> {
                 let mut entries = Vec::new();
-                while entries.len() < ENTRIES {
+                while entries.len() < MAX_ENTRIES {
                     match list.next_element()? {
                         Some(entry) => entries.push(entry),
                         None => return Ok(Bounded { entries, is_too_long: false }),
@@ -341,14 +346,15 @@ pub(super) fn entries(body: &[u8]) -> Result<Vec<NewEntry>, Problem> {
         let message = "the call has more than 4,096 entries: send several calls";
         return Err(Problem::new(Reason::CallTooLarge, message));
     }
-    let new = |(place, One { text, base64, headers: Headers(headers) }): (usize, One)| {
+    let new = |(position, One { text, base64, headers: Headers(headers) }): (usize, One)| {
         let payload = match (text, base64) {
             (Some(text), None) => Bytes::from(text),
             (None, Some(text)) => STANDARD.decode(text).map(Bytes::from).map_err(|error| {
-                Problem::new(Reason::Malformed, format!("entry {} is not base64: {error}", place + 1))
+                Problem::new(Reason::Malformed, format!("entry {} is not base64: {error}", position + 1))
             })?,
             _ => {
-                let message = format!("entry {} has not one of text and base64: give one of both", place + 1);
+                let message =
+                    format!("entry {} has not one of text and base64: give one of both", position + 1);
                 return Err(Problem::new(Reason::Malformed, message));
             }
         };
@@ -363,11 +369,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn percent_encoding_is_undone() {
-        assert_eq!(decoded("a%2Fb+c", true).as_deref(), Some("a/b c"));
-        assert_eq!(decoded("a+b", false).as_deref(), Some("a+b"));
+    fn percent_encoding_is_decoded() {
+        assert_eq!(percent_decode("a%2Fb+c", true).as_deref(), Some("a/b c"));
+        assert_eq!(percent_decode("a+b", false).as_deref(), Some("a+b"));
         for bad in ["%", "%2", "%zz", "%+1", "%ff"] {
-            assert_eq!(decoded(bad, true), None, "{bad}");
+            assert_eq!(percent_decode(bad, true), None, "{bad}");
         }
     }
 

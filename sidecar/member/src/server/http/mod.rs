@@ -17,7 +17,7 @@ use super::grpc::cluster::ClusterService;
 use super::log_id::LogHeader;
 use super::{CheckpointsService, ConsumersService, Guard, LogService, failure};
 use crate::checkpoints::Checkpoints;
-use crate::connections::{Plain, Weight};
+use crate::connections::{HttpApi, ResponseMemory};
 use crate::shared::Shared;
 use crate::spans::Trace;
 use crate::views;
@@ -47,7 +47,7 @@ struct Api {
 }
 
 /// The parts of a request.
-struct Asked {
+struct ApiRequest {
     /// The name at the end of the path; empty if there is none.
     name: String,
     query: input::Query,
@@ -57,22 +57,22 @@ struct Asked {
     body: Body,
 }
 
-pub(super) use problem::Why;
+pub(super) use problem::FailureReason;
 pub(super) use routes::call_name;
 
-type Answer = Result<Response<Body>, Problem>;
+type ApiResult = Result<Response<Body>, Problem>;
 
 /// The interface that a member serves besides gRPC.
-pub fn plain(shared: &Arc<Shared>, guard: &Guard, kept: &Checkpoints) -> Plain {
+pub fn http_api(shared: &Arc<Shared>, guard: &Guard, manager: &Checkpoints) -> HttpApi {
     let api = Api {
         log: LogService::new(shared.clone(), guard.clone()),
         consumers: ConsumersService::new(shared.clone(), guard.clone()),
-        checkpoints: CheckpointsService::new(kept.clone()),
+        checkpoints: CheckpointsService::new(manager.clone()),
         cluster: ClusterService::new(shared.clone(), guard.clone()),
         shared: shared.clone(),
     };
     let router = Router::new().fallback(serve).with_state(api);
-    Plain { routes: Routes::from(router), problem: rejection, flows }
+    HttpApi { routes: Routes::from(router), problem: rejection, is_streaming }
 }
 
 fn rejection(status: &Status) -> Response<tonic::body::Body> {
@@ -80,28 +80,28 @@ fn rejection(status: &Status) -> Response<tonic::body::Body> {
 }
 
 /// Whether a request's body is consumed as it arrives, and is never in memory as a whole.
-fn flows(request: &Parts) -> bool {
+fn is_streaming(request: &Parts) -> bool {
     routes::find(&request.method, request.uri.path())
         .is_ok_and(|(route, _)| route.call == Call::SaveCheckpoint)
 }
 
 async fn serve(State(api): State<Api>, request: Request) -> Response<Body> {
     let log = LogHeader::new(api.shared.clone());
-    let mut response = answer(&api, &log, request).await.unwrap_or_else(Problem::into_response);
+    let mut response = dispatch(&api, &log, request).await.unwrap_or_else(Problem::into_response);
     log.put(response.headers_mut());
     response
 }
 
-async fn answer(api: &Api, log: &LogHeader, request: Request) -> Answer {
+async fn dispatch(api: &Api, log: &LogHeader, request: Request) -> ApiResult {
     let (parts, body) = request.into_parts();
-    let found = understood(&parts);
+    let found = parse_request(&parts);
     let call = found.as_ref().ok().map(|(route, ..)| route.call);
     let rejected = log.rejection(&parts.headers);
-    // A client that gets its response while it still sends may take that for a broken connection.
+    // A client that gets its response while it still sends may mistake that for a broken connection.
     let body = match call {
         Some(Call::Append | Call::SaveCheckpoint) if rejected.is_none() => body,
-        Some(Call::SaveCheckpoint) => checkpoints::discarded(body).await,
-        _ => input::discarded(body).await,
+        Some(Call::SaveCheckpoint) => checkpoints::discard(body).await,
+        _ => input::discard(body).await,
     };
     let (route, name, query) = found?;
     if let Some(failure) = rejected {
@@ -109,32 +109,32 @@ async fn answer(api: &Api, log: &LogHeader, request: Request) -> Answer {
         return Err(if route.call == Call::Append { problem.of_append() } else { problem });
     }
     let trace = parts.extensions.get().cloned();
-    let asked = Asked { name, query, headers: parts.headers, trace, body };
+    let incoming = ApiRequest { name, query, headers: parts.headers, trace, body };
     match route.call {
-        Call::Append => entries::append(api, asked).await,
-        Call::Read => entries::read(api, asked).await,
-        Call::Follow => entries::follow(api, asked).await,
-        Call::Tail => entries::tail(api, asked).await,
+        Call::Append => entries::append(api, incoming).await,
+        Call::Read => entries::read(api, incoming).await,
+        Call::Follow => entries::follow(api, incoming).await,
+        Call::Tail => entries::tail(api, incoming).await,
         Call::Status => status(api).await,
         Call::History => history(api).await,
-        Call::Info => info::answer(api).await,
+        Call::Info => info::get(api).await,
         Call::Role => role::watch(api).await,
-        Call::ListConsumers => consumers::list(api, asked).await,
-        Call::GetConsumer => consumers::get(api, asked).await,
-        Call::RegisterConsumer => consumers::register(api, asked).await,
-        Call::AdvanceConsumer => consumers::advance(api, asked).await,
-        Call::SeekConsumer => consumers::seek(api, asked).await,
-        Call::RemoveConsumer => consumers::remove(api, asked).await,
-        Call::ListCheckpoints => checkpoints::list(api, asked).await,
-        Call::FetchCheckpoint | Call::FetchNewestCheckpoint => checkpoints::fetch(api, asked).await,
-        Call::SaveCheckpoint => checkpoints::save(api, asked).await,
-        Call::ResumeCheckpoint => checkpoints::resume(api, asked).await,
+        Call::ListConsumers => consumers::list(api, incoming).await,
+        Call::GetConsumer => consumers::get(api, incoming).await,
+        Call::RegisterConsumer => consumers::register(api, incoming).await,
+        Call::AdvanceConsumer => consumers::advance(api, incoming).await,
+        Call::SeekConsumer => consumers::seek(api, incoming).await,
+        Call::RemoveConsumer => consumers::remove(api, incoming).await,
+        Call::ListCheckpoints => checkpoints::list(api, incoming).await,
+        Call::FetchCheckpoint | Call::FetchNewestCheckpoint => checkpoints::fetch(api, incoming).await,
+        Call::SaveCheckpoint => checkpoints::save(api, incoming).await,
+        Call::ResumeCheckpoint => checkpoints::resume(api, incoming).await,
         Call::Openapi => json(&openapi::document()),
     }
 }
 
 /// Parses the route, the name in the path, and the parameters.
-fn understood(parts: &Parts) -> Result<(&'static Route, String, input::Query), Problem> {
+fn parse_request(parts: &Parts) -> Result<(&'static Route, String, input::Query), Problem> {
     let (route, name) = routes::find(&parts.method, parts.uri.path())?;
     let query = input::Query::parse(parts.uri.query(), &route.parameters());
     let query = query.map_err(|problem| match route.call {
@@ -162,30 +162,30 @@ fn request<T>(message: T, timeout: Duration) -> tonic::Request<T> {
 }
 
 /// Adds a trace to a request.
-fn in_trace<T>(mut request: tonic::Request<T>, trace: Option<Trace>) -> tonic::Request<T> {
+fn with_trace<T>(mut request: tonic::Request<T>, trace: Option<Trace>) -> tonic::Request<T> {
     if let Some(trace) = trace {
         request.extensions_mut().insert(trace);
     }
     request
 }
 
-fn json(answer: &impl Serialize) -> Answer {
-    let mut text = serde_json::to_vec(answer).map_err(|error| Problem::new(Reason::Internal, error))?;
+fn json(value: &impl Serialize) -> ApiResult {
+    let mut text = serde_json::to_vec(value).map_err(|error| Problem::new(Reason::Internal, error))?;
     // curl prints the response as it is, and the shell puts its next prompt right after it.
     text.push(b'\n');
-    let weight = Weight { bytes: text.len(), place: None };
+    let memory = ResponseMemory { bytes: text.len(), read_permit: None };
     let mut response = Response::new(Body::from(text));
-    response.extensions_mut().insert(weight);
+    response.extensions_mut().insert(memory);
     let json = HeaderValue::from_static("application/json");
     response.headers_mut().insert(header::CONTENT_TYPE, json);
     Ok(response)
 }
 
-async fn status(api: &Api) -> Answer {
+async fn status(api: &Api) -> ApiResult {
     let status = cluster::status(&api.shared).await?;
     json(&views::status(&status).map_err(|error| Problem::new(Reason::Internal, error))?)
 }
 
-async fn history(api: &Api) -> Answer {
+async fn history(api: &Api) -> ApiResult {
     json(&views::History::from(&cluster::history(&api.shared).await?))
 }

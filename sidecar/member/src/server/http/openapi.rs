@@ -2,7 +2,7 @@
 
 use super::input::Many;
 use super::problem::{self, ProblemDetails};
-use super::routes::{Call, Gives, Parameter, ROUTES, Route, Value as Given};
+use super::routes::{Call, Parameter, ROUTES, ResponseKind, Route, Value as ValueType};
 use schemars::SchemaGenerator;
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
@@ -36,21 +36,21 @@ fn operation(route: &Route, failure: &Value, schemas: &mut SchemaGenerator) -> V
     let mut parameters = Vec::new();
     if route.path.contains("{name}") {
         let name =
-            ("name", Given::Text(253), "The consumer's name: 1 to 253 bytes without control characters.");
+            ("name", ValueType::Text(253), "The consumer's name: 1 to 253 bytes without control characters.");
         parameters.push(parameter(&name, "path", true));
     }
     if route.path.contains("{index}") {
-        let index = ("index", Given::Number(0, u64::MAX), "Every entry up to it is in the state.");
+        let index = ("index", ValueType::Number(0, u64::MAX), "Every entry up to it is in the state.");
         parameters.push(parameter(&index, "path", true));
     }
     let query = route.query.iter().flat_map(|group| group.iter());
-    parameters.extend(query.map(|told| parameter(told, "query", route.needs.contains(&told.0))));
-    parameters.extend(route.headers.iter().map(|told| parameter(told, "header", false)));
-    let content = match route.gives {
-        Gives::Json(shape) => json!({ "application/json": { "schema": shape(schemas).to_value() } }),
-        Gives::Object => json!({ "application/json": { "schema": { "type": "object" } } }),
-        Gives::Bytes => json!({ "application/octet-stream": {} }),
-        Gives::Events => json!({ "text/event-stream": { "schema": { "type": "string" } } }),
+    parameters.extend(query.map(|spec| parameter(spec, "query", route.required.contains(&spec.0))));
+    parameters.extend(route.headers.iter().map(|spec| parameter(spec, "header", false)));
+    let content = match route.response_kind {
+        ResponseKind::Json(shape) => json!({ "application/json": { "schema": shape(schemas).to_value() } }),
+        ResponseKind::Object => json!({ "application/json": { "schema": { "type": "object" } } }),
+        ResponseKind::Bytes => json!({ "application/octet-stream": {} }),
+        ResponseKind::Events => json!({ "text/event-stream": { "schema": { "type": "string" } } }),
     };
     let mut operation = json!({
         "operationId": format!("{:?}", route.call),
@@ -64,7 +64,7 @@ fn operation(route: &Route, failure: &Value, schemas: &mut SchemaGenerator) -> V
             },
         },
     });
-    if matches!(route.gives, Gives::Bytes) {
+    if matches!(route.response_kind, ResponseKind::Bytes) {
         operation["responses"]["206"] =
             json!({ "description": "The range that the header Range asks for.", "content": content });
     }
@@ -88,21 +88,21 @@ fn operation(route: &Route, failure: &Value, schemas: &mut SchemaGenerator) -> V
     operation
 }
 
-fn parameter((name, value, meaning): &Parameter, place: &str, is_needed: bool) -> Value {
+fn parameter((name, value, meaning): &Parameter, location: &str, is_required: bool) -> Value {
     let schema = match value {
-        Given::Number(least, most) => {
-            json!({ "type": "integer", "format": "uint64", "minimum": least, "maximum": most })
+        ValueType::Number(min, max) => {
+            json!({ "type": "integer", "format": "uint64", "minimum": min, "maximum": max })
         }
-        Given::Place(least, word) => json!({ "anyOf": [
-            { "type": "integer", "format": "uint64", "minimum": least, "maximum": u64::MAX },
+        ValueType::IndexOrKeyword(min, word) => json!({ "anyOf": [
+            { "type": "integer", "format": "uint64", "minimum": min, "maximum": u64::MAX },
             { "type": "string", "enum": [word] },
         ] }),
-        Given::Word(words) => json!({ "type": "string", "enum": words }),
-        Given::Text(most) => json!({ "type": "string", "minLength": 1, "maxLength": most }),
-        Given::Digest => json!({ "type": "string", "pattern": "^[0-9a-fA-F]{64}$" }),
-        Given::Time => json!({ "type": "string", "format": "date-time" }),
+        ValueType::Word(words) => json!({ "type": "string", "enum": words }),
+        ValueType::Text(max) => json!({ "type": "string", "minLength": 1, "maxLength": max }),
+        ValueType::Digest => json!({ "type": "string", "pattern": "^[0-9a-fA-F]{64}$" }),
+        ValueType::Time => json!({ "type": "string", "format": "date-time" }),
     };
     json!({
-        "name": name, "in": place, "required": is_needed, "description": meaning, "schema": schema,
+        "name": name, "in": location, "required": is_required, "description": meaning, "schema": schema,
     })
 }

@@ -11,9 +11,9 @@ use std::time::Duration;
 use synod_proto::v1::{Failure, MemberState, Outcome, Reason};
 use tonic::{Code, Status};
 
-/// The reason of an HTTP answer, for the metrics.
+/// The failure reason of an HTTP response, for the metrics.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::server) struct Why(pub(in crate::server) Reason);
+pub(in crate::server) struct FailureReason(pub(in crate::server) Reason);
 
 /// The media type of a problem (RFC 9457).
 pub(super) const MEDIA_TYPE: &str = "application/problem+json";
@@ -202,7 +202,7 @@ impl IntoResponse for Problem {
         let status = self.status();
         let mut response = Response::new(Body::from(self.line() + "\n"));
         *response.status_mut() = status;
-        response.extensions_mut().insert(Why(self.failure.reason()));
+        response.extensions_mut().insert(FailureReason(self.failure.reason()));
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE));
         if let Some(hint) = self.failure.retry_hint() {
@@ -223,7 +223,7 @@ mod tests {
     use prost::Message;
 
     #[test]
-    fn a_problem_has_the_words_of_the_failure() {
+    fn problem_carries_the_reason_and_message_of_the_failure() {
         let mut failure = failure::rejected(Reason::ExpectedIndex, "the last index is 7").of_append();
         failure.tail = Some(7);
         let failure = failure.retry_after(Duration::from_millis(50));

@@ -1,6 +1,6 @@
 //! The member's role, as a stream of events.
 
-use super::{Answer, Api, events};
+use super::{Api, ApiResult, events};
 use crate::views;
 use bytes::Bytes;
 use serde::Serialize;
@@ -20,9 +20,9 @@ struct RoleNow {
     leader: Option<String>,
 }
 
-pub(super) async fn watch(api: &Api) -> Answer {
+pub(super) async fn watch(api: &Api) -> ApiResult {
     let roles = api.cluster.watch_role(tonic::Request::new(WatchRoleRequest {})).await?.into_inner();
-    Ok(events::answer(roles, text))
+    Ok(events::response(roles, text))
 }
 
 fn text(now: WatchRoleResponse) -> Bytes {

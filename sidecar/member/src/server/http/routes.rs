@@ -1,6 +1,6 @@
 //! The table of all requests. Both the server and /openapi.json use it.
 
-use super::checkpoints::{Checkpoint, Checkpoints, Standing};
+use super::checkpoints::{Checkpoint, Checkpoints, UploadProgress};
 use super::consumers::{Consumer, Consumers, Position, Registered, Removed};
 use super::entries::{Appended, Page, Tail};
 use super::info::Info;
@@ -38,7 +38,7 @@ pub(super) enum Call {
 
 /// The kind of a response.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Gives {
+pub(super) enum ResponseKind {
     /// JSON of this shape.
     Json(fn(&mut SchemaGenerator) -> Schema),
     /// A JSON object.
@@ -54,8 +54,8 @@ pub(super) enum Gives {
 pub(super) enum Value {
     /// A number in this range.
     Number(u64, u64),
-    /// An index from this one on, or this word.
-    Place(u64, &'static str),
+    /// An index of at least this value, or this keyword.
+    IndexOrKeyword(u64, &'static str),
     /// One of these words.
     Word(&'static [&'static str]),
     /// One to this many characters.
@@ -83,13 +83,13 @@ pub(super) struct Route {
     pub(super) query: &'static [&'static [Parameter]],
     pub(super) headers: &'static [Parameter],
     /// Required query parameters.
-    pub(super) needs: &'static [&'static str],
-    pub(super) gives: Gives,
+    pub(super) required: &'static [&'static str],
+    pub(super) response_kind: ResponseKind,
 }
 
 const TIMEOUT: &[Parameter] =
     &[("timeout_ms", Value::Number(1, 600_000), "Timeout in milliseconds, 1 to 600000; 30000 by default.")];
-const FRESH: &[Parameter] = &[
+const CONSISTENCY: &[Parameter] = &[
     (
         "consistency",
         Value::Word(&["linearizable", "sequential", "stale-bounded"]),
@@ -119,7 +119,7 @@ const FROM: &[Parameter] = &[(
 const STREAM: &[Parameter] = &[
     (
         "from",
-        Value::Place(1, "now"),
+        Value::IndexOrKeyword(1, "now"),
         "The index of the first entry, from 1, or `now` for new entries only; by default the first that can be read.",
     ),
     (
@@ -134,7 +134,7 @@ const STREAM: &[Parameter] = &[
     ),
     (
         "until",
-        Value::Place(0, "tail"),
+        Value::IndexOrKeyword(0, "tail"),
         "End after this index, or with `tail` after the last entry that is acknowledged now; by default never.",
     ),
 ];
@@ -152,7 +152,7 @@ const REVERSE: &[Parameter] = &[(
     "true: return the newest entries first, from `from` or the end of the log backwards.",
 )];
 const INDEX: &[Parameter] = &[("index", INDEXES, "The last index that the consumer has processed.")];
-const PLACE: &[Parameter] =
+const SEEK_INDEX: &[Parameter] =
     &[("index", INDEXES, "The last index that counts as processed; 0 to start before the first entry.")];
 const KEY: &[Parameter] =
     &[("Idempotency-Key", Value::Text(64), "1 to 64 bytes: a repeat with the same key is appended once.")];
@@ -165,7 +165,7 @@ const STATE: &[Parameter] = &[
     ("digest", Value::Digest, "SHA-256 of the whole state, in hexadecimal."),
     ("length", INDEXES, "Length of the whole state in bytes."),
 ];
-const SAVED: &[Parameter] = &[
+const SAVE: &[Parameter] = &[
     ("digest", Value::Digest, "SHA-256 of the whole state, in hexadecimal. The received state must have it."),
     (
         "offset",
@@ -173,13 +173,13 @@ const SAVED: &[Parameter] = &[
         "With digest: the number of bytes that the member already has. The body continues after them.",
     ),
 ];
-const LAST: &[Parameter] = &[(
+const LAST_EVENT_ID: &[Parameter] = &[(
     "Last-Event-ID",
     Value::Text(64),
     "The id of the last received event, `INDEX@LOG`, or an index. It takes precedence over `from`, `time` and `consumer`.",
 )];
 
-fn of<T: schemars::JsonSchema>(schemas: &mut SchemaGenerator) -> Schema {
+fn schema_of<T: schemars::JsonSchema>(schemas: &mut SchemaGenerator) -> Schema {
     schemas.subschema_for::<T>()
 }
 
@@ -188,9 +188,9 @@ const fn route(
     path: &'static str,
     call: Call,
     summary: &'static str,
-    gives: Gives,
+    response_kind: ResponseKind,
 ) -> Route {
-    Route { method, path, call, summary, query: &[], headers: &[], needs: &[], gives }
+    Route { method, path, call, summary, query: &[], headers: &[], required: &[], response_kind }
 }
 
 const ENTRIES: &str = "/v1/entries";
@@ -205,29 +205,53 @@ pub(super) const ROUTES: &[Route] = &[
         ..route("POST", ENTRIES, Call::Append, "Append one or more entries: all of them or none.", APPENDED)
     },
     Route {
-        query: &[FROM, REVERSE, PAGE, FRESH, TIMEOUT],
-        ..route("GET", ENTRIES, Call::Read, "Read a page of entries.", Gives::Json(of::<Page>))
+        query: &[FROM, REVERSE, PAGE, CONSISTENCY, TIMEOUT],
+        ..route("GET", ENTRIES, Call::Read, "Read a page of entries.", ResponseKind::Json(schema_of::<Page>))
     },
     Route {
         query: &[STREAM],
-        headers: LAST,
-        ..route("GET", "/v1/entries/stream", Call::Follow, FOLLOWS, Gives::Events)
+        headers: LAST_EVENT_ID,
+        ..route("GET", "/v1/entries/stream", Call::Follow, FOLLOWS, ResponseKind::Events)
     },
     Route {
-        query: &[FRESH, TIMEOUT],
-        ..route("GET", "/v1/tail", Call::Tail, "The range of the log.", Gives::Json(of::<Tail>))
+        query: &[CONSISTENCY, TIMEOUT],
+        ..route("GET", "/v1/tail", Call::Tail, "The range of the log.", ResponseKind::Json(schema_of::<Tail>))
     },
-    route("GET", "/v1/status", Call::Status, "The state of this member and its cluster.", Gives::Object),
-    route("GET", "/v1/history", Call::History, HISTORY, Gives::Object),
-    route("GET", "/v1/role", Call::Role, ROLES, Gives::Events),
-    route("GET", "/v1/info", Call::Info, "Version, features and limits.", Gives::Json(of::<Info>)),
+    route(
+        "GET",
+        "/v1/status",
+        Call::Status,
+        "The state of this member and its cluster.",
+        ResponseKind::Object,
+    ),
+    route("GET", "/v1/history", Call::History, HISTORY, ResponseKind::Object),
+    route("GET", "/v1/role", Call::Role, ROLES, ResponseKind::Events),
+    route(
+        "GET",
+        "/v1/info",
+        Call::Info,
+        "Version, features and limits.",
+        ResponseKind::Json(schema_of::<Info>),
+    ),
     Route {
-        query: &[FRESH, TIMEOUT],
-        ..route("GET", "/v1/consumers", Call::ListConsumers, "All consumers.", Gives::Json(of::<Consumers>))
+        query: &[CONSISTENCY, TIMEOUT],
+        ..route(
+            "GET",
+            "/v1/consumers",
+            Call::ListConsumers,
+            "All consumers.",
+            ResponseKind::Json(schema_of::<Consumers>),
+        )
     },
     Route {
-        query: &[FRESH, TIMEOUT],
-        ..route("GET", CONSUMER, Call::GetConsumer, "One consumer.", Gives::Json(of::<Consumer>))
+        query: &[CONSISTENCY, TIMEOUT],
+        ..route(
+            "GET",
+            CONSUMER,
+            Call::GetConsumer,
+            "One consumer.",
+            ResponseKind::Json(schema_of::<Consumer>),
+        )
     },
     Route {
         query: &[INDEX, EXPIRY, TIMEOUT],
@@ -236,67 +260,79 @@ pub(super) const ROUTES: &[Route] = &[
             CONSUMER,
             Call::RegisterConsumer,
             "Register a consumer.",
-            Gives::Json(of::<Registered>),
+            ResponseKind::Json(schema_of::<Registered>),
         )
     },
     Route {
         query: &[INDEX, TIMEOUT],
-        needs: &["index"],
+        required: &["index"],
         ..route("POST", CONSUMER, Call::AdvanceConsumer, "Move a consumer forward.", POSITION)
     },
     Route {
-        query: &[PLACE, TIMEOUT],
-        needs: &["index"],
+        query: &[SEEK_INDEX, TIMEOUT],
+        required: &["index"],
         ..route("PATCH", CONSUMER, Call::SeekConsumer, "Move a consumer to any position.", POSITION)
     },
     Route {
         query: &[TIMEOUT],
-        ..route("DELETE", CONSUMER, Call::RemoveConsumer, "Remove a consumer.", Gives::Json(of::<Removed>))
+        ..route(
+            "DELETE",
+            CONSUMER,
+            Call::RemoveConsumer,
+            "Remove a consumer.",
+            ResponseKind::Json(schema_of::<Removed>),
+        )
     },
     Route {
-        query: &[FRESH, TIMEOUT],
+        query: &[CONSISTENCY, TIMEOUT],
         ..route(
             "GET",
             "/v1/checkpoints",
             Call::ListCheckpoints,
             "The newest checkpoints.",
-            Gives::Json(of::<Checkpoints>),
+            ResponseKind::Json(schema_of::<Checkpoints>),
         )
     },
     Route {
-        query: &[FRESH, TIMEOUT],
+        query: &[CONSISTENCY, TIMEOUT],
         ..route(
             "GET",
             "/v1/checkpoints/newest",
             Call::FetchNewestCheckpoint,
             "The newest state.",
-            Gives::Bytes,
+            ResponseKind::Bytes,
         )
     },
     Route {
-        query: &[FRESH, TIMEOUT],
-        ..route("GET", CHECKPOINT, Call::FetchCheckpoint, "The state at an index.", Gives::Bytes)
+        query: &[CONSISTENCY, TIMEOUT],
+        ..route("GET", CHECKPOINT, Call::FetchCheckpoint, "The state at an index.", ResponseKind::Bytes)
     },
     Route {
-        query: &[SAVED],
-        ..route("PUT", CHECKPOINT, Call::SaveCheckpoint, "Save a state.", Gives::Json(of::<Checkpoint>))
+        query: &[SAVE],
+        ..route(
+            "PUT",
+            CHECKPOINT,
+            Call::SaveCheckpoint,
+            "Save a state.",
+            ResponseKind::Json(schema_of::<Checkpoint>),
+        )
     },
     Route {
         query: &[STATE],
-        needs: &["digest", "length"],
+        required: &["digest", "length"],
         ..route(
             "GET",
             "/v1/checkpoints/{index}/standing",
             Call::ResumeCheckpoint,
             "How much of a state this member has received, to continue an interrupted transfer.",
-            Gives::Json(of::<Standing>),
+            ResponseKind::Json(schema_of::<UploadProgress>),
         )
     },
-    route("GET", "/openapi.json", Call::Openapi, "This document.", Gives::Object),
+    route("GET", "/openapi.json", Call::Openapi, "This document.", ResponseKind::Object),
 ];
 
-const APPENDED: Gives = Gives::Json(of::<Appended>);
-const POSITION: Gives = Gives::Json(of::<Position>);
+const APPENDED: ResponseKind = ResponseKind::Json(schema_of::<Appended>);
+const POSITION: ResponseKind = ResponseKind::Json(schema_of::<Position>);
 const HISTORY: &str = "The newest configurations and leaderships of the cluster.";
 const ROLES: &str = "Whether this member leads, as server-sent events: now and after each change.";
 const FOLLOWS: &str =
@@ -310,8 +346,8 @@ impl Route {
 
     /// A required parameter that is missing, with its description.
     pub(super) fn missing(&self, query: &input::Query) -> Option<&'static Parameter> {
-        let mut told = self.query.iter().flat_map(|group| group.iter());
-        told.find(|(name, ..)| self.needs.contains(name) && !query.has(name))
+        let mut specs = self.query.iter().flat_map(|group| group.iter());
+        specs.find(|(name, ..)| self.required.contains(name) && !query.has(name))
     }
 
     /// The variable part of `path` if it matches this route; empty if the route has none.
@@ -331,12 +367,12 @@ impl Route {
 
 /// The routes that match a path, and the name in it. A literal route takes precedence over one
 /// with a variable part.
-fn here(path: &str) -> Vec<(&'static Route, &str)> {
-    let mut here: Vec<_> = ROUTES.iter().filter_map(|route| Some((route, route.name(path)?))).collect();
-    if here.iter().any(|(route, _)| !route.has_name()) {
-        here.retain(|(route, _)| !route.has_name());
+fn matching_routes(path: &str) -> Vec<(&'static Route, &str)> {
+    let mut matching: Vec<_> = ROUTES.iter().filter_map(|route| Some((route, route.name(path)?))).collect();
+    if matching.iter().any(|(route, _)| !route.has_name()) {
+        matching.retain(|(route, _)| !route.has_name());
     }
-    here
+    matching
 }
 
 /// Name of a request in the metrics: its method and path as in the table.
@@ -346,22 +382,22 @@ pub(in crate::server) fn call_name(method: &Method, path: &str) -> Option<&'stat
         let name = |route: &Route| &*format!("{} {}", route.method, route.path).leak();
         ROUTES.iter().map(|route| ((route.method, route.path), name(route))).collect()
     });
-    let (route, _) = here(path).into_iter().find(|(route, _)| route.method == method.as_str())?;
+    let (route, _) = matching_routes(path).into_iter().find(|(route, _)| route.method == method.as_str())?;
     names.get(&(route.method, route.path)).copied()
 }
 
 /// The route of a request, and the name in its path.
 pub(super) fn find(method: &Method, path: &str) -> Result<(&'static Route, String), Problem> {
-    let here = here(path);
-    let found = here.iter().find(|(route, _)| route.method == method.as_str());
+    let matching = matching_routes(path);
+    let found = matching.iter().find(|(route, _)| route.method == method.as_str());
     match found {
-        Some((route, name)) => match input::decoded(name, false) {
+        Some((route, name)) => match input::percent_decode(name, false) {
             Some(name) => Ok((route, name)),
             None => Err(Problem::invalid("the path is not percent-encoded UTF-8")),
         },
-        None if here.is_empty() => Err(Problem::no_such_path(path)),
+        None if matching.is_empty() => Err(Problem::no_such_path(path)),
         None => {
-            let methods: Vec<_> = here.iter().map(|(route, _)| route.method).collect();
+            let methods: Vec<_> = matching.iter().map(|(route, _)| route.method).collect();
             Err(Problem::no_such_method(methods.join(", ")))
         }
     }

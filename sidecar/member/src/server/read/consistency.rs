@@ -1,7 +1,7 @@
 //! The requested freshness of a response (docs: protocol.md, "Leases and reads").
 
 use crate::driver::Handle;
-use crate::server::{active, failure};
+use crate::server::{ensure_active, failure};
 use crate::shared::Shared;
 use std::time::Duration;
 use synod_paxos::{Consistency as Freshness, Index};
@@ -11,16 +11,16 @@ use tokio::time::Instant;
 use tonic::Status;
 
 /// Upper limit for the staleness that a caller may allow.
-const STALEST: Duration = Duration::from_secs(30 * 24 * 3_600);
+const MAX_STALENESS: Duration = Duration::from_secs(30 * 24 * 3_600);
 
 /// Waits until this member is as fresh as requested; linearizable is the default. Returns the last index
 /// applied by then, up to which the caller may read.
-pub(crate) async fn point(
+pub(crate) async fn read_point(
     shared: &Shared,
     consistency: Option<Consistency>,
     deadline: Instant,
 ) -> Result<(Handle, Index), Status> {
-    active(shared)?;
+    ensure_active(shared)?;
     let handle = shared.handle();
     let point = match consistency.and_then(|consistency| consistency.kind) {
         None | Some(Kind::Linearizable(_)) => handle.read_point(Freshness::Linearizable, deadline).await,
@@ -30,10 +30,10 @@ pub(crate) async fn point(
                 let message = "stale-bounded needs `max`: how old the answer may be, a positive duration";
                 return Err(failure::status(failure::rejected(Reason::Consistency, message)));
             };
-            let bound = Freshness::StaleBounded(bound.min(STALEST));
+            let bound = Freshness::StaleBounded(bound.min(MAX_STALENESS));
             handle.read_point(bound, deadline).await
         }
     };
-    let last = point.map_err(|error| failure::status(failure::unanswered(&error)))?;
+    let last = point.map_err(|error| failure::status(failure::request_error(&error)))?;
     Ok((handle, last))
 }

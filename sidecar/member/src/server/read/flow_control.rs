@@ -1,9 +1,8 @@
-//! Streams to readers that may be slow: the stream ends if its reader takes nothing for a while
-//! although there is something.
+//! Flow control for streams to slow readers: a stream ends if its reader leaves available items unread for too long.
 //!
-//! Each stream is produced by a separate task. It prepares an item ahead of the reader while only a few
-//! streams do so, and otherwise waits until the reader asks. When the stream ends, the reader's resources
-//! (its place among the subscribers, files) are released, even if its connection stays open.
+//! Each stream is produced by a separate task. It prefetches one item if a prefetch permit is free, and otherwise waits
+//! until the reader polls. When the stream ends, the reader's resources (its subscriber permit, files) are
+//! released, even if its connection stays open.
 
 use futures::{Stream, StreamExt};
 use std::future::ready;
@@ -14,16 +13,15 @@ use synod_proto::v1::Failure;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit, mpsc, oneshot};
 use tonic::Status;
 
-/// Time for which a reader may take nothing while there is something for it.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a reader may leave an available item unread.
+pub(crate) const SLOW_READER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Number of items in this process that are prepared before their readers ask for them. Their memory is not
-/// counted as answers. It must be less than the number of pages that may be in hand.
-static AHEAD: Semaphore = Semaphore::const_new(2);
+/// Permits for prefetched items in this process, which do not count against the response budget. There must be fewer of
+/// them than page permits.
+static PREFETCH_PERMITS: Semaphore = Semaphore::const_new(2);
 
-/// Passes the items on at the reader's pace. `slow` gives the error that ends the stream of a reader that did
-/// not take the item.
-pub(crate) fn paced<T, S>(
+/// Forwards the items as fast as the reader consumes them. If it times out, `slow` builds the final error from the unread item.
+pub(crate) fn with_flow_control<T, S>(
     items: S,
     timeout: Duration,
     slow: impl Fn(&T) -> Failure + Send + 'static,
@@ -33,21 +31,21 @@ where
     S: Stream<Item = Result<T, Status>> + Send + 'static,
 {
     let (sender, receiver) = mpsc::channel(1);
-    let (last_word, ended) = oneshot::channel();
-    let asked = Arc::<Asked>::default();
-    let reader = asked.clone();
+    let (final_status, ended) = oneshot::channel();
+    let demand = Arc::<Demand>::default();
+    let reader = demand.clone();
     tokio::spawn(async move {
         let mut items = std::pin::pin!(items);
         loop {
-            let ahead = AHEAD.try_acquire().ok();
-            let turn = async {
-                if ahead.is_none() {
-                    asked.awaited().await;
+            let prefetch = PREFETCH_PERMITS.try_acquire().ok();
+            let reservation = async {
+                if prefetch.is_none() {
+                    demand.wait().await;
                 }
                 sender.reserve().await
             };
-            let turn = tokio::select! {
-                turn = tokio::time::timeout(timeout, turn) => turn,
+            let reservation = tokio::select! {
+                reservation = tokio::time::timeout(timeout, reservation) => reservation,
                 // Without this, a reader that has gone would keep its resources for as long as a slow one.
                 () = sender.closed() => return,
             };
@@ -56,60 +54,60 @@ where
                 () = sender.closed() => None,
             };
             let Some(item) = item else { return };
-            // A reader that asked for nothing for so long may have asked by now.
-            let place = match turn {
-                Ok(place) => place.ok(),
-                Err(_) if asked.is_asked() => sender.try_reserve().ok(),
+            // The wait timed out, but the reader may have polled since.
+            let permit = match reservation {
+                Ok(permit) => permit.ok(),
+                Err(_) if demand.is_waiting() => sender.try_reserve().ok(),
                 Err(_) => None,
             };
-            let Some(place) = place else {
+            let Some(permit) = permit else {
                 let status = item.map_or_else(|status| status, |item| slow(&item).to_status());
                 // The reader may be gone.
-                drop(last_word.send(status));
+                drop(final_status.send(status));
                 return;
             };
-            asked.set(false);
-            place.send((item, ahead));
+            demand.set(false);
+            permit.send((item, prefetch));
         }
     });
-    let taken = taking(receiver, reader);
+    let received = receive(receiver, reader);
     let last = futures::stream::once(ended).filter_map(|status| ready(status.ok().map(Err)));
-    taken.chain(last)
+    received.chain(last)
 }
 
-/// The items, as the reader takes them.
-fn taking<T>(
+/// The reader's end of the stream, which signals its demand.
+fn receive<T>(
     mut receiver: mpsc::Receiver<(Result<T, Status>, Option<SemaphorePermit<'static>>)>,
-    asked: Arc<Asked>,
+    demand: Arc<Demand>,
 ) -> impl Stream<Item = Result<T, Status>> {
     futures::stream::poll_fn(move |context| {
         let polled = receiver.poll_recv(context);
-        asked.set(polled.is_pending());
-        polled.map(|item| item.map(|(item, _ahead)| item))
+        demand.set(polled.is_pending());
+        polled.map(|item| item.map(|(item, _prefetch)| item))
     })
 }
 
 /// Whether the reader waits for an item.
 #[derive(Debug, Default)]
-struct Asked {
-    is_asked: AtomicBool,
+struct Demand {
+    is_waiting: AtomicBool,
     changed: Notify,
 }
 
-impl Asked {
-    fn set(&self, is_asked: bool) {
-        self.is_asked.store(is_asked, Ordering::Release);
-        if is_asked {
+impl Demand {
+    fn set(&self, is_waiting: bool) {
+        self.is_waiting.store(is_waiting, Ordering::Release);
+        if is_waiting {
             self.changed.notify_one();
         }
     }
 
-    fn is_asked(&self) -> bool {
-        self.is_asked.load(Ordering::Acquire)
+    fn is_waiting(&self) -> bool {
+        self.is_waiting.load(Ordering::Acquire)
     }
 
-    async fn awaited(&self) {
-        while !self.is_asked() {
+    async fn wait(&self) {
+        while !self.is_waiting() {
             self.changed.notified().await;
         }
     }
@@ -121,47 +119,48 @@ mod tests {
     use super::*;
     use synod_proto::v1::Reason;
 
-    /// Regression: readers that took nothing never gave their permits back.
+    /// Regression: stalled readers never released their permits.
     #[tokio::test]
-    async fn a_reader_that_takes_nothing_is_let_go_and_told() {
-        let places = Arc::new(Semaphore::new(1));
-        let place = places.clone().try_acquire_owned().unwrap();
+    async fn stalled_reader_is_released_with_an_error() {
+        let permits = Arc::new(Semaphore::new(1));
+        let permit = permits.clone().try_acquire_owned().unwrap();
         let items = futures::stream::iter(1..).map(move |n| {
-            let _held = &place;
+            let _held = &permit;
             Ok::<u64, Status>(n)
         });
         let slow = |n: &u64| Failure { next: Some(*n), ..Failure::new(Reason::SlowReader, "slow") };
-        let mut reader = std::pin::pin!(paced(items, Duration::from_millis(20), slow));
+        let mut reader = std::pin::pin!(with_flow_control(items, Duration::from_millis(20), slow));
         assert_eq!(reader.next().await.unwrap().unwrap(), 1);
-        // The reader takes nothing more until its place is free again.
-        drop(places.acquire().await.unwrap());
-        let mut due = 2;
+        // The reader stalls until its permit is released.
+        drop(permits.acquire().await.unwrap());
+        let mut expected = 2;
         let status = loop {
             match reader.next().await.unwrap() {
-                Ok(n) => assert_eq!(n, due),
+                Ok(n) => assert_eq!(n, expected),
                 Err(status) => break status,
             }
-            due += 1;
+            expected += 1;
         };
         let failure = Failure::from_status(&status).unwrap();
-        assert_eq!((failure.reason(), failure.next), (Reason::SlowReader, Some(due)));
+        assert_eq!((failure.reason(), failure.next), (Reason::SlowReader, Some(expected)));
         assert!(reader.next().await.is_none());
     }
 
-    /// A thousand subscriptions that had ended kept their places, and new ones were rejected.
+    /// Regression: a thousand ended subscriptions kept their permits, and new ones were rejected.
     #[tokio::test]
-    async fn a_reader_that_goes_frees_its_place_at_once() {
-        let _others = AHEAD.acquire_many(2).await.unwrap();
-        let places = Arc::new(Semaphore::new(1));
-        let place = places.clone().try_acquire_owned().unwrap();
+    async fn dropped_reader_releases_its_permit_at_once() {
+        let _others = PREFETCH_PERMITS.acquire_many(2).await.unwrap();
+        let permits = Arc::new(Semaphore::new(1));
+        let permit = permits.clone().try_acquire_owned().unwrap();
         let items = futures::stream::iter(1..).map(move |n| {
-            let _held = &place;
+            let _held = &permit;
             Ok::<u64, Status>(n)
         });
         let hour = Duration::from_secs(3_600);
-        let mut reader = Box::pin(paced(items, hour, |_| Failure::new(Reason::SlowReader, "slow")));
+        let mut reader =
+            Box::pin(with_flow_control(items, hour, |_| Failure::new(Reason::SlowReader, "slow")));
         assert_eq!(reader.next().await.unwrap().unwrap(), 1);
         drop(reader);
-        drop(tokio::time::timeout(hour / 60, places.acquire()).await.unwrap());
+        drop(tokio::time::timeout(hour / 60, permits.acquire()).await.unwrap());
     }
 }

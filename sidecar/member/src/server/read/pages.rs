@@ -10,27 +10,27 @@ use tonic::Status;
 /// Approximate limits of one page: entries and bytes.
 pub(crate) const PAGE: (usize, usize) = (1_024, 256 << 10);
 
-/// Number of pages in this process that are in memory and not counted elsewhere: from before they are read
+/// Permits for pages in this process that are in memory and not counted against another budget: from before they are read
 /// until the transport has them.
-static IN_HAND: Semaphore = Semaphore::const_new(4);
+static PAGE_PERMITS: Semaphore = Semaphore::const_new(4);
 
-/// A page's place among those in hand. It is dropped once the page is counted elsewhere.
-pub(crate) type Turn = SemaphorePermit<'static>;
+/// A permit for one page in memory. It is dropped once the page counts against the response budget.
+pub(crate) type PagePermit = SemaphorePermit<'static>;
 
-/// Waits for a place. The earlier pages are passed on soon, except for those that [`super::flow_control`] keeps
-/// waiting, which are fewer than the places.
-pub(crate) async fn turn() -> Option<Turn> {
+/// Waits for a permit. Permits are released quickly, except for pages that [`super::flow_control`] has prefetched, and
+/// those never hold all of them.
+pub(crate) async fn acquire_permit() -> Option<PagePermit> {
     // The semaphore is never closed.
-    IN_HAND.acquire().await.ok()
+    PAGE_PERMITS.acquire().await.ok()
 }
 
 /// The position of a reader in the log.
-pub(crate) struct Reading {
+pub(crate) struct PageReader {
     pub(crate) handle: Handle,
     pub(crate) next: Index,
 }
 
-impl Reading {
+impl PageReader {
     /// Returns the next entries up to `through`, which is applied: at most `bounds`, but at least one.
     pub(crate) async fn page(
         &mut self,
@@ -38,7 +38,7 @@ impl Reading {
         bounds: (usize, usize),
     ) -> Result<Vec<Entry>, Status> {
         let found = self.handle.entries(self.next, through, bounds).await;
-        // Asked after the read: a trim that overtook it is no damage (docs: reliability.md, fault 41).
+        // Checked after the read, so that a concurrent trim is not reported as damage (docs: reliability.md, fault 41).
         self.check_retained()?;
         let found = found.map_err(|error| {
             tracing::error!(%error, index = self.next.0, "the log cannot be read");
@@ -69,7 +69,7 @@ impl Reading {
 
     /// Returns the entries up to `last`, which is applied, newest first: as many as fit, but at least one. It
     /// reads forwards, from a start that is moved until everything from there to `last` fits.
-    pub(crate) async fn page_back(
+    pub(crate) async fn page_backwards(
         handle: &Handle,
         last: Index,
         (entries, bytes): (usize, usize),
@@ -78,8 +78,8 @@ impl Reading {
         let mut count = (last.0 + 1 - first.0.min(last.0 + 1)).min(entries as u64).max(1);
         loop {
             let from = Index(last.0 + 1 - count);
-            let mut reading = Reading { handle: handle.clone(), next: from };
-            let mut found = reading.page(last, (entries, bytes)).await?;
+            let mut reader = PageReader { handle: handle.clone(), next: from };
+            let mut found = reader.page(last, (entries, bytes)).await?;
             if found.len() as u64 == count {
                 found.reverse();
                 return Ok(found);

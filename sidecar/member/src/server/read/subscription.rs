@@ -2,10 +2,10 @@
 
 use super::consistency;
 use super::pages;
-use super::pages::{PAGE, Reading};
+use super::pages::{PAGE, PageReader};
 use super::time_search;
 use crate::driver::{Facts, Handle, Position};
-use crate::server::{active, failure};
+use crate::server::{ensure_active, failure};
 use crate::shared::Shared;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,12 +21,12 @@ use tonic::Status;
 /// Time without a message after which a stream sends a heartbeat.
 const HEARTBEAT: Duration = Duration::from_secs(10);
 
-/// A subscription. The reader sets the pace: a page is read only when it has taken the one before.
-pub(crate) struct Following {
+/// A subscription. With backpressure: a page is read only when the client has consumed the previous one.
+pub(crate) struct Subscription {
     positions: watch::Receiver<Position>,
     facts: watch::Receiver<Facts>,
     shared: Arc<Shared>,
-    reading: Reading,
+    reader: PageReader,
     /// The last requested index.
     until: Option<Index>,
     /// Entries before this time are skipped; after the first later one, every entry is sent.
@@ -37,31 +37,31 @@ pub(crate) struct Following {
     _permit: OwnedSemaphorePermit,
 }
 
-/// A message, and its page's place among those in memory.
-pub(crate) type Message = (SubscribeResponse, Option<pages::Turn>);
+/// A message, and the permit for its page.
+pub(crate) type Message = (SubscribeResponse, Option<pages::PagePermit>);
 
 /// The next step of the subscription.
-enum Turn {
+enum Step {
     Read(Index),
     Heartbeat,
     NotActive,
     Stopping,
 }
 
-impl Following {
+impl Subscription {
     /// Determines the start and the end. If this needs a fresh view, it waits for one until `deadline`.
     pub(crate) async fn begin(
         shared: Arc<Shared>,
         request: SubscribeRequest,
         permit: OwnedSemaphorePermit,
         deadline: Instant,
-    ) -> Result<Following, Status> {
-        active(&shared)?;
+    ) -> Result<Subscription, Status> {
+        ensure_active(&shared)?;
         let handle = shared.handle();
         let is_fresh = matches!(request.start, Some(Start::Now(_) | Start::Consumer(_)))
             || matches!(request.end, Some(End::Tail(_)));
         let mut last = match is_fresh {
-            true => consistency::point(&shared, None, deadline).await?.1,
+            true => consistency::read_point(&shared, None, deadline).await?.1,
             false => handle.position().index,
         };
         let not_before = match &request.start {
@@ -78,7 +78,7 @@ impl Following {
             Some(Start::FirstRetained(_)) => handle.first_index(),
             Some(Start::Now(_)) => last.next(),
             Some(Start::Consumer(name)) => {
-                // Another owner may have moved it since the end of the log was asked for.
+                // Another owner may have moved it since the tail was read.
                 let done = position_of(&handle, &name).await?;
                 last = last.max(done);
                 done.next()
@@ -90,11 +90,11 @@ impl Following {
             Some(End::Until(index)) => Some(Index(index)),
             Some(End::Tail(_)) => Some(last),
         };
-        Ok(Following {
+        Ok(Subscription {
             positions: handle.watch(),
             facts: handle.facts(),
             shared,
-            reading: Reading { handle, next },
+            reader: PageReader { handle, next },
             until,
             not_before,
             catching_up: Some(last),
@@ -106,23 +106,23 @@ impl Following {
     /// The next message; `None` at the requested end.
     pub(crate) async fn message(&mut self) -> Result<Option<Message>, Status> {
         loop {
-            if self.until.is_some_and(|until| self.reading.next > until) {
+            if self.until.is_some_and(|until| self.reader.next > until) {
                 return Ok(None);
             }
-            self.reading.check_retained()?;
-            if let Some(last) = self.catching_up.filter(|last| self.reading.next > *last) {
+            self.reader.check_retained()?;
+            if let Some(last) = self.catching_up.filter(|last| self.reader.next > *last) {
                 self.catching_up = None;
                 let event = Event::CaughtUp(CaughtUp { last_index: last.0 });
                 return Ok(Some((SubscribeResponse { entries: Vec::new(), event: Some(event) }, None)));
             }
-            let mut in_hand = None;
-            let message = match self.turn().await {
-                Turn::Read(through) => {
+            let mut page_permit = None;
+            let message = match self.next_step().await {
+                Step::Read(through) => {
                     let through = self.until.map_or(through, |until| until.min(through));
-                    in_hand = pages::turn().await;
-                    let mut entries = self.reading.page(through, PAGE).await?;
+                    page_permit = pages::acquire_permit().await;
+                    let mut entries = self.reader.page(through, PAGE).await?;
                     if let Some(time) = self.not_before {
-                        entries.retain(|entry| time_search::is_at(entry, time));
+                        entries.retain(|entry| time_search::is_at_or_after(entry, time));
                         if entries.is_empty() {
                             continue;
                         }
@@ -130,35 +130,35 @@ impl Following {
                     }
                     SubscribeResponse { entries, event: None }
                 }
-                Turn::Heartbeat => {
+                Step::Heartbeat => {
                     let last_index = self.positions.borrow().index.0;
                     let event = Event::Heartbeat(Heartbeat { last_index });
                     SubscribeResponse { entries: Vec::new(), event: Some(event) }
                 }
-                Turn::NotActive => {
-                    active(&self.shared)?;
+                Step::NotActive => {
+                    ensure_active(&self.shared)?;
                     return Err(failure::status(failure::stopping()));
                 }
-                Turn::Stopping => return Err(failure::status(failure::stopping())),
+                Step::Stopping => return Err(failure::status(failure::stopping())),
             };
             self.next_heartbeat = Instant::now() + HEARTBEAT;
-            return Ok(Some((message, in_hand)));
+            return Ok(Some((message, page_permit)));
         }
     }
 
-    async fn turn(&mut self) -> Turn {
-        let next = self.reading.next;
+    async fn next_step(&mut self) -> Step {
+        let next = self.reader.next;
         tokio::select! {
             biased;
-            () = self.shared.stopped() => Turn::Stopping,
+            () = self.shared.stopped() => Step::Stopping,
             changed = self.facts.wait_for(|facts| facts.excluded().is_some()) => {
-                if changed.is_ok() { Turn::NotActive } else { Turn::Stopping }
+                if changed.is_ok() { Step::NotActive } else { Step::Stopping }
             }
             reached = self.positions.wait_for(|position| position.index >= next) => {
-                reached.map_or(Turn::Stopping, |position| Turn::Read(position.index))
+                reached.map_or(Step::Stopping, |position| Step::Read(position.index))
             }
-            () = self.reading.handle.stopped() => Turn::Stopping,
-            () = tokio::time::sleep_until(self.next_heartbeat) => Turn::Heartbeat,
+            () = self.reader.handle.stopped() => Step::Stopping,
+            () = tokio::time::sleep_until(self.next_heartbeat) => Step::Heartbeat,
         }
     }
 }
@@ -173,17 +173,17 @@ fn time_of(wire: &Timestamp) -> Result<Time, Status> {
 
 /// The position of a consumer.
 async fn position_of(handle: &Handle, name: &str) -> Result<Index, Status> {
-    let known = handle.application().await;
-    let known = known.map_err(|error| failure::status(failure::unanswered(&error)))?;
-    known.consumers.get(name).copied().ok_or_else(|| {
+    let application = handle.application().await;
+    let application = application.map_err(|error| failure::status(failure::request_error(&error)))?;
+    application.consumers.get(name).copied().ok_or_else(|| {
         let message = format!("no consumer '{name}' is registered: register it first");
         failure::status(failure::rejected(Reason::UnknownConsumer, message))
     })
 }
 
 /// The reason for ending the stream of a reader that does not read.
-pub(crate) fn slow((untaken, _): &Message) -> Failure {
-    let next = untaken.entries.first().map(|entry| entry.index);
+pub(crate) fn slow_reader((unread, _): &Message) -> Failure {
+    let next = unread.entries.first().map(|entry| entry.index);
     let from = next.map_or_else(|| "behind what it has".to_owned(), |next| format!("from index {next}"));
     let message = format!("this reader took nothing for a minute while there was something: go on {from}");
     Failure { next, ..failure::rejected(Reason::SlowReader, message) }

@@ -1,6 +1,6 @@
 //! Finds the position of a time in the log.
 
-use super::pages::Reading;
+use super::pages::PageReader;
 use crate::driver::Handle;
 use synod_paxos::{Index, Time};
 use synod_proto::v1::Entry;
@@ -9,12 +9,12 @@ use tonic::Status;
 /// Returns the first readable index whose entry has `time` or a later one; if there is none, the index after
 /// the last entry. Times never decrease along the log, so a binary search reads only a few entries.
 pub(crate) async fn index_at(handle: &Handle, time: Time) -> Result<Index, Status> {
-    let (mut from, mut behind) = (handle.first_index(), handle.position().index.next());
-    while from < behind {
-        let middle = Index(from.0 + (behind.0 - from.0) / 2);
-        let mut reading = Reading { handle: handle.clone(), next: middle };
-        match reading.page(middle, (1, 1)).await {
-            Ok(page) if page.first().is_some_and(|entry| is_at(entry, time)) => behind = middle,
+    let (mut from, mut end) = (handle.first_index(), handle.position().index.next());
+    while from < end {
+        let middle = Index(from.0 + (end.0 - from.0) / 2);
+        let mut reader = PageReader { handle: handle.clone(), next: middle };
+        match reader.page(middle, (1, 1)).await {
+            Ok(page) if page.first().is_some_and(|entry| is_at_or_after(entry, time)) => end = middle,
             Ok(_) => from = middle.next(),
             // This entry was trimmed in the meantime, and so was everything before it.
             Err(_) if middle < handle.first_index() => from = handle.first_index(),
@@ -25,6 +25,6 @@ pub(crate) async fn index_at(handle: &Handle, time: Time) -> Result<Index, Statu
 }
 
 /// Whether an entry has `time` or a later one. An entry without a time precedes all others.
-pub(crate) fn is_at(entry: &Entry, time: Time) -> bool {
+pub(crate) fn is_at_or_after(entry: &Entry, time: Time) -> bool {
     entry.time.as_ref().and_then(synod_proto::micros).is_some_and(|micros| Time(micros) >= time)
 }
