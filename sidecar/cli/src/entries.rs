@@ -18,7 +18,7 @@ use synod_client::{
     AppendOptions as HowToAppend, Appended, Client, Consistency, Entry, IdempotencyKey, NewEntry,
     ReadOptions as How, Reason, Repeats, RequestError, Start, Until,
 };
-use synod_member::entry_json::ShownEntry;
+use synod_member::entry_json::JsonEntry;
 use synod_paxos::{Time, limits};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 
@@ -442,7 +442,7 @@ pub(super) fn write_entry(out: &mut impl Write, entry: &Entry, form: Form) -> st
         Form::As(Format::Json) => {
             let time = entry.time.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
             let time = time.and_then(|since| u64::try_from(since.as_micros()).ok()).map(Time);
-            let shown = ShownEntry::new(entry.index, &entry.payload, time, entry.headers.clone());
+            let shown = JsonEntry::new(entry.index, &entry.payload, time, entry.headers.clone());
             writeln!(out, "{}", serde_json::to_string(&shown)?)
         }
     }

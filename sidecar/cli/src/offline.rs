@@ -10,11 +10,11 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
-use synod_member::entry_json::ShownEntry;
+use synod_member::entry_json::JsonEntry;
 use synod_paxos::system::SystemState;
 use synod_paxos::{Ballot, DurableState, Index};
 
-use synod_member::checkpoints::{self, Standing};
+use synod_member::checkpoints::{self, Integrity};
 use synod_member::storage::{self, Checked, Offline, Rows, SegmentFile, StorageError};
 
 /// Entries of one read while exporting.
@@ -284,10 +284,10 @@ fn look_at_checkpoints(offline: &Offline, dir: &Path) -> anyhow::Result<Looked> 
     let progress = status::bytes_bar(system.checkpoints.iter().map(|checkpoint| checkpoint.length).sum())?;
     for checkpoint in &system.checkpoints {
         progress.set_message(format!("checkpoint {}", checkpoint.index));
-        match checkpoints::look(dir, checkpoint, |read| progress.inc(read)) {
-            Standing::Sound => looked.sound += 1,
-            Standing::Missing => looked.missing += 1,
-            Standing::Damaged(why) => looked.damaged.push(why),
+        match checkpoints::verify(dir, checkpoint, |read| progress.inc(read)) {
+            Integrity::Intact => looked.sound += 1,
+            Integrity::Missing => looked.missing += 1,
+            Integrity::Damaged(why) => looked.damaged.push(why),
         }
     }
     progress.finish_and_clear();
@@ -362,7 +362,7 @@ pub(super) fn export(options: &ExportOptions) -> anyhow::Result<()> {
         }
         for entry in found {
             // As an error of the output: a reader that went away is no fault.
-            serde_json::to_writer(&mut out, &ShownEntry::logged(next.0, &entry))
+            serde_json::to_writer(&mut out, &JsonEntry::logged(next.0, &entry))
                 .map_err(std::io::Error::from)?;
             out.write_all(b"\n")?;
             next = next.next();

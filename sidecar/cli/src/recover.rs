@@ -8,7 +8,7 @@ use clap::Args;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use synod_member::checkpoints::{self, Standing};
+use synod_member::checkpoints::{self, Integrity};
 use synod_member::storage::{self, Offline, Rows};
 use synod_paxos::recovery::{self, Choices, Plan, RecoveryError};
 use synod_paxos::types::ParseError;
@@ -232,7 +232,7 @@ fn sources<'a>(checkpoints: &[Checkpoint], dirs: &'a [PathBuf]) -> anyhow::Resul
     let progress = status::bytes_bar(checkpoints.iter().map(|checkpoint| checkpoint.length).sum())?;
     let sound = |dir: &&PathBuf, checkpoint: &Checkpoint| {
         progress.set_message(format!("reading checkpoint {}", checkpoint.index));
-        checkpoints::look(dir, checkpoint, |read| progress.inc(read)) == Standing::Sound
+        checkpoints::verify(dir, checkpoint, |read| progress.inc(read)) == Integrity::Intact
     };
     let sources = checkpoints.iter().map(|checkpoint| {
         let found = dirs.iter().find(|dir| sound(dir, checkpoint));

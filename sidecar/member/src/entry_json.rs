@@ -14,7 +14,7 @@ use time::format_description::well_known::Rfc3339;
 /// One entry of the log.
 #[derive(Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[schemars(rename = "Entry")]
-pub struct ShownEntry {
+pub struct JsonEntry {
     /// The position in the log: 1 for the first entry, without gaps.
     pub index: u64,
     /// The payload, if it is UTF-8.
@@ -32,37 +32,37 @@ pub struct ShownEntry {
     headers: BTreeMap<String, String>,
 }
 
-impl ShownEntry {
+impl JsonEntry {
     /// An entry whose payload is shown as text if it is UTF-8.
     pub fn new(
         index: u64,
         payload: &[u8],
         time: Option<Time>,
         headers: BTreeMap<String, String>,
-    ) -> ShownEntry {
+    ) -> JsonEntry {
         let (text, base64) = match std::str::from_utf8(payload) {
             Ok(text) => (Some(text.to_owned()), None),
             Err(_) => (None, Some(STANDARD.encode(payload))),
         };
-        ShownEntry { index, text, base64, time: time.and_then(written), headers }
+        JsonEntry { index, text, base64, time: time.and_then(format_time), headers }
     }
 
     /// An entry read from a disk.
-    pub fn logged(index: u64, logged: &Logged) -> ShownEntry {
-        ShownEntry::new(index, &logged.entry.payload, logged.time, logged.entry.headers())
+    pub fn logged(index: u64, logged: &Logged) -> JsonEntry {
+        JsonEntry::new(index, &logged.entry.payload, logged.time, logged.entry.headers())
     }
 }
 
-impl From<v1::Entry> for ShownEntry {
-    fn from(wire: v1::Entry) -> ShownEntry {
+impl From<v1::Entry> for JsonEntry {
+    fn from(wire: v1::Entry) -> JsonEntry {
         let v1::Entry { index, payload, time, headers } = wire;
         let time = time.and_then(|time| synod_proto::micros(&time)).map(Time);
-        ShownEntry::new(index, &payload, time, headers)
+        JsonEntry::new(index, &payload, time, headers)
     }
 }
 
 /// Formats a time as RFC 3339.
-fn written(time: Time) -> Option<String> {
+fn format_time(time: Time) -> Option<String> {
     let nanos = i128::from(time.0) * 1_000;
     OffsetDateTime::from_unix_timestamp_nanos(nanos).ok()?.format(&Rfc3339).ok()
 }
@@ -79,14 +79,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_those_of_the_calendar() {
+    fn times_round_trip_through_rfc_3339() {
         for (micros, text) in [
             (1, "1970-01-01T00:00:00.000001Z"),
             (1_764_590_147_123_456, "2025-12-01T11:55:47.123456Z"),
             (1_764_590_147_000_000, "2025-12-01T11:55:47Z"),
             (Time::LATEST.0, "9999-12-31T23:59:59.999999Z"),
         ] {
-            assert_eq!(written(Time(micros)).as_deref(), Some(text));
+            assert_eq!(format_time(Time(micros)).as_deref(), Some(text));
             assert_eq!(read_time(text), Some(Time(micros)));
         }
         assert_eq!(read_time("2025-12-01T13:55:47.1234551+02:00"), Some(Time(1_764_590_147_123_456)));

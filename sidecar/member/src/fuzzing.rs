@@ -88,14 +88,14 @@ pub fn call(bytes: &[u8]) {
 /// # Panics
 /// If a decoder breaks a rule.
 pub fn accepted(bytes: &[u8]) {
-    let Some(mut asked) = requests::Asked::read(bytes) else { return };
-    let genesis = asked.genesis();
+    let Some(mut generator) = requests::RequestGenerator::read(bytes) else { return };
+    let genesis = generator.genesis();
     if genesis.validate().is_err() {
         return;
     }
     assert_eq!(Genesis::decode(genesis.encode()).as_ref(), Ok(&genesis));
     let mut state = SystemState::new(&genesis);
-    for value in asked.values(&state) {
+    for value in generator.values(&state) {
         let Some(bytes) = value.encode_checked() else { panic!("accepted, and not read back: {value:?}") };
         let next = state.applied.next();
         assert!(state.apply(next, &bytes).is_ok(), "{value:?}");

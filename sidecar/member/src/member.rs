@@ -4,7 +4,7 @@ mod disk_space;
 mod origin;
 mod supervisor;
 
-use crate::checkpoints::{Checkpoints, Keeper, PeerCheckpointsService, blocking};
+use crate::checkpoints::{CheckpointWorker, Checkpoints, PeerCheckpointsService, blocking};
 use crate::connections::{
     self, Accept, Budgets, CallMetrics, Incoming, KnownPeers, Limits, ListenerLimits, ServeOptions,
     SocketMetrics,
@@ -26,7 +26,7 @@ use crate::storage::{self, Opened, StorageError};
 use crate::telemetry::Metrics;
 use crate::tls::{Tls, TlsError};
 use crate::transport::{Context, Dialer, PeerService, PeerSource};
-use disk_space::Starting;
+use disk_space::DiskOpener;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -48,12 +48,11 @@ pub const ADMIN_SOCKET: &str = "admin.sock";
 /// File mode of the admin socket: only the sidecar's own user may open it.
 const ADMIN_MODE: u32 = 0o600;
 /// Longest time that a leadership transfer may take before a stop.
-const LEADER_TRANSFER: Duration = Duration::from_secs(10);
-/// Time that open calls get to finish once the process is stopping.
-const DRAIN: Duration = Duration::from_secs(5);
+const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Grace period for open calls at shutdown.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
-/// Time that a peer gets to answer a ping: the response waits behind the values that a slow
-/// link has not carried yet.
+/// Timeout of a ping to a peer. It is long because the response may queue behind data on a slow link.
 const PING_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Settings of a member.
@@ -232,14 +231,14 @@ impl Member {
             .local_addr()
             .map_err(|source| ListenError::System { address: config.peer_listen.to_string(), source })?;
         let space = Space::new(&config.data_dir, config.disk_reserve);
-        let starting = Starting {
+        let opener = DiskOpener {
             config: &config,
             space: &space,
             health: &health,
             tls: tls.as_ref(),
             limits: listener_limits.admin,
         };
-        let disk = starting.open().await?;
+        let disk = opener.open().await?;
         crate::checkpoints::sync_existing(&config.data_dir)?;
         let identity = identity(&config, &disk, peer_address);
         tracing::info!(
@@ -259,7 +258,7 @@ impl Member {
         let checkpoints =
             Checkpoints::open(context.clone(), metrics.clone(), &config.data_dir, config.disk_reserve);
         let (renewals, renewal_queue) = mpsc::channel(1);
-        let (successions, succession_queue) = mpsc::channel(1);
+        let (replacements, replacement_queue) = mpsc::channel(1);
         let supervisor = Supervisor {
             config: config.clone(),
             shared: shared.clone(),
@@ -267,9 +266,9 @@ impl Member {
             peer_address,
         };
         let supervisor =
-            tokio::spawn(supervisor.run(driver, renewal_queue, succession_queue).in_current_span());
+            tokio::spawn(supervisor.run(driver, renewal_queue, replacement_queue).in_current_span());
         let place = (config.data_dir.clone(), config.name.clone());
-        let recovery = Recovery::new(context.clone(), checkpoints.clone(), place, successions);
+        let recovery = Recovery::new(context.clone(), checkpoints.clone(), place, replacements);
         let admin = AdminService::new(shared.clone(), renewals, recovery);
         let socket_metrics = metrics.sockets.clone();
         let calls = metrics.calls.clone();
@@ -287,7 +286,7 @@ impl Member {
             member.stop().await;
             return Err(error);
         }
-        member.background(&context, services, metrics.clone());
+        member.start_background_tasks(&context, services, metrics.clone());
         health.started(&context, &metrics);
         Ok(member)
     }
@@ -378,11 +377,11 @@ impl Member {
         Ok(())
     }
 
-    fn background(&mut self, context: &Context, services: Services, metrics: Arc<Metrics>) {
+    fn start_background_tasks(&mut self, context: &Context, services: Services, metrics: Arc<Metrics>) {
         let Services { checkpoints, guard: _, admin: _, listener_limits: _, socket_metrics: _, calls: _ } =
             services;
-        let keeper = Keeper::new(checkpoints);
-        self.tasks.push(tokio::spawn(keeper.run().in_current_span()));
+        let worker = CheckpointWorker::new(checkpoints);
+        self.tasks.push(tokio::spawn(worker.run().in_current_span()));
         let scrubber = Scrubber {
             shared: self.shared.clone(),
             metrics,
@@ -393,11 +392,11 @@ impl Member {
         if let Some(tls) = context.tls.clone() {
             let shared = self.shared.clone();
             let end = async move { shared.closed().await };
-            self.tasks.push(tokio::spawn(tls.keep_current(end).in_current_span()));
+            self.tasks.push(tokio::spawn(tls.watch_files(end).in_current_span()));
         }
         let dialer = Dialer::new(context.clone(), self.config.peers.clone());
         self.tasks.push(tokio::spawn(dialer.run().in_current_span()));
-        self.shared.space().look();
+        self.shared.space().refresh();
         self.tasks.push(tokio::spawn(disk_space::watch(self.shared.clone()).in_current_span()));
     }
 
@@ -424,9 +423,9 @@ impl Member {
 
     /// Transfers leadership if this member leads, and does not stand in the next election: an
     /// announced stop then costs writers no election timeout. Takes an election timeout at most,
-    /// and never more than [`LEADER_TRANSFER`].
+    /// and never more than [`LEADER_TRANSFER_TIMEOUT`].
     pub async fn leader_transfer(&self) {
-        let deadline = tokio::time::Instant::now() + LEADER_TRANSFER;
+        let deadline = tokio::time::Instant::now() + LEADER_TRANSFER_TIMEOUT;
         match self.shared.handle().admin(AdminCommand::PrepareStop, deadline).await {
             Ok(_) => tracing::info!("this member does not lead"),
             Err(error) => {
@@ -447,7 +446,7 @@ impl Member {
                 drop(server.await);
             }
         };
-        if tokio::time::timeout(DRAIN, draining).await.is_err() {
+        if tokio::time::timeout(DRAIN_TIMEOUT, draining).await.is_err() {
             tracing::warn!("some calls did not end in time");
         }
         self.shared.close();

@@ -7,32 +7,32 @@ use tokio::time::Instant;
 /// How far ahead of the limit transfers may run.
 const BURST: Duration = Duration::from_millis(50);
 
-/// Spreads bytes over time.
+/// A rate limiter for bytes, in the manner of a leaky bucket.
 #[derive(Debug)]
-pub(crate) struct Pace {
+pub(crate) struct RateLimiter {
     rate: u64,
-    /// The time by which everything let through so far is within the limit.
-    paid: Mutex<Instant>,
+    /// The time by which all bytes granted so far are within the limit.
+    reserved_until: Mutex<Instant>,
 }
 
-impl Pace {
+impl RateLimiter {
     /// Allows `rate` bytes per second.
-    pub(crate) fn new(rate: u64) -> Pace {
-        Pace { rate: rate.max(1), paid: Mutex::new(Instant::now()) }
+    pub(crate) fn new(rate: u64) -> RateLimiter {
+        RateLimiter { rate: rate.max(1), reserved_until: Mutex::new(Instant::now()) }
     }
 
-    /// Waits until `bytes` more may pass. Callers pass in the order in which they came.
-    pub(crate) async fn pass(&self, bytes: usize) {
-        let mut paid = self.paid.lock().await;
-        let wait = self.wait(&mut paid, Instant::now(), bytes);
+    /// Waits until `bytes` more are allowed. Callers are served in FIFO order.
+    pub(crate) async fn acquire(&self, bytes: usize) {
+        let mut reserved_until = self.reserved_until.lock().await;
+        let wait = self.reserve(&mut reserved_until, Instant::now(), bytes);
         tokio::time::sleep(wait).await;
     }
 
-    /// Books `bytes` at `now` and returns how long they must wait.
-    fn wait(&self, paid: &mut Instant, now: Instant, bytes: usize) -> Duration {
+    /// Reserves `bytes` at `now` and returns how long they must wait.
+    fn reserve(&self, reserved_until: &mut Instant, now: Instant, bytes: usize) -> Duration {
         let cost = Duration::from_nanos((bytes as u64).saturating_mul(1_000_000_000) / self.rate);
-        *paid = (*paid).max(now) + cost;
-        paid.saturating_duration_since(now).saturating_sub(BURST)
+        *reserved_until = (*reserved_until).max(now) + cost;
+        reserved_until.saturating_duration_since(now).saturating_sub(BURST)
     }
 }
 
@@ -41,16 +41,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_pass_at_the_rate() {
-        let pace = Pace::new(1_000_000);
+    fn bytes_are_limited_to_the_rate() {
+        let limiter = RateLimiter::new(1_000_000);
         let began = Instant::now();
-        let (mut now, mut paid) = (began, began);
+        let (mut now, mut reserved_until) = (began, began);
         for _ in 0..20 {
-            now += pace.wait(&mut paid, now, 100_000);
+            now += limiter.reserve(&mut reserved_until, now, 100_000);
         }
         assert_eq!(now - began, Duration::from_secs(2) - BURST);
         // Unused capacity is not saved up.
         now += Duration::from_secs(60);
-        assert_eq!(pace.wait(&mut paid, now, 100_000), Duration::from_millis(100) - BURST);
+        assert_eq!(limiter.reserve(&mut reserved_until, now, 100_000), Duration::from_millis(100) - BURST);
     }
 }

@@ -1,7 +1,7 @@
 //! The scrubber: rereads the whole log in the background at intervals, and has damaged rows healed from peers
 //! (docs: storage.md, "The scrubber"; protocol.md, "Integrity").
 
-use crate::rate_limit::Pace;
+use crate::rate_limit::RateLimiter;
 use crate::shared::Shared;
 use crate::storage::{Place, StorageError};
 use crate::telemetry::Metrics;
@@ -13,11 +13,11 @@ use synod_paxos::Slot;
 use tokio::time::{Instant, sleep};
 
 /// Bytes read in one step.
-const PIECE: u64 = 1 << 20;
-/// Time that peers get to heal a damaged row before it is reported.
-const TIMEOUT: Duration = Duration::from_secs(60);
-/// Pause between two checks for rows that wait to be healed.
-const LOOK: Duration = Duration::from_secs(10);
+const STEP_BYTES: u64 = 1 << 20;
+/// How long a damaged row may stay unhealed before it is reported.
+const HEAL_TIMEOUT: Duration = Duration::from_secs(60);
+/// Interval between checks for rows that wait to be healed.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Settings of the scrubber.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,13 +53,12 @@ impl Scrubber {
     }
 
     async fn scrub(&self) {
-        let pace = Pace::new(self.options.rate);
+        let limiter = RateLimiter::new(self.options.rate);
         loop {
             let began = Instant::now();
-            match self.pass(&pace).await {
+            match self.pass(&limiter).await {
                 Ok(()) => drop(self.metrics.scrub_passes.inc()),
-                // A log that cannot be read ends the member where the member needs it;
-                // the scrubber only reports it.
+                // The scrubber only reports an unreadable log. The member fails when it needs the data itself.
                 Err(error) => tracing::error!(%error, "the log cannot be scrubbed; {}", self.advice()),
             }
             sleep(self.options.every.saturating_sub(began.elapsed()).max(Duration::from_secs(1))).await;
@@ -67,11 +66,11 @@ impl Scrubber {
     }
 
     /// Reads the whole log once.
-    async fn pass(&self, pace: &Pace) -> Result<(), StorageError> {
+    async fn pass(&self, limiter: &RateLimiter) -> Result<(), StorageError> {
         let mut next = Some(Place::default());
-        while let Some(place) = next {
+        while let Some(position) = next {
             let handle = self.shared.handle();
-            let found = handle.scrub(place, PIECE).await?;
+            let found = handle.scrub(position, STEP_BYTES).await?;
             self.metrics.scrub_rows.inc_by(found.rows);
             self.metrics.scrub_bytes.inc_by(found.bytes);
             if let Some(Place::Row(slot)) = found.next {
@@ -83,7 +82,7 @@ impl Scrubber {
                 self.metrics.scrub_broken.inc();
                 tracing::error!(what, "damaged, and cannot be healed from peers; {}", self.advice());
             }
-            pace.pass(usize::try_from(found.bytes).unwrap_or(usize::MAX)).await;
+            limiter.acquire(usize::try_from(found.bytes).unwrap_or(usize::MAX)).await;
             next = found.next;
         }
         Ok(())
@@ -94,21 +93,21 @@ impl Scrubber {
         let mut known: BTreeSet<Slot> = BTreeSet::new();
         let mut since = Instant::now();
         loop {
-            sleep(LOOK).await;
+            sleep(CHECK_INTERVAL).await;
             let Ok(report) = self.shared.handle().status().await else { continue };
             let now: BTreeSet<Slot> = report.status.damaged.iter().copied().collect();
             if now.is_empty() || known.is_disjoint(&now) {
                 since = Instant::now();
             }
             known = now;
-            if !known.is_empty() && since.elapsed() >= TIMEOUT {
+            if !known.is_empty() && since.elapsed() >= HEAL_TIMEOUT {
                 let slots: Vec<String> = known.iter().take(8).map(Slot::to_string).collect();
                 tracing::error!(
                     count = known.len(),
                     slots = slots.join(" "),
                     "damaged rows, and no peer has given them for {} s: connect the others, or if they have lost \
                      them too, {}",
-                    TIMEOUT.as_secs(),
+                    HEAL_TIMEOUT.as_secs(),
                     self.advice()
                 );
                 since = Instant::now();

@@ -23,7 +23,7 @@ struct Duplicates {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Phase {
     Running,
-    /// New calls are rejected; open calls of clients are still answered, which may need the peers.
+    /// New calls are rejected; open calls of clients still complete, which may need the peers.
     Draining,
     Closing,
 }
@@ -99,13 +99,13 @@ impl Shared {
         self.handle.read().clone()
     }
 
-    /// Stops the core, because another one takes its place.
+    /// Stops the core, because another one replaces it.
     pub(crate) fn begin_replacing(&self) {
         self.replacing.store(true, Ordering::Relaxed);
         self.handle().stop();
     }
 
-    /// Whether the next core is being made, which takes as long as the log is to be read.
+    /// Whether the next core is starting, which takes as long as reading its log.
     pub(crate) fn is_replacing(&self) -> bool {
         self.replacing.load(Ordering::Relaxed)
     }
@@ -130,7 +130,7 @@ impl Shared {
         self.identity.borrow().cluster.map(|(cluster, _)| cluster)
     }
 
-    /// The sender with which the driver publishes the cluster that it founded or joined.
+    /// The sender with which the driver publishes the cluster that it bootstrapped or joined.
     pub(crate) fn identity_sender(&self) -> watch::Sender<Identity> {
         self.identity.clone()
     }

@@ -21,14 +21,14 @@ use synod_storage::inodes;
 
 /// The default reserve in bytes, on all but small disks: 64 MiB.
 const DISK_RESERVE: u64 = 64 << 20;
-/// On a small disk the default reserve is one part in this many of its size.
-const RESERVE_PARTS: u64 = 4;
+/// On a small disk the default reserve is its size divided by this.
+const RESERVE_DIVISOR: u64 = 4;
 /// The smallest default reserve in bytes: it holds what peers send between two checks.
-const LEAST_RESERVE: u64 = 16 << 20;
-/// The ballast file takes one part in this many of the reserve.
-const BALLAST_PARTS: u64 = 4;
+const MIN_RESERVE: u64 = 16 << 20;
+/// The size of the ballast file is the reserve divided by this.
+const BALLAST_DIVISOR: u64 = 4;
 /// Free bytes that a member needs to start.
-const TO_START: u64 = 1 << 20;
+const MIN_FREE_TO_START: u64 = 1 << 20;
 /// Free inodes below which a warning is logged.
 const FEW_INODES: u64 = 16;
 /// Name of the ballast file in the data directory.
@@ -54,7 +54,7 @@ struct Inner {
 pub struct Space(Arc<Inner>);
 
 impl Space {
-    /// For the disk of `dir`, with `reserve` bytes kept free for what must go on when it is full.
+    /// For the disk of `dir`, with `reserve` bytes kept free for operations that must continue when it is full.
     pub fn new(dir: &Path, reserve: u64) -> Space {
         Space(Arc::new(Inner {
             dir: dir.to_owned(),
@@ -94,7 +94,7 @@ impl Space {
     }
 
     /// Why appends are rejected now; `None` if they are accepted.
-    pub fn rejects(&self) -> Option<NoRoom> {
+    pub fn rejection_reason(&self) -> Option<NoRoom> {
         if self.room() >= Room::Full {
             return Some(NoRoom::Own);
         }
@@ -106,7 +106,7 @@ impl Space {
     }
 
     /// Checks the disk, and logs a change of level once.
-    pub fn look(&self) {
+    pub fn refresh(&self) {
         let Some((free, total)) = bytes(&self.0.dir) else { return };
         self.0.free.store(free, Ordering::Relaxed);
         self.0.total.store(total, Ordering::Relaxed);
@@ -114,7 +114,7 @@ impl Space {
         let now = Room::of(free, self.0.reserve, before);
         self.0.room.store(now as u8, Ordering::Relaxed);
         if now != before {
-            tell(before, now, free, &self.0);
+            log_level_change(before, now, free, &self.0);
         }
         let few = inodes::left(&self.0.dir).is_some_and(|left| left < FEW_INODES);
         if few != self.0.few_inodes.swap(few, Ordering::Relaxed) && few {
@@ -124,12 +124,12 @@ impl Space {
     }
 
     /// Whether the free space is so far from every bound that rare checks are enough.
-    pub fn is_far(&self) -> bool {
+    pub fn is_far_from_limits(&self) -> bool {
         self.free() > self.0.reserve.saturating_mul(4 * LOW)
     }
 
     /// Records whether a peer reports its disk as full.
-    pub(crate) fn heard(&self, peer: MemberId, full: bool) {
+    pub(crate) fn note_peer_disk(&self, peer: MemberId, full: bool) {
         let mut peers = self.0.peers.lock();
         if full || peers.contains_key(&peer) {
             peers.insert(peer, full);
@@ -160,12 +160,12 @@ impl Space {
     }
 
     fn ballast(&self) -> (PathBuf, u64) {
-        (self.0.dir.join(BALLAST), self.0.reserve / BALLAST_PARTS)
+        (self.0.dir.join(BALLAST), self.0.reserve / BALLAST_DIVISOR)
     }
 
-    /// Whether so much is free now that a member would not end at its first writes. Without a reserve it may always try.
+    /// Whether there is enough free space for a member's first writes. Without a reserve it may always try.
     pub(crate) fn is_enough_to_start(&self) -> bool {
-        free(&self.0.dir).is_none_or(|free| free >= (self.ballast().1 / 2).min(TO_START))
+        free(&self.0.dir).is_none_or(|free| free >= (self.ballast().1 / 2).min(MIN_FREE_TO_START))
     }
 
     /// Removes the ballast file if the disk has less free space than the file takes, or no inode for another
@@ -173,7 +173,7 @@ impl Space {
     ///
     /// # Errors
     /// If the file cannot be removed.
-    pub fn give_up_ballast(&self) -> io::Result<bool> {
+    pub fn release_ballast(&self) -> io::Result<bool> {
         let (path, size) = self.ballast();
         let has_space = free(&self.0.dir).is_none_or(|free| free >= size);
         if has_space && inodes::left(&self.0.dir) != Some(0) {
@@ -190,11 +190,11 @@ impl Space {
     }
 
     /// Removes the oldest log of a former member of this directory if appends are rejected for lack of space: such
-    /// logs are kept only as long as nothing else needs the room. Returns whether one was removed. Blocks.
+    /// logs are kept only as long as nothing else needs the space. Returns whether one was removed. Blocks.
     ///
     /// # Errors
     /// If the log cannot be removed.
-    pub fn give_up_former_log(&self) -> io::Result<bool> {
+    pub fn remove_former_log(&self) -> io::Result<bool> {
         if self.room() < Room::Full {
             return Ok(false);
         }
@@ -208,7 +208,7 @@ impl Space {
 
     /// Creates the ballast file again once there is space for it beside the rest of the reserve. Returns
     /// `false` if the file is missing and could be created later.
-    pub fn keep_ballast(&self) -> bool {
+    pub fn ensure_ballast(&self) -> bool {
         let (path, size) = self.ballast();
         if size == 0 || path.metadata().is_ok_and(|found| found.len() == size) {
             return true;
@@ -227,14 +227,14 @@ impl Space {
 }
 
 /// The reserve for the disk of `dir` if none is given, in bytes: a quarter of the disk, from 16 to 64 MiB. With more, a
-/// small disk would take no append, or have no room for the ballast. The directory need not exist yet.
+/// small disk would accept no append, or have no space for the ballast. The directory need not exist yet.
 pub fn default_reserve(dir: &Path) -> u64 {
     let dir = std::path::absolute(dir).unwrap_or_default();
     dir.ancestors().find_map(bytes).map_or(DISK_RESERVE, |(_, size)| reserve_for(size))
 }
 
 fn reserve_for(size: u64) -> u64 {
-    (size / RESERVE_PARTS).clamp(LEAST_RESERVE, DISK_RESERVE)
+    (size / RESERVE_DIVISOR).clamp(MIN_RESERVE, DISK_RESERVE)
 }
 
 /// Free bytes on the disk of `dir`; `None` if the system does not say.
@@ -258,7 +258,7 @@ fn allocate(path: &Path, size: u64) -> io::Result<()> {
     }
 }
 
-fn tell(before: Room, now: Room, free: u64, inner: &Inner) {
+fn log_level_change(before: Room, now: Room, free: u64, inner: &Inner) {
     let Inner { dir, reserve, .. } = inner;
     let dir = dir.display();
     match now {
@@ -295,7 +295,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_border_is_crossed_once() {
+    fn levels_have_hysteresis() {
         let mut room = Room::Plenty;
         let mut seen = Vec::new();
         for free in [900, 399, 400, 449, 99, 110, 49, 56, 57, 100, 112, 113, 440, 450, 451] {
@@ -320,27 +320,27 @@ mod tests {
     /// Every volume that a PaxosCluster may ask for takes appends and has a ballast, also if its file system keeps a
     /// fifth for itself.
     #[test]
-    fn the_default_reserve_leaves_room_on_every_volume() {
+    fn default_reserve_fits_every_volume() {
         for size in (64..=1_024).map(|mebibytes: u64| (mebibytes << 20) / 5 * 4) {
             let reserve = reserve_for(size);
             assert!(size >= 2 * reserve, "no ballast on {size} bytes");
-            assert!(Room::of(size - reserve / BALLAST_PARTS, reserve, Room::Plenty) < Room::Full, "{size}");
+            assert!(Room::of(size - reserve / BALLAST_DIVISOR, reserve, Room::Plenty) < Room::Full, "{size}");
         }
         assert_eq!(reserve_for(10 << 30), DISK_RESERVE);
     }
 
     #[test]
-    fn logs_of_former_members_go_when_the_disk_is_full() {
+    fn former_logs_are_removed_when_the_disk_is_full() {
         let dir = tempfile::tempdir().unwrap();
         for name in ["log", "log.00000000000000a1", "log.next.00000000000000a1", "log.txt"] {
             std::fs::create_dir(dir.path().join(name)).unwrap();
         }
         let spacious = Space::new(dir.path(), 0);
-        spacious.look();
-        assert!(!spacious.give_up_former_log().unwrap());
+        spacious.refresh();
+        assert!(!spacious.remove_former_log().unwrap());
         let full = Space::new(dir.path(), u64::MAX);
-        full.look();
-        assert!(full.give_up_former_log().unwrap() && !full.give_up_former_log().unwrap());
+        full.refresh();
+        assert!(full.remove_former_log().unwrap() && !full.remove_former_log().unwrap());
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 3);
     }
 
@@ -354,18 +354,18 @@ mod tests {
     }
 
     #[test]
-    fn the_ballast_is_there_only_where_there_is_space() {
+    fn ballast_exists_only_while_there_is_space() {
         let dir = tempfile::tempdir().unwrap();
         let space = Space::new(dir.path(), 4 << 20);
         let path = dir.path().join(BALLAST);
-        space.look();
-        assert!(space.keep_ballast());
+        space.refresh();
+        assert!(space.ensure_ballast());
         assert_eq!(path.metadata().unwrap().len(), 1 << 20);
-        assert!(!space.give_up_ballast().unwrap() && path.exists());
+        assert!(!space.release_ballast().unwrap() && path.exists());
         let huge = Space::new(dir.path(), u64::MAX);
-        huge.look();
-        assert_eq!((huge.room(), huge.rejects()), (Room::Spent, Some(NoRoom::Own)));
-        assert!(huge.give_up_ballast().unwrap() && !path.exists());
-        assert!(!huge.keep_ballast() && !path.exists() && !huge.give_up_ballast().unwrap());
+        huge.refresh();
+        assert_eq!((huge.room(), huge.rejection_reason()), (Room::Spent, Some(NoRoom::Own)));
+        assert!(huge.release_ballast().unwrap() && !path.exists());
+        assert!(!huge.ensure_ballast() && !path.exists() && !huge.release_ballast().unwrap());
     }
 }

@@ -18,22 +18,22 @@ use tonic::codegen::http::HeaderMap;
 pub const TRACEPARENT: &str = "traceparent";
 /// Name of the span for the delivery of a traced entry to a subscriber.
 const DELIVERED: &str = "Log.Subscribe (one entry)";
-/// Time that unsent spans get when the process ends.
-const LAST_WORDS: Duration = Duration::from_secs(1);
+/// Timeout for flushing spans at exit.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Unset while tracing is off, which then costs nothing.
 static TRACER: OnceLock<SdkTracer> = OnceLock::new();
 
-/// Exports spans until [`Exporting::end`].
+/// Exports spans until [`ExportGuard::end`].
 #[derive(Debug)]
-pub struct Exporting(SdkTracerProvider);
+pub struct ExportGuard(SdkTracerProvider);
 
 /// Starts to send spans to the collector at `endpoint`, over plain gRPC, under the member's name. Callers
 /// decide what is traced: a call without a sampled `traceparent` makes no span.
 ///
 /// # Errors
 /// If `endpoint` is not a valid address.
-pub fn export(endpoint: &str, member: &str) -> Result<Exporting, ExporterBuildError> {
+pub fn export(endpoint: &str, member: &str) -> Result<ExportGuard, ExporterBuildError> {
     let exporter = SpanExporter::builder().with_tonic().with_endpoint(endpoint).build()?;
     let resource = Resource::builder_empty()
         .with_service_name("synod-sidecar")
@@ -47,14 +47,14 @@ pub fn export(endpoint: &str, member: &str) -> Result<Exporting, ExporterBuildEr
         .build();
     // A process has one member.
     drop(TRACER.set(provider.tracer("synod")));
-    Ok(Exporting(provider))
+    Ok(ExportGuard(provider))
 }
 
-impl Exporting {
+impl ExportGuard {
     /// Sends the remaining spans.
     pub async fn end(self) {
-        // The shutdown blocks until the collector has answered, so it runs on a thread that may block.
-        let ended = tokio::task::spawn_blocking(move || self.0.shutdown_with_timeout(LAST_WORDS)).await;
+        // The shutdown blocks until the collector has responded, so it runs on a thread that may block.
+        let ended = tokio::task::spawn_blocking(move || self.0.shutdown_with_timeout(FLUSH_TIMEOUT)).await;
         if !matches!(ended, Ok(Ok(()))) {
             tracing::warn!("the last spans could not be sent");
         }
@@ -89,9 +89,9 @@ impl Span {
     }
 
     /// Ends the span with the outcome of the call.
-    pub(crate) fn end(mut self, reason: &'static str, is_done: bool) {
+    pub(crate) fn end(mut self, reason: &'static str, is_ok: bool) {
         self.0.set_attribute(KeyValue::new("synod.reason", reason));
-        self.0.set_status(if is_done { Status::Ok } else { Status::error(reason) });
+        self.0.set_status(if is_ok { Status::Ok } else { Status::error(reason) });
         self.0.end();
     }
 }
@@ -103,7 +103,7 @@ pub struct Trace(pub String);
 impl Trace {
     pub(crate) fn of(span: Option<&Span>, headers: &HeaderMap) -> Option<Trace> {
         match span {
-            Some(span) => Some(Trace(written(span.0.span_context()))),
+            Some(span) => Some(Trace(format_traceparent(span.0.span_context()))),
             None => Some(Trace(headers.get(TRACEPARENT)?.to_str().ok()?.to_owned())),
         }
     }
@@ -143,6 +143,6 @@ pub(crate) fn delivered(traceparent: &str, index: u64, call: Option<&Trace>) {
 }
 
 /// The `traceparent` of a span: W3C Trace Context, version 00.
-fn written(span: &SpanContext) -> String {
+fn format_traceparent(span: &SpanContext) -> String {
     format!("00-{}-{}-{:02x}", span.trace_id(), span.span_id(), span.trace_flags().to_u8())
 }

@@ -18,10 +18,10 @@ pub struct Metrics {
     pub append_calls: Counter,
     /// Entries in those calls.
     pub append_entries: Counter,
-    /// Append calls answered with indexes.
+    /// Append calls that succeeded.
     pub appended: Counter,
-    /// Answered append calls that an earlier try had already appended.
-    pub append_repeats: Counter,
+    /// Successful append calls that were duplicates of an earlier attempt.
+    pub append_duplicates: Counter,
     /// Append calls that certainly appended nothing.
     pub append_rejected: Counter,
     /// Append calls whose outcome is unknown.
@@ -31,7 +31,7 @@ pub struct Metrics {
     /// Duration of a disk transaction, including its sync.
     pub commit_seconds: Histogram,
     /// Iterations of the driver's loop.
-    pub turns: Counter,
+    pub loop_iterations: Counter,
     /// Rows on this disk that failed their checksum or were missing.
     pub rows_damaged: Counter,
     /// Damaged rows that were rewritten, from memory or from a peer's copy.
@@ -46,7 +46,7 @@ pub struct Metrics {
     pub scrub_rows: Counter,
     /// Bytes read by the scrubber.
     pub scrub_bytes: Counter,
-    /// Damage found by the scrubber that peers cannot heal: in files and marks.
+    /// Damage found by the scrubber that peers cannot heal: in files and index extents.
     pub scrub_broken: Counter,
     /// The slot that the scrubber has reached.
     pub scrub_slot: Gauge,
@@ -55,9 +55,9 @@ pub struct Metrics {
     /// Those of them that replaced a different state at the same index.
     pub checkpoint_conflicts: Counter,
     /// Bytes of checkpoints sent to peers.
-    pub checkpoint_bytes_given: Counter,
+    pub checkpoint_bytes_sent: Counter,
     /// Bytes of checkpoints received from peers.
-    pub checkpoint_bytes_taken: Counter,
+    pub checkpoint_bytes_received: Counter,
     /// Checkpoints on this disk that failed a checksum.
     pub checkpoints_damaged: Counter,
     /// Checkpoints that the log names but this disk lacks.
@@ -72,12 +72,12 @@ impl Default for Metrics {
             append_calls: Counter::default(),
             append_entries: Counter::default(),
             appended: Counter::default(),
-            append_repeats: Counter::default(),
+            append_duplicates: Counter::default(),
             append_rejected: Counter::default(),
             append_unknown: Counter::default(),
             commit_batches: Counter::default(),
             commit_seconds: Histogram::new(exponential_buckets(0.000_1, 2.0, 16)),
-            turns: Counter::default(),
+            loop_iterations: Counter::default(),
             rows_damaged: Counter::default(),
             rows_healed: Counter::default(),
             proposals_unreadable: Counter::default(),
@@ -89,8 +89,8 @@ impl Default for Metrics {
             scrub_slot: Gauge::default(),
             checkpoints_saved: Counter::default(),
             checkpoint_conflicts: Counter::default(),
-            checkpoint_bytes_given: Counter::default(),
-            checkpoint_bytes_taken: Counter::default(),
+            checkpoint_bytes_sent: Counter::default(),
+            checkpoint_bytes_received: Counter::default(),
             checkpoints_damaged: Counter::default(),
             checkpoints_missing: Gauge::default(),
         }
@@ -112,7 +112,7 @@ impl Metrics {
     /// Counts the response to an append.
     pub(crate) fn count_append(&self, outcome: &Result<Reply, Rejection>) {
         if matches!(outcome, Ok(Reply::Appended { repeat: true, .. })) {
-            self.append_repeats.inc();
+            self.append_duplicates.inc();
         }
         match outcome {
             Ok(_) => self.appended.inc(),

@@ -5,8 +5,8 @@
 //! separate clusters; members are told apart by member id (docs: operator-rules.md, "TLS"). Only the chain
 //! and the URI count, so a certificate need not contain the address at which its member is dialled.
 //!
-//! The files are reread while the member runs ([`Tls::keep_current`]), and each handshake uses what was
-//! loaded last. If the files are unusable, the previous certificate, key and authorities stay in use.
+//! The files are reread while the member runs ([`Tls::watch_files`]), and each handshake uses what was
+//! loaded last. If the files are unusable, the previous certificate, key and CAs stay in use.
 
 use parking_lot::RwLock;
 use rustls::client::Resumption;
@@ -34,8 +34,8 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 const SERVER_NAME: &str = "synod.peer";
 /// ALPN protocol that both sides of a connection name: HTTP/2.
 const PROTOCOL: &[u8] = b"h2";
-/// Pause between two checks of the files.
-const LOOK: Duration = Duration::from_secs(1);
+/// Interval between checks of the files.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Reasons why TLS cannot be set up.
 #[derive(Debug, thiserror::Error)]
@@ -75,18 +75,18 @@ pub enum TlsError {
     },
 }
 
-/// The holder of the certificate at the other end of a connection.
+/// The role that the certificate of the other end of a connection proves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Holder {
+pub enum CertificateRole {
     /// A member of this cluster.
     Member,
     /// This cluster's operator.
     Operator,
     /// Anyone else.
-    Stranger,
+    Unknown,
 }
 
-/// A member's certificate, key and authorities, as last loaded from usable files.
+/// A member's certificate, key and CAs, as last loaded from usable files.
 #[derive(Clone, Debug)]
 pub struct Tls(Arc<Inner>);
 
@@ -95,7 +95,7 @@ struct Inner {
     paths: Paths,
     /// This member's URI up to its cluster's UID, including the slash after it.
     prefix: Arc<str>,
-    current: RwLock<Arc<Loaded>>,
+    current: RwLock<Arc<TlsConfigs>>,
     loads: AtomicU64,
     is_stale: AtomicBool,
 }
@@ -114,9 +114,9 @@ struct Files {
     key: Vec<u8>,
 }
 
-/// What is made of the files when they are loaded.
+/// The TLS configuration built from the files.
 #[derive(Debug)]
-struct Loaded {
+struct TlsConfigs {
     /// Digest of the files' content, to detect a change.
     digest: [u8; 32],
     prefix: Arc<str>,
@@ -124,7 +124,7 @@ struct Loaded {
     client: Arc<ClientConfig>,
     /// When the member's certificate expires, in seconds since 1970.
     expires: i64,
-    /// When the last of the authorities expires, in seconds since 1970.
+    /// When the last of the CAs expires, in seconds since 1970.
     ca_expires: i64,
 }
 
@@ -133,7 +133,7 @@ struct Loaded {
 pub struct Validity {
     /// Seconds until the member's certificate expires; negative afterwards.
     pub expires: i64,
-    /// Seconds until the last authority of the bundle expires; negative afterwards.
+    /// Seconds until the last CA of the bundle expires; negative afterwards.
     pub ca_expires: i64,
     /// How often changed files were loaded since the start.
     pub loads: u64,
@@ -145,7 +145,7 @@ fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     std::fs::read(path).map_err(|source| TlsError::File { path: path.to_owned(), source })
 }
 
-fn content(path: &Path, why: impl ToString) -> TlsError {
+fn content_error(path: &Path, why: impl ToString) -> TlsError {
     TlsError::Content { path: path.to_owned(), why: why.to_string() }
 }
 
@@ -160,39 +160,39 @@ impl Paths {
         Ok(Files { ca: read(&self.ca)?, certificate: read(&self.certificate)?, key: read(&self.key)? })
     }
 
-    /// The authorities, and the expiry time of the one that expires last.
+    /// The CAs, and the expiry time of the one that expires last.
     fn roots(&self, files: &Files) -> Result<(RootCertStore, i64), TlsError> {
         let mut roots = RootCertStore::empty();
         let mut last = i64::MIN;
         for root in CertificateDer::pem_slice_iter(&files.ca) {
-            let root = root.map_err(|e| content(&self.ca, e))?;
-            last = last.max(expiry(&root).map_err(|why| content(&self.ca, why))?);
-            roots.add(root).map_err(|e| content(&self.ca, e))?;
+            let root = root.map_err(|e| content_error(&self.ca, e))?;
+            last = last.max(expiry(&root).map_err(|why| content_error(&self.ca, why))?);
+            roots.add(root).map_err(|e| content_error(&self.ca, e))?;
         }
         if roots.is_empty() {
-            return Err(content(&self.ca, "no certificate in it"));
+            return Err(content_error(&self.ca, "no certificate in it"));
         }
         Ok((roots, last))
     }
 
-    fn load(&self, files: &Files) -> Result<Loaded, TlsError> {
+    fn load(&self, files: &Files) -> Result<TlsConfigs, TlsError> {
         let path = &self.certificate;
         let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&files.certificate).collect();
-        let chain = chain.map_err(|e| content(path, e))?;
-        let own = chain.first().ok_or_else(|| content(path, "no certificate in it"))?;
-        let prefix = prefix(own).map_err(|why| content(path, why))?;
+        let chain = chain.map_err(|e| content_error(path, e))?;
+        let own = chain.first().ok_or_else(|| content_error(path, "no certificate in it"))?;
+        let prefix = prefix(own).map_err(|why| content_error(path, why))?;
         let prefix = prefix.ok_or_else(|| TlsError::NoUri { path: path.clone() })?;
-        let expires = expiry(own).map_err(|why| content(path, why))?;
-        let key = PrivateKeyDer::from_pem_slice(&files.key).map_err(|e| content(&self.key, e))?;
+        let expires = expiry(own).map_err(|why| content_error(path, why))?;
+        let key = PrivateKeyDer::from_pem_slice(&files.key).map_err(|e| content_error(&self.key, e))?;
         let (roots, ca_expires) = self.roots(files)?;
         let roots = Arc::new(roots);
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        // If the files are replaced one after the other, the authorities may come first: a certificate that
+        // If the files are replaced one after the other, the CAs may come first: a certificate that
         // they did not sign is rejected here.
-        signed(&chain, &roots, expires, &provider).map_err(|e| content(path, e))?;
+        verify_chain(&chain, &roots, expires, &provider).map_err(|e| content_error(path, e))?;
         let clients = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone())
             .build()
-            .map_err(|e| content(&self.ca, e))?;
+            .map_err(|e| content_error(&self.ca, e))?;
         // A certificate and key that do not match are rejected here: only one of the two may have been
         // replaced so far.
         let mut server = ServerConfig::builder_with_provider(provider.clone())
@@ -200,9 +200,9 @@ impl Paths {
             .and_then(|builder| {
                 builder.with_client_cert_verifier(clients).with_single_cert(chain.clone(), key.clone_key())
             })
-            .map_err(|e| content(path, e))?;
+            .map_err(|e| content_error(path, e))?;
         server.alpn_protocols = vec![PROTOCOL.to_vec()];
-        // No session resumption: the current authorities judge each connection, never an earlier handshake.
+        // No session resumption: the current CAs verify each connection, never an earlier handshake.
         server.session_storage = Arc::new(NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
         let verifier = Arc::new(Verifier { roots, provider: provider.clone(), prefix: prefix.clone() });
@@ -212,16 +212,16 @@ impl Paths {
                 let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
                 builder.with_client_auth_cert(chain, key)
             })
-            .map_err(|e| content(path, e))?;
+            .map_err(|e| content_error(path, e))?;
         client.alpn_protocols = vec![PROTOCOL.to_vec()];
         client.resumption = Resumption::disabled();
         let (server, client) = (Arc::new(server), Arc::new(client));
-        Ok(Loaded { digest: files.digest(), prefix, server, client, expires, ca_expires })
+        Ok(TlsConfigs { digest: files.digest(), prefix, server, client, expires, ca_expires })
     }
 }
 
-/// Checks that a chain leads to the authorities. It may have expired.
-fn signed(
+/// Checks that a chain leads to the CAs. It may have expired.
+fn verify_chain(
     chain: &[CertificateDer<'_>],
     roots: &RootCertStore,
     expires: i64,
@@ -270,14 +270,14 @@ impl Tls {
         })))
     }
 
-    fn current(&self) -> Arc<Loaded> {
+    fn current(&self) -> Arc<TlsConfigs> {
         self.0.current.read().clone()
     }
 
     /// Loads the files if they differ from what is in use. Returns whether they did.
     ///
     /// # Errors
-    /// If the files are unusable; what is in use stays so.
+    /// If the files are unusable; the previous configuration stays in use.
     pub fn reload(&self) -> Result<bool, TlsError> {
         let inner = &self.0;
         let files = inner.paths.read()?;
@@ -296,25 +296,25 @@ impl Tls {
 
     /// Checks the files at intervals until `end` resolves. It compares their content, because Kubernetes
     /// replaces the files of a Secret by switching a symbolic link.
-    pub async fn keep_current(self, end: impl Future<Output = ()>) {
+    pub async fn watch_files(self, end: impl Future<Output = ()>) {
         let mut end = std::pin::pin!(end);
         let mut failed = String::new();
         loop {
             tokio::select! {
                 () = &mut end => return,
-                () = tokio::time::sleep(LOOK) => {}
+                () = tokio::time::sleep(RELOAD_INTERVAL) => {}
             }
             let tls = self.clone();
-            let Ok(looked) = tokio::task::spawn_blocking(move || tls.reload()).await else { return };
-            failed = self.note(looked, failed);
+            let Ok(result) = tokio::task::spawn_blocking(move || tls.reload()).await else { return };
+            failed = self.record_reload(result, failed);
         }
     }
 
     /// Logs the result of a check, and returns its failure. A failure is logged and counted only when the
     /// next check meets it again: before that the files may be in the middle of a replacement.
-    fn note(&self, looked: Result<bool, TlsError>, failed: String) -> String {
+    fn record_reload(&self, result: Result<bool, TlsError>, failed: String) -> String {
         let was_stale = self.0.is_stale.load(Ordering::Relaxed);
-        let (why, is_stale) = match looked {
+        let (why, is_stale) = match result {
             Ok(reloaded) => {
                 if reloaded {
                     let Validity { expires, ca_expires, .. } = self.validity();
@@ -350,7 +350,7 @@ impl Tls {
     }
 
     /// Performs the TLS handshake of an accepted connection. The client needs a certificate
-    /// signed by the current authorities.
+    /// signed by the current CAs.
     ///
     /// # Errors
     /// If the handshake fails.
@@ -373,9 +373,11 @@ impl Tls {
         TlsConnector::from(self.current().client.clone()).connect(name, stream).await
     }
 
-    /// The holder of a client's certificate, whose chain was verified in the handshake.
-    pub fn holder(&self, certificates: Option<&[CertificateDer<'_>]>) -> Holder {
-        certificates.and_then(<[_]>::first).map_or(Holder::Stranger, |shown| holder(&self.0.prefix, shown))
+    /// The role in a client's certificate, whose chain was verified in the handshake.
+    pub fn certificate_role(&self, certificates: Option<&[CertificateDer<'_>]>) -> CertificateRole {
+        certificates
+            .and_then(<[_]>::first)
+            .map_or(CertificateRole::Unknown, |leaf| certificate_role(&self.0.prefix, leaf))
     }
 }
 
@@ -389,13 +391,13 @@ fn prefix(own: &CertificateDer<'_>) -> Result<Option<Arc<str>>, String> {
     Ok(prefix)
 }
 
-fn holder(prefix: &str, certificate: &CertificateDer<'_>) -> Holder {
-    let Ok(uris) = uris(certificate) else { return Holder::Stranger };
+fn certificate_role(prefix: &str, certificate: &CertificateDer<'_>) -> CertificateRole {
+    let Ok(uris) = uris(certificate) else { return CertificateRole::Unknown };
     let roles: Vec<&str> = uris.iter().filter_map(|uri| uri.strip_prefix(prefix)).collect();
     match roles.as_slice() {
-        ["operator"] => Holder::Operator,
-        [role] if role.strip_prefix("member/").is_some_and(|pod| !pod.is_empty()) => Holder::Member,
-        _ => Holder::Stranger,
+        ["operator"] => CertificateRole::Operator,
+        [role] if role.strip_prefix("member/").is_some_and(|pod| !pod.is_empty()) => CertificateRole::Member,
+        _ => CertificateRole::Unknown,
     }
 }
 
@@ -436,9 +438,9 @@ impl ServerCertVerifier for Verifier {
             now,
             self.provider.signature_verification_algorithms.all,
         )?;
-        match holder(&self.prefix, certificate) {
-            Holder::Member => Ok(ServerCertVerified::assertion()),
-            Holder::Operator | Holder::Stranger => {
+        match certificate_role(&self.prefix, certificate) {
+            CertificateRole::Member => Ok(ServerCertVerified::assertion()),
+            CertificateRole::Operator | CertificateRole::Unknown => {
                 Err(CertificateError::ApplicationVerificationFailure.into())
             }
         }

@@ -5,7 +5,7 @@
 //!  INDEX-DIGEST.part:        the first bytes of the state                resumed after a cut or a restart
 //!  N.tmp:                    the same, its digest not known yet          removed with its writer or at start
 //!
-//!  footer, little-endian:    magic 8 | index 8 | length 8 | SHA-256 32 | xxh3-64 of the sums and the fields
+//!  footer, little-endian:    magic 8 | index 8 | length 8 | SHA-256 32 | xxh3-64 of the checksums and fields
 //! ```
 //! A block is 1 MiB of the state; the last one may be shorter. A reader checks each block before it returns
 //! it, so that a flipped bit is never served and the file need not be read as a whole first.
@@ -31,27 +31,27 @@ const FOOTER: u64 = 64;
 /// Bytes written between two syncs: syncing a whole state at once would delay the log's own syncs for long.
 const SYNC_EVERY: u64 = 16 << 20;
 
-/// The right to write the file of one checkpoint; other writers wait. The writer holds it as well, because
+/// An exclusive lock on writing the file of one checkpoint. The writer holds it as well, because
 /// its thread continues when the caller that waits for it goes away.
-pub(super) type Claim = Arc<OwnedMutexGuard<()>>;
+pub(super) type WriteLock = Arc<OwnedMutexGuard<()>>;
 
-/// The content of a file name.
+/// The index and digest that identify a checkpoint's file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct Name {
+pub(super) struct FileId {
     pub(super) index: Index,
     pub(super) digest: [u8; 32],
 }
 
-impl Name {
-    pub(super) fn of(checkpoint: &Checkpoint) -> Name {
-        Name { index: checkpoint.index, digest: checkpoint.digest.0 }
+impl FileId {
+    pub(super) fn of(checkpoint: &Checkpoint) -> FileId {
+        FileId { index: checkpoint.index, digest: checkpoint.digest.0 }
     }
 
-    /// Parses what [`Name::file`] wrote: the name and its extension.
-    pub(super) fn parse(file: &str) -> Option<(Name, &str)> {
+    /// Parses what [`FileId::file`] wrote: the name and its extension.
+    pub(super) fn parse(file: &str) -> Option<(FileId, &str)> {
         let (name, kind) = file.split_once('.')?;
         let (index, digest) = name.split_once('-')?;
-        let name = Name { index: Index(index.parse().ok()?), digest: digest.parse::<Digest>().ok()?.0 };
+        let name = FileId { index: Index(index.parse().ok()?), digest: digest.parse::<Digest>().ok()?.0 };
         (name.file(kind) == file).then_some((name, kind))
     }
 
@@ -62,7 +62,7 @@ impl Name {
 
 /// Reasons why a checkpoint's file cannot be read.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Bad {
+pub(super) enum ReadError {
     #[error("{0}")]
     Io(#[from] io::Error),
     #[error("its footer fails its checksum, or belongs to another file")]
@@ -71,46 +71,46 @@ pub(super) enum Bad {
     Block(u64),
 }
 
-impl Bad {
+impl ReadError {
     /// Whether the data on disk is wrong, rather than unreachable.
     pub(super) fn is_damage(&self) -> bool {
         match self {
-            Bad::Footer | Bad::Block(_) => true,
-            Bad::Io(error) => error.kind() == ErrorKind::UnexpectedEof || is_bad_sector(error),
+            ReadError::Footer | ReadError::Block(_) => true,
+            ReadError::Io(error) => error.kind() == ErrorKind::UnexpectedEof || is_bad_sector(error),
         }
     }
 }
 
 /// A complete checkpoint, open for reading.
 #[derive(Debug)]
-pub(super) struct Held {
+pub(super) struct CheckpointReader {
     file: File,
     length: u64,
     checksums: Vec<u64>,
 }
 
-impl Held {
+impl CheckpointReader {
     /// Opens a file and checks its footer. The blocks are checked when they are read.
-    pub(super) fn open(path: &Path, name: &Name) -> Result<Held, Bad> {
+    pub(super) fn open(path: &Path, name: &FileId) -> Result<CheckpointReader, ReadError> {
         let file = descriptors::wait("a checkpoint", || File::open(path))?;
         let size = file.metadata()?.len();
-        let start = size.checked_sub(FOOTER).ok_or(Bad::Footer)?;
+        let start = size.checked_sub(FOOTER).ok_or(ReadError::Footer)?;
         let mut footer = [0; FOOTER as usize];
         file.read_exact_at(&mut footer, start)?;
-        let length = u64::from_le_bytes(footer[16..24].try_into().map_err(|_| Bad::Footer)?);
+        let length = u64::from_le_bytes(footer[16..24].try_into().map_err(|_| ReadError::Footer)?);
         let blocks = length.div_ceil(BLOCK);
-        let checksums_bytes = blocks.checked_mul(8).ok_or(Bad::Footer)?;
+        let checksums_bytes = blocks.checked_mul(8).ok_or(ReadError::Footer)?;
         if length.checked_add(checksums_bytes).and_then(|n| n.checked_add(FOOTER)) != Some(size) {
-            return Err(Bad::Footer);
+            return Err(ReadError::Footer);
         }
-        let mut checksums = vec![0; usize::try_from(checksums_bytes).map_err(|_| Bad::Footer)?];
+        let mut checksums = vec![0; usize::try_from(checksums_bytes).map_err(|_| ReadError::Footer)?];
         file.read_exact_at(&mut checksums, length)?;
         if footer_of(name, length, &checksums) != footer {
-            return Err(Bad::Footer);
+            return Err(ReadError::Footer);
         }
         let (checksums, _) = checksums.as_chunks();
         let checksums = checksums.iter().map(|sum| u64::from_le_bytes(*sum)).collect();
-        Ok(Held { file, length, checksums })
+        Ok(CheckpointReader { file, length, checksums })
     }
 
     pub(super) fn length(&self) -> u64 {
@@ -127,28 +127,28 @@ impl Held {
     }
 
     /// Returns the bytes from `offset` to the end of its block, checked; empty at the end of the state.
-    pub(super) fn read(&self, offset: u64) -> Result<Bytes, Bad> {
+    pub(super) fn read(&self, offset: u64) -> Result<Bytes, ReadError> {
         if offset >= self.length {
             return Ok(Bytes::new());
         }
         let number = offset / BLOCK;
         let start = number * BLOCK;
-        let mut block = vec![0; in_memory((self.length - start).min(BLOCK))];
+        let mut block = vec![0; to_usize((self.length - start).min(BLOCK))];
         self.file.read_exact_at(&mut block, start)?;
         let sum = usize::try_from(number).ok().and_then(|number| self.checksums.get(number));
         if sum != Some(&xxh3_64_with_seed(&block, number)) {
-            return Err(Bad::Block(number));
+            return Err(ReadError::Block(number));
         }
-        Ok(Bytes::from(block).slice(in_memory(offset - start)..))
+        Ok(Bytes::from(block).slice(to_usize(offset - start)..))
     }
 }
 
 /// The lengths here are at most a block, which any memory can address.
-fn in_memory(bytes: u64) -> usize {
+fn to_usize(bytes: u64) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }
 
-fn footer_of(name: &Name, length: u64, checksums: &[u8]) -> [u8; FOOTER as usize] {
+fn footer_of(name: &FileId, length: u64, checksums: &[u8]) -> [u8; FOOTER as usize] {
     let mut footer = [0; FOOTER as usize];
     footer[..8].copy_from_slice(MAGIC);
     footer[8..16].copy_from_slice(&name.index.0.to_le_bytes());
@@ -162,7 +162,7 @@ fn footer_of(name: &Name, length: u64, checksums: &[u8]) -> [u8; FOOTER as usize
 }
 
 /// A checkpoint in progress. Everything is hashed as it is written.
-pub(super) struct Writing {
+pub(super) struct CheckpointWriter {
     file: File,
     path: PathBuf,
     length: u64,
@@ -172,11 +172,11 @@ pub(super) struct Writing {
     block: Xxh3,
     /// The file is removed when this is dropped, because no later writer could resume it.
     temporary: bool,
-    /// The right to write a part.
-    _claim: Option<Claim>,
+    /// The lock for writing a part.
+    _write_lock: Option<WriteLock>,
 }
 
-impl Drop for Writing {
+impl Drop for CheckpointWriter {
     fn drop(&mut self) {
         if self.temporary {
             // A file that stays is removed at the next start.
@@ -185,17 +185,17 @@ impl Drop for Writing {
     }
 }
 
-impl Writing {
+impl CheckpointWriter {
     /// Creates a file that is removed with its writer.
-    pub(super) fn temporary(path: PathBuf) -> io::Result<Writing> {
+    pub(super) fn temporary(path: PathBuf) -> io::Result<CheckpointWriter> {
         let mut options = OpenOptions::new();
         options.write(true).create(true).truncate(true);
         let file = descriptors::wait("a checkpoint", || options.open(&path))?;
-        Ok(Writing::new(file, path, None))
+        Ok(CheckpointWriter::new(file, path, None))
     }
 
     /// Creates a part or resumes an existing one, which is cut to the state's `length`.
-    pub(super) fn resume(path: PathBuf, length: u64, claim: Claim) -> io::Result<Writing> {
+    pub(super) fn resume(path: PathBuf, length: u64, write_lock: WriteLock) -> io::Result<CheckpointWriter> {
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(false);
         let file = descriptors::wait("a checkpoint", || options.open(&path))?;
@@ -203,23 +203,23 @@ impl Writing {
             // This removes the end of a file that was complete except for its name.
             file.set_len(length)?;
         }
-        let mut writing = Writing::new(file, path, Some(claim));
-        let mut buffer = vec![0; in_memory(BLOCK)];
+        let mut writer = CheckpointWriter::new(file, path, Some(write_lock));
+        let mut buffer = vec![0; to_usize(BLOCK)];
         loop {
-            let count = writing.file.read(&mut buffer)?;
+            let count = writer.file.read(&mut buffer)?;
             if count == 0 {
                 break;
             }
-            writing.note(&buffer[..count]);
+            writer.hash_bytes(&buffer[..count]);
         }
-        writing.synced = writing.length;
-        writing.file.seek(SeekFrom::Start(writing.length))?;
-        Ok(writing)
+        writer.synced = writer.length;
+        writer.file.seek(SeekFrom::Start(writer.length))?;
+        Ok(writer)
     }
 
-    fn new(file: File, path: PathBuf, claim: Option<Claim>) -> Writing {
-        let (digest, block, temporary) = (Sha256::new(), Xxh3::with_seed(0), claim.is_none());
-        Writing {
+    fn new(file: File, path: PathBuf, write_lock: Option<WriteLock>) -> CheckpointWriter {
+        let (digest, block, temporary) = (Sha256::new(), Xxh3::with_seed(0), write_lock.is_none());
+        CheckpointWriter {
             file,
             path,
             length: 0,
@@ -228,7 +228,7 @@ impl Writing {
             checksums: Vec::new(),
             block,
             temporary,
-            _claim: claim,
+            _write_lock: write_lock,
         }
     }
 
@@ -237,11 +237,11 @@ impl Writing {
         self.length
     }
 
-    fn note(&mut self, mut bytes: &[u8]) {
+    fn hash_bytes(&mut self, mut bytes: &[u8]) {
         self.digest.update(bytes);
         while !bytes.is_empty() {
-            let room = in_memory(BLOCK - self.length % BLOCK).min(bytes.len());
-            let (now, rest) = bytes.split_at(room);
+            let length_in_block = to_usize(BLOCK - self.length % BLOCK).min(bytes.len());
+            let (now, rest) = bytes.split_at(length_in_block);
             self.block.update(now);
             self.length += now.len() as u64;
             if self.length.is_multiple_of(BLOCK) {
@@ -259,7 +259,7 @@ impl Writing {
     /// Appends the next bytes.
     pub(super) fn push(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.file.write_all(bytes)?;
-        self.note(bytes);
+        self.hash_bytes(bytes);
         if self.length - self.synced >= SYNC_EVERY {
             // The part must not be resumed, for the reason given in `finish`.
             self.file.sync_data().inspect_err(|_| self.temporary = true)?;
@@ -276,11 +276,11 @@ impl Writing {
     /// Makes this the complete checkpoint at `index` in `dir`: syncs it, renames it, then syncs the
     /// directory. A crash leaves either a part or the complete file.
     pub(super) fn finish(mut self, dir: &Path, index: Index) -> io::Result<Checkpoint> {
-        // After a failed sync the kernel takes the pages for written, although the disk may not have them: a part that
+        // After a failed sync the kernel marks the pages as clean, although the disk may not have them: a part that
         // was resumed then would seem durable. So it is removed, whatever fails.
         self.temporary = true;
         let checkpoint = Checkpoint { index, length: self.length, digest: self.digest() };
-        let name = Name::of(&checkpoint);
+        let name = FileId::of(&checkpoint);
         if !self.length.is_multiple_of(BLOCK) {
             self.end_block();
         }
@@ -288,11 +288,11 @@ impl Writing {
         self.file.write_all(&self.checksums)?;
         self.file.write_all(&footer)?;
         self.file.sync_all()?;
-        let whole = dir.join(name.file(WHOLE));
-        fs::rename(&self.path, &whole)?;
+        let complete = dir.join(name.file(COMPLETE));
+        fs::rename(&self.path, &complete)?;
         self.temporary = false;
         // A file that a crash could still remove must not count as durable for the next reader.
-        sync(dir).inspect_err(|_| drop(fs::remove_file(&whole)))?;
+        sync(dir).inspect_err(|_| drop(fs::remove_file(&complete)))?;
         Ok(checkpoint)
     }
 
@@ -303,7 +303,7 @@ impl Writing {
 }
 
 /// Extension of a complete checkpoint's file.
-pub(super) const WHOLE: &str = "checkpoint";
+pub(super) const COMPLETE: &str = "checkpoint";
 /// Extension of a part that can be resumed.
 pub(super) const PART: &str = "part";
 /// Extension of a file whose state has no known digest yet.
@@ -339,21 +339,21 @@ mod tests {
         (0..length).map(next).collect()
     }
 
-    fn write(dir: &Path, bytes: &[u8]) -> (PathBuf, Name) {
-        let mut writing = Writing::temporary(dir.join("1.tmp")).unwrap();
-        bytes.chunks(700_001).for_each(|chunk| writing.push(chunk).unwrap());
-        let checkpoint = writing.finish(dir, Index(7)).unwrap();
-        let name = Name::of(&checkpoint);
+    fn write(dir: &Path, bytes: &[u8]) -> (PathBuf, FileId) {
+        let mut writer = CheckpointWriter::temporary(dir.join("1.tmp")).unwrap();
+        bytes.chunks(700_001).for_each(|chunk| writer.push(chunk).unwrap());
+        let checkpoint = writer.finish(dir, Index(7)).unwrap();
+        let name = FileId::of(&checkpoint);
         assert_eq!(checkpoint.length, bytes.len() as u64);
         assert_eq!(checkpoint.digest.0, <[u8; 32]>::from(Sha256::digest(bytes)));
-        (dir.join(name.file(WHOLE)), name)
+        (dir.join(name.file(COMPLETE)), name)
     }
 
-    fn read(path: &Path, name: &Name) -> Result<Vec<u8>, Bad> {
-        let held = Held::open(path, name)?;
+    fn read(path: &Path, name: &FileId) -> Result<Vec<u8>, ReadError> {
+        let reader = CheckpointReader::open(path, name)?;
         let mut all = Vec::new();
         loop {
-            let more = held.read(all.len() as u64)?;
+            let more = reader.read(all.len() as u64)?;
             if more.is_empty() {
                 return Ok(all);
             }
@@ -362,17 +362,17 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_is_read() {
+    fn write_and_read_round_trip() {
         let dir = tempfile::tempdir().unwrap();
         for length in [0, 1, BLOCK as usize - 1, BLOCK as usize, BLOCK as usize + 1, 3 << 20] {
             let bytes = state(length);
             let (path, name) = write(dir.path(), &bytes);
             assert!(read(&path, &name).unwrap() == bytes, "{length}");
-            assert_eq!(Name::parse(path.file_name().unwrap().to_str().unwrap()), Some((name, WHOLE)));
-            let middle = Held::open(&path, &name).unwrap().read(length as u64 / 2).unwrap();
+            assert_eq!(FileId::parse(path.file_name().unwrap().to_str().unwrap()), Some((name, COMPLETE)));
+            let middle = CheckpointReader::open(&path, &name).unwrap().read(length as u64 / 2).unwrap();
             assert!(bytes[length / 2..].starts_with(&middle));
         }
-        assert_eq!(Name::parse("7-00.checkpoint"), None);
+        assert_eq!(FileId::parse("7-00.checkpoint"), None);
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 6);
     }
 
@@ -383,46 +383,46 @@ mod tests {
         let bytes = state(BLOCK as usize + 1_000);
         let (path, name) = write(dir.path(), &bytes);
         let size = fs::metadata(&path).unwrap().len();
-        let places = (0..size).step_by(50_021).chain(BLOCK + 1_000..size);
+        let offsets = (0..size).step_by(50_021).chain(BLOCK + 1_000..size);
         let file = OpenOptions::new().read(true).write(true).open(&path).unwrap();
-        for place in places {
+        for offset in offsets {
             let mut byte = [0];
-            file.read_exact_at(&mut byte, place).unwrap();
-            file.write_all_at(&[byte[0] ^ 16], place).unwrap();
+            file.read_exact_at(&mut byte, offset).unwrap();
+            file.write_all_at(&[byte[0] ^ 16], offset).unwrap();
             let error = read(&path, &name).unwrap_err();
-            assert!(error.is_damage(), "byte {place}: {error}");
-            file.write_all_at(&byte, place).unwrap();
+            assert!(error.is_damage(), "byte {offset}: {error}");
+            file.write_all_at(&byte, offset).unwrap();
         }
         assert!(read(&path, &name).unwrap() == bytes);
-        let other = Name { index: Index(8), ..name };
-        assert!(matches!(Held::open(&path, &other), Err(Bad::Footer)));
+        let other = FileId { index: Index(8), ..name };
+        assert!(matches!(CheckpointReader::open(&path, &other), Err(ReadError::Footer)));
         file.set_len(size - 1).unwrap();
-        assert!(matches!(Held::open(&path, &name), Err(Bad::Footer)));
+        assert!(matches!(CheckpointReader::open(&path, &name), Err(ReadError::Footer)));
     }
 
     /// A part can be resumed, also when it was complete except for its name.
     #[test]
-    fn a_part_goes_on() {
+    fn part_is_resumed() {
         let dir = tempfile::tempdir().unwrap();
         let bytes = state(2 * BLOCK as usize + 5);
         let length = bytes.len() as u64;
         let part = dir.path().join("x.part");
-        let claim: Claim = Arc::new(Arc::new(tokio::sync::Mutex::new(())).try_lock_owned().unwrap());
-        let resume = |length| Writing::resume(part.clone(), length, claim.clone()).unwrap();
+        let write_lock: WriteLock = Arc::new(Arc::new(tokio::sync::Mutex::new(())).try_lock_owned().unwrap());
+        let resume = |length| CheckpointWriter::resume(part.clone(), length, write_lock.clone()).unwrap();
         for stop in [0, 10, BLOCK as usize, bytes.len()] {
-            let mut writing = resume(length);
-            let from = writing.length() as usize;
-            writing.push(&bytes[from..stop]).unwrap();
+            let mut writer = resume(length);
+            let from = writer.length() as usize;
+            writer.push(&bytes[from..stop]).unwrap();
         }
         fs::write(&part, [&bytes[..], b"some of a footer"].concat()).unwrap();
-        let writing = resume(length);
-        let checkpoint = writing.finish(dir.path(), Index(3)).unwrap();
-        let name = Name::of(&checkpoint);
-        assert!(read(&dir.path().join(name.file(WHOLE)), &name).unwrap() == bytes);
-        let mut writing = resume(length);
-        writing.push(b"wrong").unwrap();
-        writing.discard();
-        drop(Writing::temporary(dir.path().join("2.tmp")).unwrap());
+        let writer = resume(length);
+        let checkpoint = writer.finish(dir.path(), Index(3)).unwrap();
+        let name = FileId::of(&checkpoint);
+        assert!(read(&dir.path().join(name.file(COMPLETE)), &name).unwrap() == bytes);
+        let mut writer = resume(length);
+        writer.push(b"wrong").unwrap();
+        writer.discard();
+        drop(CheckpointWriter::temporary(dir.path().join("2.tmp")).unwrap());
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
     }
 }

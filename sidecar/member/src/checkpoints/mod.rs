@@ -4,7 +4,7 @@
 //! ```text
 //!  application --Save--> file --Hold--> peers pull it --a quorum has it--> SaveCheckpoint in the log
 //!                          ^                                                     |
-//!  application <--Fetch----+------Read---- any member that has it <--keeper------+ members that lack it
+//!  application <--Fetch----+------Read---- any member that has it <--worker------+ members that lack it
 //! ```
 //! The log is not trimmed past the newest checkpoint that it names, so it may name one only after a quorum
 //! has the state on disk. Each state has its own file and is never in memory as a whole. It is checked
@@ -18,20 +18,20 @@ mod save;
 mod store;
 mod worker;
 
-pub use offline::{Standing, copy, copy_all, look};
+pub use offline::{Integrity, copy, copy_all, verify};
 pub use peer::PeerCheckpointsService;
-pub use save::Saving;
+pub use save::Upload;
 pub use store::FOLDER;
 pub(crate) use store::sync_existing;
-pub use worker::Keeper;
+pub use worker::CheckpointWorker;
 
-use crate::driver::{Application, RequestError};
-use crate::rate_limit::Pace;
+use crate::driver::{ApplicationState, RequestError};
+use crate::rate_limit::RateLimiter;
 use crate::shared::Shared;
 use crate::telemetry::Metrics;
 use crate::transport::Context;
 use bytes::Bytes;
-use file::{Bad, Held};
+use file::{CheckpointReader, ReadError};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -44,7 +44,7 @@ use tokio::sync::{Notify, Semaphore};
 /// Largest part of a state in one message, in bytes.
 pub const CHUNK_BYTES: usize = 1 << 20;
 /// Number of states that one member receives at a time.
-const SAVES: usize = 8;
+const MAX_UPLOADS: usize = 8;
 /// Rate at which one member sends checkpoints to all its peers together, in
 /// bytes per second (docs: decisions/0010).
 const PEER_RATE: u64 = 128 << 20;
@@ -76,10 +76,10 @@ pub enum Error {
     )]
     Mismatch,
     /// The caller wants to resume at an offset that differs from what this member has.
-    #[error("{standing} bytes of this state stand here: go on behind them")]
+    #[error("{received} bytes of this state stand here: go on behind them")]
     Offset {
         /// Number of bytes that this member has.
-        standing: u64,
+        received: u64,
     },
     /// The index is beyond what this member has applied.
     #[error("the log ends at index {tail} here: a state can hold entries up to that one only")]
@@ -100,7 +100,7 @@ pub enum Error {
         newest: Index,
     },
     /// Too many states are received at once.
-    #[error("{SAVES} checkpoints are being saved here already: try again later")]
+    #[error("{MAX_UPLOADS} checkpoints are being saved here already: try again later")]
     Busy,
     /// The upload is slow and blocks another transfer.
     #[error(
@@ -115,8 +115,8 @@ pub enum Error {
     Behind,
     /// No reachable member has it.
     #[error("no member that can be reached has the checkpoint whole: {0}")]
-    NobodyHasIt(String),
-    /// The core did not answer, or rejected.
+    NoSource(String),
+    /// The core rejected the request or did not respond.
     #[error(transparent)]
     Request(#[from] RequestError),
     /// This member belongs to no cluster.
@@ -128,13 +128,13 @@ pub enum Error {
 }
 
 /// A checkpoint from a message; `None` if the message names none, or not a valid one.
-pub(crate) fn named(wire: Option<v1::Checkpoint>) -> Option<Checkpoint> {
+pub(crate) fn from_proto(wire: Option<v1::Checkpoint>) -> Option<Checkpoint> {
     let v1::Checkpoint { index, length, digest } = wire?;
     Some(Checkpoint { index: Index(index), length, digest: Digest(digest.as_ref().try_into().ok()?) })
 }
 
 /// A checkpoint for a message.
-pub(crate) fn out(checkpoint: &Checkpoint) -> v1::Checkpoint {
+pub(crate) fn to_proto(checkpoint: &Checkpoint) -> v1::Checkpoint {
     let Checkpoint { index, length, digest } = checkpoint;
     v1::Checkpoint { index: index.0, length: *length, digest: Bytes::copy_from_slice(&digest.0) }
 }
@@ -145,8 +145,8 @@ struct Inner {
     metrics: Arc<Metrics>,
     store: Store,
     saves: Arc<Semaphore>,
-    pace: Pace,
-    /// Wakes the keeper when there is something to fetch or check.
+    limiter: RateLimiter,
+    /// Wakes the worker when there is something to fetch or check.
     wake: Notify,
 }
 
@@ -156,7 +156,7 @@ pub struct Checkpoints(Arc<Inner>);
 
 /// One checkpoint of a list.
 #[derive(Clone, Copy, Debug)]
-pub struct Listed {
+pub struct ListedCheckpoint {
     /// The checkpoint as the log names it.
     pub checkpoint: Checkpoint,
     /// Whether it is on this disk.
@@ -172,8 +172,8 @@ impl Checkpoints {
             context,
             metrics,
             store: Store::open(data_dir, reserve.saturating_mul(2)),
-            saves: Arc::new(Semaphore::new(SAVES)),
-            pace: Pace::new(PEER_RATE),
+            saves: Arc::new(Semaphore::new(MAX_UPLOADS)),
+            limiter: RateLimiter::new(PEER_RATE),
             wake: Notify::new(),
         }))
     }
@@ -187,7 +187,7 @@ impl Checkpoints {
         self.0.shared.identity().borrow().member
     }
 
-    async fn application(&self) -> Result<Application, Error> {
+    async fn application(&self) -> Result<ApplicationState, Error> {
         Ok(self.0.shared.handle().application().await?)
     }
 
@@ -195,10 +195,11 @@ impl Checkpoints {
     ///
     /// # Errors
     /// If the core has stopped.
-    pub async fn list(&self) -> Result<Vec<Listed>, Error> {
+    pub async fn list(&self) -> Result<Vec<ListedCheckpoint>, Error> {
         let named = self.application().await?.checkpoints;
-        let listed =
-            named.into_iter().map(|checkpoint| Listed { checkpoint, here: self.0.store.has(&checkpoint) });
+        let listed = named
+            .into_iter()
+            .map(|checkpoint| ListedCheckpoint { checkpoint, here: self.0.store.has(&checkpoint) });
         Ok(listed.collect())
     }
 
@@ -206,7 +207,7 @@ impl Checkpoints {
     ///
     /// # Errors
     /// [`Error::Unknown`] if there is none.
-    pub async fn named(&self, index: Option<Index>, digest: Option<Digest>) -> Result<Checkpoint, Error> {
+    pub async fn find(&self, index: Option<Index>, digest: Option<Digest>) -> Result<Checkpoint, Error> {
         let named = self.application().await?.checkpoints;
         let found = match index {
             Some(index) => named.iter().find(|checkpoint| checkpoint.index == index),
@@ -217,15 +218,17 @@ impl Checkpoints {
     }
 
     /// How many of the state's bytes this member has.
-    pub fn standing(&self, checkpoint: &Checkpoint) -> u64 {
-        self.0.store.standing(checkpoint)
+    pub fn received_bytes(&self, checkpoint: &Checkpoint) -> u64 {
+        self.0.store.received_bytes(checkpoint)
     }
 
     /// Opens the checkpoint on this disk; `None` if it is not here, or damaged.
-    async fn open_here(&self, checkpoint: Checkpoint) -> Option<Local> {
+    async fn open_local(&self, checkpoint: Checkpoint) -> Option<LocalCheckpoint> {
         let this = self.clone();
-        match blocking(move || this.held(&checkpoint)).await {
-            Ok(held) => Some(Local { checkpoints: self.clone(), checkpoint, held: Arc::new(held?) }),
+        match blocking(move || this.open_reader(&checkpoint)).await {
+            Ok(reader) => {
+                Some(LocalCheckpoint { checkpoints: self.clone(), checkpoint, reader: Arc::new(reader?) })
+            }
             Err(error) => {
                 tracing::warn!(%error, index = checkpoint.index.0, "a checkpoint cannot be read");
                 None
@@ -233,19 +236,24 @@ impl Checkpoints {
         }
     }
 
-    /// Opens the checkpoint's file. A damaged file is moved aside, and the keeper is woken. Blocks.
-    fn held(&self, checkpoint: &Checkpoint) -> io::Result<Option<Held>> {
-        match self.0.store.held(checkpoint) {
-            Ok(held) => Ok(Some(held).filter(|held| held.length() == checkpoint.length)),
-            Err(Bad::Io(error)) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(bad) if bad.is_damage() => self.condemn(checkpoint, None, &bad).map(|()| None),
+    /// Opens the checkpoint's file. A damaged file is moved aside, and the worker is woken. Blocks.
+    fn open_reader(&self, checkpoint: &Checkpoint) -> io::Result<Option<CheckpointReader>> {
+        match self.0.store.open_reader(checkpoint) {
+            Ok(reader) => Ok(Some(reader).filter(|reader| reader.length() == checkpoint.length)),
+            Err(ReadError::Io(error)) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(bad) if bad.is_damage() => self.quarantine(checkpoint, None, &bad).map(|()| None),
             Err(bad) => Err(io::Error::other(bad)),
         }
     }
 
-    /// Moves a damaged file aside and wakes the keeper. Blocks.
-    fn condemn(&self, checkpoint: &Checkpoint, held: Option<&Held>, bad: &Bad) -> io::Result<()> {
-        if self.0.store.condemn(checkpoint, held, bad)? {
+    /// Moves a damaged file aside and wakes the worker. Blocks.
+    fn quarantine(
+        &self,
+        checkpoint: &Checkpoint,
+        reader: Option<&CheckpointReader>,
+        bad: &ReadError,
+    ) -> io::Result<()> {
+        if self.0.store.quarantine(checkpoint, reader, bad)? {
             self.0.metrics.checkpoints_damaged.inc();
         }
         self.0.wake.notify_one();
@@ -255,20 +263,20 @@ impl Checkpoints {
 
 /// An open checkpoint on this disk.
 #[derive(Clone)]
-struct Local {
+struct LocalCheckpoint {
     checkpoints: Checkpoints,
     checkpoint: Checkpoint,
-    held: Arc<Held>,
+    reader: Arc<CheckpointReader>,
 }
 
-impl Local {
+impl LocalCheckpoint {
     /// The checked bytes from `offset` to the end of their block; `None` if they are damaged or unreadable.
     async fn read(&self, offset: u64) -> Option<Bytes> {
         let this = self.clone();
-        let reading = blocking(move || match this.held.read(offset) {
+        let reading = blocking(move || match this.reader.read(offset) {
             Ok(bytes) => Ok(Some(bytes)),
             Err(bad) if bad.is_damage() => {
-                this.checkpoints.condemn(&this.checkpoint, Some(&this.held), &bad).map(|()| None)
+                this.checkpoints.quarantine(&this.checkpoint, Some(&this.reader), &bad).map(|()| None)
             }
             Err(bad) => Err(io::Error::other(bad)),
         });

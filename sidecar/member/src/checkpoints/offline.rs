@@ -1,6 +1,6 @@
 //! Checkpoints in data directories that no process uses: checks them and copies them to a new directory.
 
-use super::file::{Held, Name, WHOLE, Writing, sync};
+use super::file::{COMPLETE, CheckpointReader, CheckpointWriter, FileId, sync};
 use super::store::FOLDER;
 use crate::storage::is_bad_sector;
 use sha2::{Digest as _, Sha256};
@@ -11,9 +11,9 @@ use synod_paxos::value::Checkpoint;
 
 /// State of a checkpoint, named by the log, in a data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum Integrity {
     /// Complete, and every byte as it was saved.
-    Sound,
+    Intact,
     /// Absent or only a part: a running member fetches it from another one.
     Missing,
     /// The file fails a checksum or cannot be read, for this reason.
@@ -22,14 +22,14 @@ pub enum Standing {
 
 /// Reads the whole checkpoint in `data_dir`. `progress` is called with the number of bytes read.
 #[must_use]
-pub fn look(data_dir: &Path, checkpoint: &Checkpoint, progress: impl FnMut(u64)) -> Standing {
-    let path = data_dir.join(FOLDER).join(Name::of(checkpoint).file(WHOLE));
+pub fn verify(data_dir: &Path, checkpoint: &Checkpoint, progress: impl FnMut(u64)) -> Integrity {
+    let path = data_dir.join(FOLDER).join(FileId::of(checkpoint).file(COMPLETE));
     if !path.exists() {
-        return Standing::Missing;
+        return Integrity::Missing;
     }
     match each_block(&path, checkpoint, progress, |_| Ok(())) {
-        Ok(()) => Standing::Sound,
-        Err(error) => Standing::Damaged(format!("{}: {error}", path.display())),
+        Ok(()) => Integrity::Intact,
+        Err(error) => Integrity::Damaged(format!("{}: {error}", path.display())),
     }
 }
 
@@ -47,18 +47,18 @@ pub fn copy(
     let folder = to.join(FOLDER);
     fs::create_dir_all(&folder)?;
     sync(to)?;
-    let name = Name::of(checkpoint);
-    let mut writing = Writing::temporary(folder.join("copy.tmp"))?;
-    let source = from.join(FOLDER).join(name.file(WHOLE));
-    each_block(&source, checkpoint, progress, |block| writing.push(block))?;
-    writing.finish(&folder, checkpoint.index)?;
+    let name = FileId::of(checkpoint);
+    let mut writer = CheckpointWriter::temporary(folder.join("copy.tmp"))?;
+    let source = from.join(FOLDER).join(name.file(COMPLETE));
+    each_block(&source, checkpoint, progress, |block| writer.push(block))?;
+    writer.finish(&folder, checkpoint.index)?;
     Ok(())
 }
 
 /// Copies every complete checkpoint from one data directory to another, as the files are. They are checked when they are read.
 ///
 /// # Errors
-/// If a file cannot be read or written. A repeat begins again.
+/// If a file cannot be read or written. A retry starts over.
 pub fn copy_all(from: &Path, to: &Path) -> io::Result<()> {
     let files = match fs::read_dir(from.join(FOLDER)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -68,7 +68,7 @@ pub fn copy_all(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir_all(&folder)?;
     for file in files {
         let file = file?.file_name();
-        if file.to_str().and_then(Name::parse).is_some_and(|(_, kind)| kind == WHOLE) {
+        if file.to_str().and_then(FileId::parse).is_some_and(|(_, kind)| kind == COMPLETE) {
             let copy = folder.join(&file);
             match fs::copy(from.join(FOLDER).join(&file), &copy) {
                 // The log can still be saved.
@@ -92,16 +92,16 @@ fn each_block(
     mut progress: impl FnMut(u64),
     mut each: impl FnMut(&[u8]) -> io::Result<()>,
 ) -> io::Result<()> {
-    let held = Held::open(path, &Name::of(checkpoint)).map_err(io::Error::other)?;
+    let reader = CheckpointReader::open(path, &FileId::of(checkpoint)).map_err(io::Error::other)?;
     let (mut offset, mut digest) = (0, Sha256::new());
-    while offset < held.length() {
-        let block = held.read(offset).map_err(io::Error::other)?;
+    while offset < reader.length() {
+        let block = reader.read(offset).map_err(io::Error::other)?;
         digest.update(&block);
         each(&block)?;
         offset += block.len() as u64;
         progress(block.len() as u64);
     }
-    match held.length() == checkpoint.length && digest.finalize()[..] == checkpoint.digest.0 {
+    match reader.length() == checkpoint.length && digest.finalize()[..] == checkpoint.digest.0 {
         true => Ok(()),
         false => Err(io::Error::other("its bytes are not what its digest says")),
     }

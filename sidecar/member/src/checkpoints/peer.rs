@@ -1,7 +1,7 @@
 //! The service through which members request checkpoints from each other.
 
 use super::file::BLOCK;
-use super::{Checkpoints, Error, named};
+use super::{Checkpoints, Error, from_proto};
 use futures::Stream;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -14,9 +14,9 @@ use tonic::{Request, Response, Status};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// Number of simultaneous transfers to peers; further ones wait.
-const READS: usize = 16;
+const MAX_TRANSFERS: usize = 16;
 /// Largest request in bytes: a request holds only a few ids.
-const LARGEST_MESSAGE: usize = 4 << 10;
+const MAX_MESSAGE_BYTES: usize = 4 << 10;
 
 /// Serves one member's checkpoints to its peers.
 #[derive(Clone)]
@@ -30,8 +30,8 @@ type Chunks = Pin<Box<dyn Stream<Item = Result<CheckpointChunk, Status>> + Send>
 impl PeerCheckpointsService {
     /// The service, for a router.
     pub fn server(checkpoints: Checkpoints) -> PeerCheckpointsServer<PeerCheckpointsService> {
-        let service = PeerCheckpointsService { checkpoints, reads: Arc::new(Semaphore::new(READS)) };
-        PeerCheckpointsServer::new(service).max_decoding_message_size(LARGEST_MESSAGE)
+        let service = PeerCheckpointsService { checkpoints, reads: Arc::new(Semaphore::new(MAX_TRANSFERS)) };
+        PeerCheckpointsServer::new(service).max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 }
 
@@ -49,7 +49,7 @@ impl PeerCheckpoints for PeerCheckpointsService {
     ) -> Result<Response<HoldCheckpointResponse>, Status> {
         let context = &self.checkpoints.0.context;
         let (from, _) = context.authorize(request.extensions(), request.get_ref().between.as_ref()).await?;
-        let wanted = named(request.into_inner().checkpoint).ok_or_else(malformed)?;
+        let wanted = from_proto(request.into_inner().checkpoint).ok_or_else(malformed)?;
         match self.checkpoints.hold(wanted, from).await {
             Ok(()) => Ok(Response::new(HoldCheckpointResponse {})),
             Err(error @ Error::Superseded { .. }) => Err(Status::failed_precondition(error.to_string())),
@@ -65,11 +65,11 @@ impl PeerCheckpoints for PeerCheckpointsService {
             .authorize(request.extensions(), request.get_ref().between.as_ref())
             .await?;
         let ReadCheckpointRequest { checkpoint: wanted, offset, .. } = request.into_inner();
-        let wanted = named(wanted).ok_or_else(malformed)?;
+        let wanted = from_proto(wanted).ok_or_else(malformed)?;
         let checkpoints = self.checkpoints.clone();
         let permit = self.reads.clone().acquire_owned().await;
         let permit = permit.map_err(|_| Status::unavailable("this member is stopping"))?;
-        let Some(local) = checkpoints.open_here(wanted).await else {
+        let Some(local) = checkpoints.open_local(wanted).await else {
             return Err(Status::not_found("this member does not have the checkpoint"));
         };
         let chunks = futures::stream::try_unfold((offset, permit), move |(offset, permit)| {
@@ -80,13 +80,13 @@ impl PeerCheckpoints for PeerCheckpointsService {
                 }
                 checkpoints
                     .0
-                    .pace
-                    .pass(usize::try_from(BLOCK.min(wanted.length - offset)).unwrap_or(0))
+                    .limiter
+                    .acquire(usize::try_from(BLOCK.min(wanted.length - offset)).unwrap_or(0))
                     .await;
                 let bytes = local.read(offset).await;
                 let bytes = bytes
                     .ok_or_else(|| Status::data_loss("this member does not have the checkpoint whole"))?;
-                checkpoints.0.metrics.checkpoint_bytes_given.inc_by(bytes.len() as u64);
+                checkpoints.0.metrics.checkpoint_bytes_sent.inc_by(bytes.len() as u64);
                 let offset = offset + bytes.len() as u64;
                 Ok(Some((CheckpointChunk { checksum: xxh3_64(&bytes), bytes }, (offset, permit))))
             }

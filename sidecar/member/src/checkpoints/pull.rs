@@ -1,7 +1,7 @@
 //! Gets a checkpoint from a peer that has it: to this disk, or through to a client.
 
-use super::file::{Claim, Name, Writing};
-use super::{Checkpoints, Error, Local, blocking, out};
+use super::file::{CheckpointWriter, FileId, WriteLock};
+use super::{Checkpoints, Error, LocalCheckpoint, blocking, to_proto};
 use bytes::Bytes;
 use futures::Stream;
 use std::time::Duration;
@@ -12,8 +12,8 @@ use synod_proto::peer::v1::{Between, CheckpointChunk, ReadCheckpointRequest};
 use tonic::{Status, Streaming};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Time that a peer gets to send the next bytes; its rate limit does not take that long.
-const TIMEOUT: Duration = Duration::from_secs(15);
+/// Timeout for a peer's next chunk; its rate limiter never delays one that long.
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(15);
 
 impl Checkpoints {
     /// The header of each message between members.
@@ -50,76 +50,85 @@ impl Checkpoints {
     ) -> Result<Streaming<CheckpointChunk>, Status> {
         let between = self.between(peer).map_err(|error| Status::failed_precondition(error.to_string()))?;
         let request =
-            ReadCheckpointRequest { between: Some(between), checkpoint: Some(out(checkpoint)), offset };
+            ReadCheckpointRequest { between: Some(between), checkpoint: Some(to_proto(checkpoint)), offset };
         let opening = async { Ok(self.peer(peer).await?.read(request).await?.into_inner()) };
-        tokio::time::timeout(TIMEOUT, opening)
+        tokio::time::timeout(CHUNK_TIMEOUT, opening)
             .await
             .unwrap_or_else(|_| Err(Status::deadline_exceeded("it did not answer in time")))
     }
 
     /// Fetches the checkpoint to this disk if it is missing, from `first` or any other member that has it. An
     /// interrupted transfer is resumed. Returns when the checkpoint is durable.
-    pub(crate) async fn obtain(&self, checkpoint: Checkpoint, first: Option<MemberId>) -> Result<(), Error> {
-        let claim = self.0.store.claim(Name::of(&checkpoint)).await;
-        self.0.store.expect(&checkpoint);
+    pub(crate) async fn ensure_local(
+        &self,
+        checkpoint: Checkpoint,
+        first: Option<MemberId>,
+    ) -> Result<(), Error> {
+        let write_lock = self.0.store.lock_for_write(FileId::of(&checkpoint)).await;
+        self.0.store.mark_expected(&checkpoint);
         let this = self.clone();
-        let held = blocking(move || this.held(&checkpoint)).await;
-        if held.map_err(|error| self.0.store.failed(error))?.is_some() {
+        let reader = blocking(move || this.open_reader(&checkpoint)).await;
+        if reader.map_err(|error| self.0.store.failed(error))?.is_some() {
             return Ok(());
         }
         let leader = self.leader().await;
         let mut why = "no peer is connected".to_owned();
         for peer in self.sources(first, leader) {
-            match self.pull(&checkpoint, peer, claim.clone()).await {
+            match self.pull(&checkpoint, peer, write_lock.clone()).await {
                 Ok(()) => {
                     tracing::info!(index = checkpoint.index.0, bytes = checkpoint.length, %peer, "a checkpoint was fetched");
                     return Ok(());
                 }
-                Err(Pulling::Peer(status)) => why = format!("{peer}: {}", status.message()),
-                Err(Pulling::Here(error)) => return Err(error),
+                Err(PullError::Peer(status)) => why = format!("{peer}: {}", status.message()),
+                Err(PullError::Local(error)) => return Err(error),
             }
         }
-        Err(Error::NobodyHasIt(why))
+        Err(Error::NoSource(why))
     }
 
     /// Resumes the part on this disk with bytes from one peer.
-    async fn pull(&self, checkpoint: &Checkpoint, peer: MemberId, claim: Claim) -> Result<(), Pulling> {
+    async fn pull(
+        &self,
+        checkpoint: &Checkpoint,
+        peer: MemberId,
+        write_lock: WriteLock,
+    ) -> Result<(), PullError> {
         let (this, wanted) = (self.clone(), *checkpoint);
-        let mut writing = blocking(move || this.0.store.resume(&wanted, claim)).await?;
-        if writing.length() < checkpoint.length {
-            let mut chunks = self.open_at(peer, checkpoint, writing.length()).await?;
-            while let Some(bytes) = next(&mut chunks).await? {
-                self.0.metrics.checkpoint_bytes_taken.inc_by(bytes.len() as u64);
-                writing = self.push(writing, bytes, checkpoint.length).await?;
+        let mut writer = blocking(move || this.0.store.resume(&wanted, write_lock)).await?;
+        if writer.length() < checkpoint.length {
+            let mut chunks = self.open_at(peer, checkpoint, writer.length()).await?;
+            while let Some(bytes) = next_chunk(&mut chunks).await? {
+                self.0.metrics.checkpoint_bytes_received.inc_by(bytes.len() as u64);
+                writer = self.push(writer, bytes, checkpoint.length).await?;
             }
         }
-        if writing.length() < checkpoint.length {
+        if writer.length() < checkpoint.length {
             return Err(Status::unavailable("it ended before the checkpoint did").into());
         }
-        Ok(self.settle(writing, checkpoint).await?)
+        Ok(self.commit_file(writer, checkpoint).await?)
     }
 
-    /// Appends bytes to a file in progress, as far as the disk has room.
+    /// Appends bytes to a file in progress, if the disk has space.
     pub(super) async fn push(
         &self,
-        mut writing: Writing,
+        mut writer: CheckpointWriter,
         bytes: Bytes,
         length: u64,
-    ) -> Result<Writing, Error> {
+    ) -> Result<CheckpointWriter, Error> {
         let this = self.clone();
         blocking(move || {
-            if writing.length() + bytes.len() as u64 > length {
-                writing.discard();
+            if writer.length() + bytes.len() as u64 > length {
+                writer.discard();
                 return Err(Error::Mismatch);
             }
-            let pushed = this.0.store.room_for(bytes.len() as u64);
+            let pushed = this.0.store.check_space(bytes.len() as u64);
             let pushed =
-                pushed.and_then(|()| writing.push(&bytes).map_err(|error| this.0.store.failed(error)));
+                pushed.and_then(|()| writer.push(&bytes).map_err(|error| this.0.store.failed(error)));
             match pushed {
-                Ok(()) => Ok(writing),
+                Ok(()) => Ok(writer),
                 // Nothing incomplete may remain on a full disk.
                 Err(error) => {
-                    writing.discard();
+                    writer.discard();
                     Err(error)
                 }
             }
@@ -129,15 +138,19 @@ impl Checkpoints {
 
     /// Called when all bytes are there: makes the file a durable checkpoint, or removes it
     /// if its digest is wrong.
-    pub(super) async fn settle(&self, writing: Writing, checkpoint: &Checkpoint) -> Result<(), Error> {
+    pub(super) async fn commit_file(
+        &self,
+        writer: CheckpointWriter,
+        checkpoint: &Checkpoint,
+    ) -> Result<(), Error> {
         let (this, wanted) = (self.clone(), *checkpoint);
         blocking(move || {
-            if writing.length() != wanted.length || writing.digest() != wanted.digest {
-                writing.discard();
+            if writer.length() != wanted.length || writer.digest() != wanted.digest {
+                writer.discard();
                 return Err(Error::Mismatch);
             }
             let store = &this.0.store;
-            writing.finish(store.dir(), wanted.index).map_err(|error| store.failed(error))?;
+            writer.finish(store.dir(), wanted.index).map_err(|error| store.failed(error))?;
             Ok(())
         })
         .await
@@ -151,7 +164,7 @@ impl Checkpoints {
         offset: u64,
     ) -> impl Stream<Item = Result<Bytes, Error>> + Send + use<> {
         let source = Source::Unknown;
-        let reading = Reading { checkpoints: self.clone(), checkpoint, offset, source };
+        let reading = CheckpointStream { checkpoints: self.clone(), checkpoint, offset, source };
         futures::stream::try_unfold(reading, |mut reading| async move {
             let bytes = reading.advance().await?;
             Ok(bytes.map(|bytes| (bytes, reading)))
@@ -163,69 +176,69 @@ impl Checkpoints {
 enum Source {
     /// No source yet, or the last one failed.
     Unknown,
-    Here(Local),
+    Local(LocalCheckpoint),
     Peer(Streaming<CheckpointChunk>),
 }
 
-struct Reading {
+struct CheckpointStream {
     checkpoints: Checkpoints,
     checkpoint: Checkpoint,
     offset: u64,
     source: Source,
 }
 
-impl Reading {
+impl CheckpointStream {
     async fn advance(&mut self) -> Result<Option<Bytes>, Error> {
         if self.offset >= self.checkpoint.length {
             return Ok(None);
         }
         let bytes = match &mut self.source {
-            Source::Here(local) => local.read(self.offset).await,
-            Source::Peer(chunks) => next(chunks).await.ok().flatten(),
+            Source::Local(local) => local.read(self.offset).await,
+            Source::Peer(chunks) => next_chunk(chunks).await.ok().flatten(),
             Source::Unknown => None,
         };
         if let Some(bytes) = bytes.filter(|bytes| self.fits(bytes)) {
-            return Ok(Some(self.given(bytes)));
+            return Ok(Some(self.consume(bytes)));
         }
         self.source = Source::Unknown;
-        if let Some(local) = self.checkpoints.open_here(self.checkpoint).await
+        if let Some(local) = self.checkpoints.open_local(self.checkpoint).await
             && let Some(bytes) = local.read(self.offset).await
         {
-            self.source = Source::Here(local);
-            return Ok(Some(self.given(bytes)));
+            self.source = Source::Local(local);
+            return Ok(Some(self.consume(bytes)));
         }
         let mut why = "no peer is connected".to_owned();
         let leader = self.checkpoints.leader().await;
         for peer in self.checkpoints.sources(None, leader) {
             let opened = async {
                 let mut chunks = self.checkpoints.open_at(peer, &self.checkpoint, self.offset).await?;
-                Ok::<_, Status>((next(&mut chunks).await?, chunks))
+                Ok::<_, Status>((next_chunk(&mut chunks).await?, chunks))
             };
             match opened.await {
                 Ok((Some(bytes), chunks)) if self.fits(&bytes) => {
                     self.source = Source::Peer(chunks);
-                    return Ok(Some(self.given(bytes)));
+                    return Ok(Some(self.consume(bytes)));
                 }
                 Ok(_) => why = format!("{peer} gave other bytes than were asked for"),
                 Err(status) => why = format!("{peer}: {}", status.message()),
             }
         }
-        Err(Error::NobodyHasIt(why))
+        Err(Error::NoSource(why))
     }
 
     fn fits(&self, bytes: &Bytes) -> bool {
         self.offset + bytes.len() as u64 <= self.checkpoint.length
     }
 
-    fn given(&mut self, bytes: Bytes) -> Bytes {
+    fn consume(&mut self, bytes: Bytes) -> Bytes {
         self.offset += bytes.len() as u64;
         bytes
     }
 }
 
 /// The next bytes, as the peer sent them.
-async fn next(chunks: &mut Streaming<CheckpointChunk>) -> Result<Option<Bytes>, Status> {
-    let chunk = tokio::time::timeout(TIMEOUT, chunks.message()).await;
+async fn next_chunk(chunks: &mut Streaming<CheckpointChunk>) -> Result<Option<Bytes>, Status> {
+    let chunk = tokio::time::timeout(CHUNK_TIMEOUT, chunks.message()).await;
     let chunk = chunk.map_err(|_| Status::deadline_exceeded("it did not go on in time"))??;
     match chunk {
         Some(CheckpointChunk { bytes, checksum }) if xxh3_64(&bytes) == checksum && !bytes.is_empty() => {
@@ -236,25 +249,25 @@ async fn next(chunks: &mut Streaming<CheckpointChunk>) -> Result<Option<Bytes>, 
     }
 }
 
-enum Pulling {
+enum PullError {
     /// The attempt failed because of this peer: another may succeed.
     Peer(Status),
     /// The attempt failed because of this member: no other peer would help.
-    Here(Error),
+    Local(Error),
 }
 
-impl From<Status> for Pulling {
+impl From<Status> for PullError {
     fn from(status: Status) -> Self {
-        Pulling::Peer(status)
+        PullError::Peer(status)
     }
 }
 
-impl From<Error> for Pulling {
+impl From<Error> for PullError {
     fn from(error: Error) -> Self {
         match error {
             // The peer sent wrong bytes, or a crash had left some.
-            Error::Mismatch => Pulling::Peer(Status::data_loss("what stands here does not fit the digest")),
-            error => Pulling::Here(error),
+            Error::Mismatch => PullError::Peer(Status::data_loss("what stands here does not fit the digest")),
+            error => PullError::Local(error),
         }
     }
 }

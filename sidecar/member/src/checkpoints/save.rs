@@ -1,9 +1,9 @@
 //! Saves a state: to this disk, then to a quorum's disks, then in the log.
 
-use super::file::{Claim, Name, Writing};
+use super::file::{CheckpointWriter, FileId, WriteLock};
 use super::store::PENDING_TIMEOUT;
-use super::{CHUNK_BYTES, Checkpoints, Error, blocking, out};
-use crate::driver::{Application, RequestError};
+use super::{CHUNK_BYTES, Checkpoints, Error, blocking, to_proto};
+use crate::driver::{ApplicationState, RequestError};
 use bytes::Bytes;
 use futures::stream::{FuturesUnordered, StreamExt};
 use std::collections::BTreeSet;
@@ -18,25 +18,25 @@ use tokio::time::Instant;
 use tonic::Status;
 
 /// Pause between two attempts to make a member fetch a checkpoint: the first one, and the longest.
-const FIRST_PAUSE: Duration = Duration::from_millis(100);
-const LONGEST_PAUSE: Duration = Duration::from_secs(2);
-/// Time that this member gets to apply what was acknowledged before.
-const TIMEOUT: Duration = Duration::from_secs(10);
-/// Pause between two checks of the membership.
-const LOOK: Duration = Duration::from_millis(500);
+const MIN_BACKOFF: Duration = Duration::from_millis(100);
+const MAX_BACKOFF: Duration = Duration::from_secs(2);
+/// Timeout for applying everything that was acknowledged before.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Interval between checks of the membership.
+const MEMBERSHIP_INTERVAL: Duration = Duration::from_millis(500);
 /// An upload that blocks another transfer is ended if it delivers fewer than `RATE_BYTES` in `RATE_WINDOW`.
 const RATE_WINDOW: Duration = Duration::from_secs(5);
 const RATE_BYTES: usize = 1 << 20;
 
 /// A state that is being received.
-pub struct Saving {
+pub struct Upload {
     checkpoints: Checkpoints,
     index: Index,
     /// The checkpoint, if it was announced at the beginning.
     announced: Option<Checkpoint>,
     /// `None` if the complete state is already here, so that the received bytes are not needed.
-    writing: Option<Writing>,
-    claim: Option<Claim>,
+    writer: Option<CheckpointWriter>,
+    write_lock: Option<WriteLock>,
     /// Length of the state so far, in bytes.
     length: u64,
     /// Start of the current rate window, and the bytes received in it.
@@ -46,8 +46,8 @@ pub struct Saving {
 
 impl Checkpoints {
     /// Checks whether a state at `index` may be saved, as far as this member knows.
-    async fn judge(&self, index: Index, digest: Option<Digest>) -> Result<(), Error> {
-        let Application { checkpoints, configuration, first_index, mut last_index, .. } =
+    async fn check_index(&self, index: Index, digest: Option<Digest>) -> Result<(), Error> {
+        let ApplicationState { checkpoints, configuration, first_index, mut last_index, .. } =
             self.application().await?;
         if configuration.is_none() {
             return Err(Error::NotActive);
@@ -76,7 +76,7 @@ impl Checkpoints {
     /// forgotten what it had applied.
     async fn caught_up(&self) -> Result<Index, Error> {
         let handle = self.0.shared.handle();
-        match handle.read_point(Consistency::Linearizable, Instant::now() + TIMEOUT).await {
+        match handle.read_point(Consistency::Linearizable, Instant::now() + CATCH_UP_TIMEOUT).await {
             Ok(last) => Ok(last),
             Err(error) => match handle.status().await?.status.state {
                 MemberState::Joining | MemberState::Recovering => Err(Error::Behind),
@@ -95,16 +95,16 @@ impl Checkpoints {
         index: Index,
         announced: Option<(u64, Digest)>,
         offset: u64,
-    ) -> Result<Saving, Error> {
+    ) -> Result<Upload, Error> {
         let permit = self.0.saves.clone().try_acquire_owned().map_err(|_| Error::Busy)?;
         let announced = announced.map(|(length, digest)| Checkpoint { index, length, digest });
-        self.judge(index, announced.map(|announced| announced.digest)).await?;
-        let mut saving = Saving {
+        self.check_index(index, announced.map(|announced| announced.digest)).await?;
+        let mut upload = Upload {
             checkpoints: self.clone(),
             index,
             announced,
-            writing: None,
-            claim: None,
+            writer: None,
+            write_lock: None,
             length: offset,
             window: (Instant::now(), 0),
             _permit: permit,
@@ -112,34 +112,34 @@ impl Checkpoints {
         let this = self.clone();
         let Some(announced) = announced else {
             if offset != 0 {
-                return Err(Error::Offset { standing: 0 });
+                return Err(Error::Offset { received: 0 });
             }
-            saving.writing = Some(blocking(move || this.0.store.begin()).await?);
-            return Ok(saving);
+            upload.writer = Some(blocking(move || this.0.store.begin()).await?);
+            return Ok(upload);
         };
-        let claim = self.0.store.claim(Name::of(&announced)).await;
-        saving.claim = Some(claim.clone());
-        let writing = blocking(move || {
+        let write_lock = self.0.store.lock_for_write(FileId::of(&announced)).await;
+        upload.write_lock = Some(write_lock.clone());
+        let writer = blocking(move || {
             let store = &this.0.store;
-            if this.held(&announced).map_err(|error| store.failed(error))?.is_some() {
+            if this.open_reader(&announced).map_err(|error| store.failed(error))?.is_some() {
                 return Ok(None);
             }
             // Check the offset before asking for disk space: a wrong offset could imply any length.
-            match store.standing(&announced) {
-                standing if standing != offset => Err(Error::Offset { standing }),
-                _ => store.resume(&announced, claim).map(Some),
+            match store.received_bytes(&announced) {
+                received if received != offset => Err(Error::Offset { received }),
+                _ => store.resume(&announced, write_lock).map(Some),
             }
         });
-        saving.writing = writing.await?;
+        upload.writer = writer.await?;
         // The wait for the file does not count against the client.
-        saving.window.0 = Instant::now();
-        match saving.writing.as_ref().map(Writing::length) {
-            Some(standing) if standing != offset => Err(Error::Offset { standing }),
-            _ => Ok(saving),
+        upload.window.0 = Instant::now();
+        match upload.writer.as_ref().map(CheckpointWriter::length) {
+            Some(received) if received != offset => Err(Error::Offset { received }),
+            _ => Ok(upload),
         }
     }
 
-    /// Handles a peer's request that this member has a checkpoint. Returns when it is durable.
+    /// Handles a peer's request to store a copy of a checkpoint. Returns when it is durable.
     pub(super) async fn hold(&self, checkpoint: Checkpoint, from: MemberId) -> Result<(), Error> {
         let named = self.application().await?.checkpoints;
         if let Some(newest) = named.last()
@@ -148,32 +148,32 @@ impl Checkpoints {
         {
             return Err(Error::Superseded { newest: newest.index });
         }
-        self.obtain(checkpoint, Some(from)).await
+        self.ensure_local(checkpoint, Some(from)).await
     }
 
     /// Makes `member` fetch a checkpoint that is here, retrying until it has.
-    async fn let_have(&self, checkpoint: Checkpoint, member: MemberId) -> MemberId {
-        let mut pause = FIRST_PAUSE;
-        let mut told = None;
+    async fn replicate_to(&self, checkpoint: Checkpoint, member: MemberId) -> MemberId {
+        let mut backoff = MIN_BACKOFF;
+        let mut logged_error = None;
         loop {
-            let asking = async {
+            let replicating = async {
                 let between = self.between(member).map_err(|e| Status::failed_precondition(e.to_string()))?;
                 let request =
-                    HoldCheckpointRequest { between: Some(between), checkpoint: Some(out(&checkpoint)) };
+                    HoldCheckpointRequest { between: Some(between), checkpoint: Some(to_proto(&checkpoint)) };
                 self.peer(member).await?.hold(request).await
             };
-            match asking.await {
+            match replicating.await {
                 Ok(_) => return member,
                 Err(status) => {
                     let why = status.message().to_owned();
-                    if told.as_ref() != Some(&why) {
+                    if logged_error.as_ref() != Some(&why) {
                         tracing::info!(%member, why, index = checkpoint.index.0, "a member does not have the checkpoint yet");
-                        told = Some(why);
+                        logged_error = Some(why);
                     }
                 }
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
+            tokio::time::sleep(backoff).await;
+            backoff = (backoff * 2).min(MAX_BACKOFF);
         }
     }
 
@@ -184,39 +184,39 @@ impl Checkpoints {
         checkpoint: Checkpoint,
         holders: &mut BTreeSet<MemberId>,
     ) -> Result<Configuration, Error> {
-        let mut asking = FuturesUnordered::new();
-        let (mut asked, mut since) = (BTreeSet::new(), Instant::now());
+        let mut replicating = FuturesUnordered::new();
+        let (mut requested, mut since) = (BTreeSet::new(), Instant::now());
         let shared = self.0.shared.clone();
         loop {
             // A newer checkpoint may appear in the meantime; then the others do not need this one.
-            self.judge(checkpoint.index, Some(checkpoint.digest)).await?;
+            self.check_index(checkpoint.index, Some(checkpoint.digest)).await?;
             let configuration = self.application().await?.configuration.ok_or(Error::NotActive)?;
             if configuration.has_quorum(holders) {
                 return Ok(configuration);
             }
-            // As long as no quorum has room for it, those that have it keep it only if they are asked again.
-            self.0.store.expect(&checkpoint);
+            // While no quorum has space for it, holders must be asked again, or their copies expire.
+            self.0.store.mark_expected(&checkpoint);
             if since.elapsed() > PENDING_TIMEOUT / 2 {
                 since = Instant::now();
                 let before = std::mem::replace(holders, BTreeSet::from([self.me()]));
-                asked.retain(|member| !before.contains(member));
+                requested.retain(|member| !before.contains(member));
             }
             // Learners are included: they may become voters soon.
             for member in configuration.members.keys().filter(|member| !holders.contains(member)) {
-                if asked.insert(*member) {
-                    asking.push(self.let_have(checkpoint, *member));
+                if requested.insert(*member) {
+                    replicating.push(self.replicate_to(checkpoint, *member));
                 }
             }
             tokio::select! {
-                Some(member) = asking.next() => drop(holders.insert(member)),
-                () = tokio::time::sleep(LOOK) => {}
+                Some(member) = replicating.next() => drop(holders.insert(member)),
+                () = tokio::time::sleep(MEMBERSHIP_INTERVAL) => {}
                 () = shared.stopped() => return Err(Error::Stopping),
             }
         }
     }
 
     /// Appends the entry that names the checkpoint, unless the log names it already.
-    async fn name(&self, checkpoint: Checkpoint) -> Result<(), Error> {
+    async fn commit_to_log(&self, checkpoint: Checkpoint) -> Result<(), Error> {
         if self.application().await?.checkpoints.contains(&checkpoint) {
             return Ok(());
         }
@@ -242,7 +242,7 @@ impl Checkpoints {
     async fn publish(&self, checkpoint: Checkpoint) -> Result<(), Error> {
         let mut holders = BTreeSet::from([self.me()]);
         let counted = self.replicate(checkpoint, &mut holders).await?;
-        self.name(checkpoint).await?;
+        self.commit_to_log(checkpoint).await?;
         // If the membership changed in the meantime, a quorum of the new configuration must have the state.
         match self.replicate(checkpoint, &mut holders).await {
             Ok(now) if now.version == counted.version => {}
@@ -259,7 +259,7 @@ impl Checkpoints {
     }
 }
 
-impl Saving {
+impl Upload {
     /// Counts `bytes` that the client has sent.
     ///
     /// # Errors
@@ -272,9 +272,9 @@ impl Saving {
             return Ok(());
         }
         let inner = &self.checkpoints.0;
-        let is_awaited =
-            self.announced.is_some_and(|announced| inner.store.is_awaited(&Name::of(&announced)));
-        if is_awaited || inner.saves.available_permits() == 0 { Err(Error::TooSlow) } else { Ok(()) }
+        let has_waiter =
+            self.announced.is_some_and(|announced| inner.store.has_waiter(&FileId::of(&announced)));
+        if has_waiter || inner.saves.available_permits() == 0 { Err(Error::TooSlow) } else { Ok(()) }
     }
 
     /// Appends the next bytes, and waits for the disk.
@@ -285,9 +285,9 @@ impl Saving {
     pub async fn push(&mut self, bytes: Bytes) -> Result<(), Error> {
         debug_assert!(bytes.len() <= CHUNK_BYTES, "the server checks a chunk's length");
         self.length += bytes.len() as u64;
-        if let Some(writing) = self.writing.take() {
+        if let Some(writer) = self.writer.take() {
             let bound = self.announced.map_or(u64::MAX, |announced| announced.length);
-            self.writing = Some(self.checkpoints.push(writing, bytes, bound).await?);
+            self.writer = Some(self.checkpoints.push(writer, bytes, bound).await?);
         }
         Ok(())
     }
@@ -305,36 +305,37 @@ impl Saving {
                 && digest.is_none_or(|digest| digest == checkpoint.digest)
                 && announced.is_none_or(|announced| announced == *checkpoint)
         };
-        let checkpoint = match self.writing.take() {
+        let checkpoint = match self.writer.take() {
             None => announced.ok_or(Error::Unknown)?,
-            Some(writing) => {
+            Some(writer) => {
                 let checkpoint =
-                    Checkpoint { index: self.index, length: writing.length(), digest: writing.digest() };
+                    Checkpoint { index: self.index, length: writer.length(), digest: writer.digest() };
                 if !fits(&checkpoint) {
-                    blocking(move || writing.discard()).await;
+                    blocking(move || writer.discard()).await;
                     return Err(Error::Mismatch);
                 }
-                if self.claim.is_none() {
-                    self.claim = Some(self.checkpoints.0.store.claim(Name::of(&checkpoint)).await);
+                if self.write_lock.is_none() {
+                    self.write_lock =
+                        Some(self.checkpoints.0.store.lock_for_write(FileId::of(&checkpoint)).await);
                 }
-                self.checkpoints.settle(writing, &checkpoint).await?;
+                self.checkpoints.commit_file(writer, &checkpoint).await?;
                 checkpoint
             }
         };
         if !fits(&checkpoint) {
             return Err(Error::Mismatch);
         }
-        self.checkpoints.0.store.expect(&checkpoint);
+        self.checkpoints.0.store.mark_expected(&checkpoint);
         // Peers may be pulling it from here, and other callers may be saving the same state.
-        self.claim = None;
+        self.write_lock = None;
         self.checkpoints.publish(checkpoint).await?;
         Ok(checkpoint)
     }
 }
 
-impl std::fmt::Debug for Saving {
+impl std::fmt::Debug for Upload {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Saving")
+        f.debug_struct("Upload")
             .field("index", &self.index)
             .field("length", &self.length)
             .finish_non_exhaustive()

@@ -1,7 +1,10 @@
 //! The directory that holds this member's checkpoints.
 
 use super::Error;
-use super::file::{self, Bad, Claim, DAMAGED, Held, Name, PART, TEMPORARY, WHOLE, Writing, sync};
+use super::file::{
+    self, COMPLETE, CheckpointReader, CheckpointWriter, DAMAGED, FileId, PART, ReadError, TEMPORARY,
+    WriteLock, sync,
+};
 use crate::storage::StorageError;
 use crate::{descriptors, space};
 use parking_lot::Mutex;
@@ -21,7 +24,7 @@ pub const FOLDER: &str = "checkpoints";
 /// Age at which an abandoned part is removed.
 const PART_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// Number of abandoned parts that may wait to be resumed: each crash of an application during an upload can leave one.
-const PARTS: usize = 4;
+const MAX_ABANDONED_PARTS: usize = 4;
 /// Age at which a complete checkpoint that the log has never named becomes a candidate for removal: until
 /// then its entry may be in progress.
 pub(super) const PENDING_TIMEOUT: Duration = Duration::from_secs(3_600);
@@ -32,12 +35,12 @@ pub(super) struct Store {
     dir: PathBuf,
     /// Free bytes that are left for the log.
     reserve: u64,
-    claims: Mutex<HashMap<Name, Arc<tokio::sync::Mutex<()>>>>,
+    write_locks: Mutex<HashMap<FileId, Arc<tokio::sync::Mutex<()>>>>,
     next_temporary: AtomicU64,
     /// Complete checkpoints here that the log does not name, and when each was first seen.
-    pending: Mutex<HashMap<Name, Instant>>,
+    pending: Mutex<HashMap<FileId, Instant>>,
     /// Complete checkpoints here that the log named at the last sweep.
-    named: Mutex<HashSet<Name>>,
+    named: Mutex<HashSet<FileId>>,
 }
 
 /// Makes the checkpoints in `data_dir` durable. The last process may not have synced its last renames, and a running
@@ -63,8 +66,8 @@ impl Store {
                 tracing::warn!(%error, path = %path.display(), "a leftover file cannot be removed");
             }
         }
-        let (claims, pending, named) = (Mutex::default(), Mutex::default(), Mutex::default());
-        Store { dir, reserve, claims, next_temporary: AtomicU64::new(1), pending, named }
+        let (write_locks, pending, named) = (Mutex::default(), Mutex::default(), Mutex::default());
+        Store { dir, reserve, write_locks, next_temporary: AtomicU64::new(1), pending, named }
     }
 
     pub(super) fn dir(&self) -> &Path {
@@ -72,7 +75,7 @@ impl Store {
     }
 
     /// Creates the directory if it does not exist.
-    fn folder(&self) -> io::Result<()> {
+    fn ensure_dir(&self) -> io::Result<()> {
         if !self.dir.is_dir() {
             fs::create_dir_all(&self.dir)?;
             // A directory that stayed would count as durable at the next call.
@@ -81,56 +84,56 @@ impl Store {
         Ok(())
     }
 
-    fn path(&self, name: &Name, kind: &str) -> PathBuf {
+    fn path(&self, name: &FileId, kind: &str) -> PathBuf {
         self.dir.join(name.file(kind))
     }
 
     /// Waits until no other caller writes this checkpoint.
-    pub(super) async fn claim(&self, name: Name) -> Claim {
+    pub(super) async fn lock_for_write(&self, name: FileId) -> WriteLock {
         let lock = {
-            let mut claims = self.claims.lock();
-            claims.retain(|_, lock| Arc::strong_count(lock) > 1);
-            claims.entry(name).or_default().clone()
+            let mut write_locks = self.write_locks.lock();
+            write_locks.retain(|_, lock| Arc::strong_count(lock) > 1);
+            write_locks.entry(name).or_default().clone()
         };
         Arc::new(lock.lock_owned().await)
     }
 
-    /// Whether somebody writes this checkpoint now.
-    pub(super) fn is_claimed(&self, name: &Name) -> bool {
-        let claims = self.claims.lock();
-        claims.get(name).is_some_and(|lock| Arc::strong_count(lock) > 1)
+    /// Whether this checkpoint is being written.
+    pub(super) fn is_locked(&self, name: &FileId) -> bool {
+        let write_locks = self.write_locks.lock();
+        write_locks.get(name).is_some_and(|lock| Arc::strong_count(lock) > 1)
     }
 
-    /// Whether another writer waits for the one that has this checkpoint.
-    pub(super) fn is_awaited(&self, name: &Name) -> bool {
+    /// Whether another writer is waiting for this checkpoint's lock.
+    pub(super) fn has_waiter(&self, name: &FileId) -> bool {
         // The table, the holder and each waiter have a reference.
-        self.claims.lock().get(name).is_some_and(|lock| Arc::strong_count(lock) > 2)
+        self.write_locks.lock().get(name).is_some_and(|lock| Arc::strong_count(lock) > 2)
     }
 
     /// Whether the complete file is here; its blocks are checked when they are read.
     pub(super) fn has(&self, checkpoint: &Checkpoint) -> bool {
-        self.path(&Name::of(checkpoint), WHOLE).is_file()
+        self.path(&FileId::of(checkpoint), COMPLETE).is_file()
     }
 
     /// Opens the complete checkpoint.
-    pub(super) fn held(&self, checkpoint: &Checkpoint) -> Result<Held, Bad> {
-        let name = Name::of(checkpoint);
-        Held::open(&self.path(&name, WHOLE), &name)
+    pub(super) fn open_reader(&self, checkpoint: &Checkpoint) -> Result<CheckpointReader, ReadError> {
+        let name = FileId::of(checkpoint);
+        CheckpointReader::open(&self.path(&name, COMPLETE), &name)
     }
 
     /// Moves a damaged file aside, so that it is never read again and an intact copy can replace
     /// it. `held` is the open file in which the damage was found. Returns `false` if another
     /// reader had already moved it.
-    pub(super) fn condemn(
+    pub(super) fn quarantine(
         &self,
         checkpoint: &Checkpoint,
-        held: Option<&Held>,
-        bad: &Bad,
+        reader: Option<&CheckpointReader>,
+        bad: &ReadError,
     ) -> io::Result<bool> {
-        let name = Name::of(checkpoint);
-        let path = self.path(&name, WHOLE);
+        let name = FileId::of(checkpoint);
+        let path = self.path(&name, COMPLETE);
         // Another reader may have found the damage first, and an intact copy may already be in its place.
-        if held.is_some_and(|held| !held.is_at(&path)) {
+        if reader.is_some_and(|reader| !reader.is_at(&path)) {
             return Ok(false);
         }
         tracing::error!(path = %path.display(), %bad, "a checkpoint is damaged: it is fetched again from a peer");
@@ -142,8 +145,8 @@ impl Store {
     }
 
     /// How many of the checkpoint's bytes are here.
-    pub(super) fn standing(&self, checkpoint: &Checkpoint) -> u64 {
-        let name = Name::of(checkpoint);
+    pub(super) fn received_bytes(&self, checkpoint: &Checkpoint) -> u64 {
+        let name = FileId::of(checkpoint);
         if self.has(checkpoint) {
             return checkpoint.length;
         }
@@ -151,47 +154,52 @@ impl Store {
         part.map_or(0, |part| part.len().min(checkpoint.length))
     }
 
-    /// Creates the file of a claimed checkpoint, or resumes its part.
-    pub(super) fn resume(&self, checkpoint: &Checkpoint, claim: Claim) -> Result<Writing, Error> {
-        let path = self.path(&Name::of(checkpoint), PART);
-        let begin = self.folder().and_then(|()| Writing::resume(path, checkpoint.length, claim));
-        let writing = begin.map_err(|error| self.failed(error))?;
-        let rest = checkpoint.length - writing.length();
-        let room = self.room_for(rest).or_else(|_| {
+    /// Creates the file of a locked checkpoint, or resumes its part.
+    pub(super) fn resume(
+        &self,
+        checkpoint: &Checkpoint,
+        write_lock: WriteLock,
+    ) -> Result<CheckpointWriter, Error> {
+        let path = self.path(&FileId::of(checkpoint), PART);
+        let begin =
+            self.ensure_dir().and_then(|()| CheckpointWriter::resume(path, checkpoint.length, write_lock));
+        let writer = begin.map_err(|error| self.failed(error))?;
+        let rest = checkpoint.length - writer.length();
+        let space_check = self.check_space(rest).or_else(|_| {
             self.drop_parts(0);
-            self.room_for(rest)
+            self.check_space(rest)
         });
-        if let Err(error) = room {
-            writing.discard();
+        if let Err(error) = space_check {
+            writer.discard();
             return Err(error);
         }
-        Ok(writing)
+        Ok(writer)
     }
 
     /// Creates the file of a checkpoint whose digest is not known yet.
-    pub(super) fn begin(&self) -> Result<Writing, Error> {
+    pub(super) fn begin(&self) -> Result<CheckpointWriter, Error> {
         let number = self.next_temporary.fetch_add(1, Ordering::Relaxed);
         let path = self.dir.join(format!("{number}.{TEMPORARY}"));
-        let begin = self.folder().and_then(|()| Writing::temporary(path));
+        let begin = self.ensure_dir().and_then(|()| CheckpointWriter::temporary(path));
         begin.map_err(|error| self.failed(error))
     }
 
     /// Checks that `bytes` more leave the log its reserve.
-    pub(super) fn room_for(&self, bytes: u64) -> Result<(), Error> {
+    pub(super) fn check_space(&self, bytes: u64) -> Result<(), Error> {
         let Some(free) = space::free(&self.dir) else { return Ok(()) };
         let free = free.saturating_sub(self.reserve);
         if bytes > free { Err(Error::Full { needed: bytes, free }) } else { Ok(()) }
     }
 
     /// Removes all parts that are not being written, except for the newest `most`.
-    fn drop_parts(&self, most: usize) {
+    fn drop_parts(&self, keep: usize) {
         let is_free = |path: &Path| {
-            let found = path.file_name().and_then(|file| file.to_str()).and_then(Name::parse);
-            found.is_some_and(|(name, kind)| kind == PART && !self.is_claimed(&name))
+            let found = path.file_name().and_then(|file| file.to_str()).and_then(FileId::parse);
+            found.is_some_and(|(name, kind)| kind == PART && !self.is_locked(&name))
         };
         let mut parts: Vec<_> = files(&self.dir).into_iter().filter(|(path, _)| is_free(path)).collect();
         parts.sort_by_key(|(_, modified)| std::cmp::Reverse(*modified));
-        parts.iter().skip(most).for_each(|(path, _)| self.remove(path));
+        parts.iter().skip(keep).for_each(|(path, _)| self.remove(path));
     }
 
     /// Converts an error of the system.
@@ -206,57 +214,57 @@ impl Store {
     /// that have been here for long without being named: they may be removed once it is certain that the log
     /// does not name them.
     ///
-    /// A complete checkpoint at or behind the newest named index stays if the log has not named it yet: this
+    /// A complete checkpoint at or after the newest named index stays if the log has not named it yet: this
     /// member may have told another one that it has it, and the entry that names it may be in progress or not
     /// applied here yet. A checkpoint that the log named once and no longer names, because another state was
-    /// saved at its index, is removed at once; if it is saved again, [`Store::expect`] resets that.
-    pub(super) fn sweep(&self, named: &[Checkpoint]) -> Vec<Name> {
+    /// saved at its index, is removed at once; if it is saved again, [`Store::mark_expected`] resets that.
+    pub(super) fn sweep(&self, named: &[Checkpoint]) -> Vec<FileId> {
         let newest = named.last().map_or(Index(0), |newest| newest.index);
-        let is_named = |name: &Name| named.iter().any(|checkpoint| Name::of(checkpoint) == *name);
+        let is_named = |name: &FileId| named.iter().any(|checkpoint| FileId::of(checkpoint) == *name);
         let mut seen = HashMap::new();
         let mut before = self.named.lock();
         let mut pending = self.pending.lock();
         for (path, modified) in files(&self.dir) {
             let Some(file) = path.file_name().and_then(|file| file.to_str()) else { continue };
-            let Some((name, kind)) = Name::parse(file) else { continue };
-            if self.is_claimed(&name) {
+            let Some((name, kind)) = FileId::parse(file) else { continue };
+            if self.is_locked(&name) {
                 continue;
             }
             let superseded = !is_named(&name) && (name.index < newest || before.contains(&name));
             let gone = match kind {
-                WHOLE if superseded => true,
-                WHOLE => {
+                COMPLETE if superseded => true,
+                COMPLETE => {
                     if !is_named(&name) {
                         let since = pending.get(&name).copied().unwrap_or_else(Instant::now);
                         seen.insert(name, since);
                     }
                     false
                 }
-                PART => superseded || self.path(&name, WHOLE).is_file() || is_old(modified),
-                DAMAGED => !is_named(&name) || self.path(&name, WHOLE).is_file(),
+                PART => superseded || self.path(&name, COMPLETE).is_file() || is_old(modified),
+                DAMAGED => !is_named(&name) || self.path(&name, COMPLETE).is_file(),
                 _ => false,
             };
             if gone {
                 self.remove(&path);
             }
         }
-        self.drop_parts(PARTS);
-        *before = named.iter().map(Name::of).collect();
+        self.drop_parts(MAX_ABANDONED_PARTS);
+        *before = named.iter().map(FileId::of).collect();
         *pending = seen;
         pending.iter().filter(|(_, since)| since.elapsed() > PENDING_TIMEOUT).map(|(name, _)| *name).collect()
     }
 
-    /// A member relies on this checkpoint, or still does: an entry that names it may follow.
-    pub(super) fn expect(&self, checkpoint: &Checkpoint) {
-        let name = Name::of(checkpoint);
+    /// Protects a checkpoint from removal, because a log entry that names it may follow.
+    pub(super) fn mark_expected(&self, checkpoint: &Checkpoint) {
+        let name = FileId::of(checkpoint);
         self.named.lock().remove(&name);
         self.pending.lock().remove(&name);
     }
 
     /// Removes a complete checkpoint that the log certainly does not name.
-    pub(super) fn forget(&self, name: &Name) {
-        if !self.is_claimed(name) {
-            self.remove(&self.path(name, WHOLE));
+    pub(super) fn forget(&self, name: &FileId) {
+        if !self.is_locked(name) {
+            self.remove(&self.path(name, COMPLETE));
         }
     }
 
@@ -293,12 +301,12 @@ mod tests {
     use synod_paxos::Digest;
 
     fn save(store: &Store, index: u64, bytes: &[u8]) -> Checkpoint {
-        let mut writing = store.begin().unwrap();
-        writing.push(bytes).unwrap();
-        writing.finish(store.dir(), Index(index)).unwrap()
+        let mut writer = store.begin().unwrap();
+        writer.push(bytes).unwrap();
+        writer.finish(store.dir(), Index(index)).unwrap()
     }
 
-    fn kept(store: &Store) -> Vec<String> {
+    fn file_names(store: &Store) -> Vec<String> {
         let mut names: Vec<_> = files(store.dir())
             .iter()
             .map(|(path, _)| path.file_name().unwrap().to_str().unwrap().into())
@@ -309,18 +317,18 @@ mod tests {
 
     /// A new state at the same index replaces the previous one at once.
     #[test]
-    fn what_the_log_names_no_more_goes_at_once() {
+    fn replaced_checkpoint_is_removed_at_once() {
         let dir = tempfile::tempdir().unwrap();
         let store = Store::open(dir.path(), 0);
         for round in 0..20_u8 {
             let saved = save(&store, 1, &[round; 100]);
             store.sweep(&[saved]);
-            assert_eq!(kept(&store), [Name::of(&saved).file(WHOLE)], "round {round}");
+            assert_eq!(file_names(&store), [FileId::of(&saved).file(COMPLETE)], "round {round}");
         }
         // A state that is saved once more must stay until the log has named it.
         let (one, other) = (save(&store, 1, b"one"), save(&store, 1, b"other"));
         store.sweep(&[one]);
-        store.expect(&one);
+        store.mark_expected(&one);
         store.sweep(&[other]);
         assert!(store.has(&one) && store.has(&other));
         store.sweep(&[one]);
@@ -329,42 +337,42 @@ mod tests {
 
     /// An application that crashes during each upload, with another state each time, must not fill the disk.
     #[tokio::test]
-    async fn few_abandoned_parts_stay() {
+    async fn abandoned_parts_are_bounded() {
         let dir = tempfile::tempdir().unwrap();
         let store = Store::open(dir.path(), 0);
         let part = |digest, length| Checkpoint { index: Index(9), length, digest: Digest([digest; 32]) };
         let used = part(0, 9);
-        let claim = store.claim(Name::of(&used)).await;
-        let mut writing = store.resume(&used, claim).unwrap();
-        writing.push(b"some").unwrap();
+        let write_lock = store.lock_for_write(FileId::of(&used)).await;
+        let mut writer = store.resume(&used, write_lock).unwrap();
+        writer.push(b"some").unwrap();
         for digest in 1..20 {
-            let claim = store.claim(Name::of(&part(digest, 9))).await;
-            drop(store.resume(&part(digest, 9), claim).unwrap());
+            let write_lock = store.lock_for_write(FileId::of(&part(digest, 9))).await;
+            drop(store.resume(&part(digest, 9), write_lock).unwrap());
         }
         store.sweep(&[]);
-        assert_eq!((kept(&store).len(), store.standing(&used)), (PARTS + 1, 4));
-        // A new upload that finds no room has them removed.
+        assert_eq!((file_names(&store).len(), store.received_bytes(&used)), (MAX_ABANDONED_PARTS + 1, 4));
+        // A new upload that lacks space removes them.
         let large = part(99, u64::MAX / 2);
-        let claim = store.claim(Name::of(&large)).await;
-        assert!(matches!(store.resume(&large, claim), Err(Error::Full { .. })));
-        assert_eq!((kept(&store).len(), store.standing(&used)), (1, 4));
+        let write_lock = store.lock_for_write(FileId::of(&large)).await;
+        assert!(matches!(store.resume(&large, write_lock), Err(Error::Full { .. })));
+        assert_eq!((file_names(&store).len(), store.received_bytes(&used)), (1, 4));
     }
 
     /// docs: decisions/0010: what a peer may have counted stays until the log certainly does not name it.
     #[tokio::test]
-    async fn what_may_have_been_counted_stays() {
+    async fn checkpoint_that_a_peer_may_have_counted_is_kept() {
         let dir = tempfile::tempdir().unwrap();
         let store = Store::open(dir.path(), 0);
         let old = save(&store, 1, b"old");
         let named = save(&store, 5, b"named");
         let (same, newer) = (save(&store, 5, b"at the same index"), save(&store, 9, b"newer"));
-        let file = |checkpoint: &Checkpoint, kind| Name::of(checkpoint).file(kind);
+        let file = |checkpoint: &Checkpoint, kind| FileId::of(checkpoint).file(kind);
         // While the log names nothing, no file is old.
-        assert!(store.sweep(&[]).is_empty() && kept(&store).len() == 4);
+        assert!(store.sweep(&[]).is_empty() && file_names(&store).len() == 4);
         assert!(store.sweep(&[named]).is_empty());
-        let mut expected = [&named, &same, &newer].map(|checkpoint| file(checkpoint, WHOLE));
+        let mut expected = [&named, &same, &newer].map(|checkpoint| file(checkpoint, COMPLETE));
         expected.sort();
-        assert_eq!(kept(&store), expected);
+        assert_eq!(file_names(&store), expected);
         assert!(!store.has(&old) && store.has(&newer));
         // Parts: of a complete, an old and an expected checkpoint, and of one that is being written.
         let part =
@@ -374,14 +382,17 @@ mod tests {
             fs::write(store.dir().join(file(checkpoint, PART)), b"some").unwrap();
         }
         fs::write(store.dir().join(file(&named, DAMAGED)), b"bad").unwrap();
-        let claim = store.claim(Name::of(&written)).await;
+        let write_lock = store.lock_for_write(FileId::of(&written)).await;
         store.sweep(&[named]);
-        assert_eq!(kept(&store).len(), 5);
-        assert_eq!((store.standing(&coming), store.standing(&written), store.standing(&late)), (4, 4, 0));
-        drop(claim);
+        assert_eq!(file_names(&store).len(), 5);
+        assert_eq!(
+            (store.received_bytes(&coming), store.received_bytes(&written), store.received_bytes(&late)),
+            (4, 4, 0)
+        );
+        drop(write_lock);
         store.sweep(&[named, newer]);
-        let mut expected = vec![file(&named, WHOLE), file(&newer, WHOLE), file(&coming, PART)];
+        let mut expected = vec![file(&named, COMPLETE), file(&newer, COMPLETE), file(&coming, PART)];
         expected.sort();
-        assert_eq!(kept(&store), expected);
+        assert_eq!(file_names(&store), expected);
     }
 }

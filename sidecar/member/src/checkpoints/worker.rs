@@ -1,9 +1,9 @@
 //! Background work on checkpoints: fetches those that the log names and this disk lacks, removes those that
 //! it no longer names, and rereads the others at intervals to see that they are still readable.
 
-use super::file::Name;
+use super::file::FileId;
 use super::{Checkpoints, blocking};
-use crate::rate_limit::Pace;
+use crate::rate_limit::RateLimiter;
 use std::collections::HashMap;
 use std::time::Duration;
 use synod_paxos::Consistency;
@@ -11,30 +11,30 @@ use synod_paxos::value::Checkpoint;
 use tokio::time::Instant;
 
 /// Pause between two attempts to fetch what is missing: the first one, and the longest.
-const FIRST_PAUSE: Duration = Duration::from_millis(500);
-const LONGEST_PAUSE: Duration = Duration::from_secs(5);
-/// Pause between two checks when there is nothing to do.
-const LOOK: Duration = Duration::from_secs(60);
+const MIN_BACKOFF: Duration = Duration::from_millis(500);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
+/// Interval between checks when there is nothing to do.
+const IDLE_INTERVAL: Duration = Duration::from_secs(60);
 /// Time between two reads of an intact file.
-const SCRUB: Duration = Duration::from_secs(6 * 3_600);
+const SCRUB_INTERVAL: Duration = Duration::from_secs(6 * 3_600);
 /// Rate of these reads, in bytes per second.
 const SCRUB_RATE: u64 = 32 << 20;
-/// Time that the log gets to confirm that it does not name a checkpoint.
-const TIMEOUT: Duration = Duration::from_secs(5);
+/// Timeout for confirming that the log does not name a checkpoint.
+const READ_POINT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Keeps this member's checkpoints in line with the log.
 #[derive(Debug)]
-pub struct Keeper {
+pub struct CheckpointWorker {
     checkpoints: Checkpoints,
-    pause: Duration,
+    backoff: Duration,
     /// The last logged reason why a checkpoint is missing.
-    told: String,
+    logged_error: String,
 }
 
-impl Keeper {
-    /// A keeper of `checkpoints`.
-    pub fn new(checkpoints: Checkpoints) -> Keeper {
-        Keeper { checkpoints, pause: FIRST_PAUSE, told: String::new() }
+impl CheckpointWorker {
+    /// A worker for `checkpoints`.
+    pub fn new(checkpoints: Checkpoints) -> CheckpointWorker {
+        CheckpointWorker { checkpoints, backoff: MIN_BACKOFF, logged_error: String::new() }
     }
 
     /// Runs until the process stops.
@@ -42,30 +42,30 @@ impl Keeper {
         let checkpoints = self.checkpoints.clone();
         tokio::select! {
             () = checkpoints.0.shared.stopped() => {}
-            () = self.keep() => {}
+            () = self.reconcile() => {}
             () = scrub(&checkpoints) => {}
         }
     }
 
-    async fn keep(&mut self) {
+    async fn reconcile(&mut self) {
         loop {
             let mut changes = self.checkpoints.0.shared.handle().checkpoints();
             let named = changes.borrow_and_update().clone();
             self.sweep(&named).await;
             let missing = self.fetch(&named).await;
             let wait = if missing > 0 {
-                let wait = self.pause;
-                self.pause = (self.pause * 2).min(LONGEST_PAUSE);
+                let wait = self.backoff;
+                self.backoff = (self.backoff * 2).min(MAX_BACKOFF);
                 wait
             } else {
-                self.pause = FIRST_PAUSE;
-                LOOK
+                self.backoff = MIN_BACKOFF;
+                IDLE_INTERVAL
             };
             let wake = &self.checkpoints.0.wake;
             tokio::select! {
                 changed = changes.changed() => if changed.is_err() {
                     // The disk was renewed: wait for the new core.
-                    tokio::time::sleep(FIRST_PAUSE).await;
+                    tokio::time::sleep(MIN_BACKOFF).await;
                 },
                 () = wake.notified() => {}
                 () = tokio::time::sleep(wait) => {}
@@ -82,12 +82,12 @@ impl Keeper {
         // These were saved here or pulled for another member, and the log has not named them for long. This
         // member may just have been cut off: a linearizable read point shows what a quorum has chosen by now.
         let handle = self.checkpoints.0.shared.handle();
-        if handle.read_point(Consistency::Linearizable, Instant::now() + TIMEOUT).await.is_err() {
+        if handle.read_point(Consistency::Linearizable, Instant::now() + READ_POINT_TIMEOUT).await.is_err() {
             return;
         }
         let Ok(named) = self.checkpoints.list().await else { return };
         for name in old {
-            let is_named = named.iter().any(|listed| Name::of(&listed.checkpoint) == name);
+            let is_named = named.iter().any(|listed| FileId::of(&listed.checkpoint) == name);
             if !is_named {
                 let this = self.checkpoints.clone();
                 blocking(move || this.0.store.forget(&name)).await;
@@ -106,23 +106,23 @@ impl Keeper {
             return missing;
         }
         // One that is being uploaded here may take as long as its caller likes.
-        let is_free = |checkpoint: &&Checkpoint| !inner.store.is_claimed(&Name::of(checkpoint));
+        let is_free = |checkpoint: &&Checkpoint| !inner.store.is_locked(&FileId::of(checkpoint));
         for checkpoint in named.iter().rev().filter(is_missing).filter(is_free) {
-            match self.checkpoints.obtain(*checkpoint, None).await {
+            match self.checkpoints.ensure_local(*checkpoint, None).await {
                 Ok(()) => {
-                    self.told.clear();
+                    self.logged_error.clear();
                     missing -= 1;
                     inner.metrics.checkpoints_missing.dec();
                 }
                 Err(error) => {
                     let why = error.to_string();
-                    if why != self.told {
+                    if why != self.logged_error {
                         tracing::warn!(
                             why,
                             index = checkpoint.index.0,
                             "a checkpoint is missing here; trying on"
                         );
-                        self.told = why;
+                        self.logged_error = why;
                     }
                 }
             }
@@ -134,23 +134,23 @@ impl Keeper {
 /// Rereads the files in an endless loop, each one every [`SCRUB`]. Damaged files are moved aside, and the
 /// keeper fetches them again.
 async fn scrub(checkpoints: &Checkpoints) {
-    let pace = Pace::new(SCRUB_RATE);
-    let mut read: HashMap<Name, Instant> = HashMap::new();
+    let limiter = RateLimiter::new(SCRUB_RATE);
+    let mut read: HashMap<FileId, Instant> = HashMap::new();
     loop {
         let mut changes = checkpoints.0.shared.handle().checkpoints();
         let named = changes.borrow_and_update().clone();
-        read.retain(|name, _| named.iter().any(|checkpoint| Name::of(checkpoint) == *name));
+        read.retain(|name, _| named.iter().any(|checkpoint| FileId::of(checkpoint) == *name));
         for checkpoint in &named {
-            let name = Name::of(checkpoint);
-            if read.get(&name).is_some_and(|read| read.elapsed() < SCRUB) {
+            let name = FileId::of(checkpoint);
+            if read.get(&name).is_some_and(|read| read.elapsed() < SCRUB_INTERVAL) {
                 continue;
             }
-            let Some(local) = checkpoints.open_here(*checkpoint).await else { continue };
+            let Some(local) = checkpoints.open_local(*checkpoint).await else { continue };
             let mut offset = 0;
             while offset < checkpoint.length {
                 let Some(bytes) = local.read(offset).await else { break };
                 offset += bytes.len() as u64;
-                pace.pass(bytes.len()).await;
+                limiter.acquire(bytes.len()).await;
             }
             if offset >= checkpoint.length {
                 read.insert(name, Instant::now());
@@ -159,9 +159,9 @@ async fn scrub(checkpoints: &Checkpoints) {
         tokio::select! {
             // A member that has just started learns here what the log names, and has not read any of it yet.
             changed = changes.changed() => if changed.is_err() {
-                tokio::time::sleep(FIRST_PAUSE).await;
+                tokio::time::sleep(MIN_BACKOFF).await;
             },
-            () = tokio::time::sleep(LOOK) => {}
+            () = tokio::time::sleep(IDLE_INTERVAL) => {}
         }
     }
 }

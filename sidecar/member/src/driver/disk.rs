@@ -18,23 +18,23 @@ use synod_paxos::{Completed, Row, Slot, WriteBatch, storage};
 /// Bytes of values in one transaction, above which the rest waits for the next one.
 const TRANSACTION_BYTES: usize = 16 << 20;
 /// Delay of the response for a view that could not be read, because the core asks again at once.
-const AGAIN: Duration = Duration::from_millis(50);
+const READ_RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// A write batch for the writer, with the marks that go with it.
+/// A write batch for the writer, with its index extents.
 #[derive(Debug)]
-pub(super) struct Job {
+pub(super) struct WriteJob {
     pub(super) batch: WriteBatch,
     pub(super) marks: Vec<Mark>,
-    /// Every slot up to this one that added entries has its mark in this job or an earlier one.
+    /// Every slot up to this one that added entries has its index extent in this job or an earlier one.
     pub(super) noted: Slot,
     /// The log's format level.
     pub(super) level: u32,
 }
 
-/// A response of one of the threads.
+/// A result from one of the disk threads.
 #[derive(Debug)]
-pub(crate) enum Done {
-    /// The completed writes, and the slot up to which all marks are durable.
+pub(crate) enum DiskEvent {
+    /// The completed writes, and the slot up to which all index extents are durable.
     Persisted(Completed, Slot),
     ViewRows {
         view: ViewId,
@@ -64,8 +64,8 @@ pub(super) enum ViewJob {
 pub(super) fn start_writer(
     mut storage: LogStorage,
     metrics: Arc<Metrics>,
-    answer: impl Fn(Done) + Send + 'static,
-) -> io::Result<(Sender<Job>, thread::JoinHandle<()>)> {
+    notify: impl Fn(DiskEvent) + Send + 'static,
+) -> io::Result<(Sender<WriteJob>, thread::JoinHandle<()>)> {
     let (sender, jobs) = channel();
     let thread = thread::Builder::new().name("synod-disk".to_owned()).spawn(move || {
         while let Some(batches) = next_group(&jobs, &mut storage) {
@@ -74,11 +74,11 @@ pub(super) fn start_writer(
             match storage::commit(batches, &mut storage) {
                 Ok(Some(completed)) => {
                     metrics.commit_seconds.observe(began.elapsed().as_secs_f64());
-                    answer(Done::Persisted(completed, storage.marked()));
+                    notify(DiskEvent::Persisted(completed, storage.marked()));
                 }
                 Ok(None) => {}
                 Err(error) => {
-                    answer(Done::Failed(error));
+                    notify(DiskEvent::Failed(error));
                     return;
                 }
             }
@@ -89,11 +89,11 @@ pub(super) fn start_writer(
 
 /// Everything that is queued, up to [`TRANSACTION_BYTES`]; `None` once the sender is dropped
 /// and the queue is empty.
-fn next_group(jobs: &Receiver<Job>, storage: &mut LogStorage) -> Option<Vec<WriteBatch>> {
+fn next_group(jobs: &Receiver<WriteJob>, storage: &mut LogStorage) -> Option<Vec<WriteBatch>> {
     let mut batches = Vec::new();
     let mut bytes = 0;
     let mut next = jobs.recv().ok();
-    while let Some(Job { batch, marks, noted, level }) = next {
+    while let Some(WriteJob { batch, marks, noted, level }) = next {
         storage.add_marks(marks, noted);
         storage.note_level(level);
         bytes += batch.value_bytes();
@@ -104,8 +104,8 @@ fn next_group(jobs: &Receiver<Job>, storage: &mut LogStorage) -> Option<Vec<Writ
 }
 
 /// Starts the reader; it ends when its sender is dropped.
-pub(super) fn start_viewer(
-    answer: impl Fn(Done) + Send + 'static,
+pub(super) fn start_view_reader(
+    notify: impl Fn(DiskEvent) + Send + 'static,
 ) -> io::Result<(Sender<ViewJob>, thread::JoinHandle<()>)> {
     let (sender, jobs) = channel();
     let thread = thread::Builder::new().name("synod-views".to_owned()).spawn(move || {
@@ -120,21 +120,21 @@ pub(super) fn start_viewer(
                         tracing::error!(%error, slot = slot.0, "a peer wants a snapshot that cannot be read now");
                     }
                     let damaged = read.as_ref().is_err_and(StorageError::is_damage);
-                    answer(Done::Snapshot { slot, state: read.ok(), damaged });
+                    notify(DiskEvent::Snapshot { slot, state: read.ok(), damaged });
                 }
                 ViewJob::Read { view: id, from, bytes } => {
-                    // Damaged rows are returned as such. What cannot be read now is asked for again, here or
-                    // at another member: a member must not end because of a read that only a peer wants.
+                    // Damaged rows are returned as such. A failed read is retried, here or at another member: a member
+                    // must not exit because of a read on behalf of a peer.
                     let (rows, end) = match views.get(&id).map(|view| view.read(from, bytes)) {
                         Some(Ok(read)) => read,
                         Some(Err(error)) => {
                             tracing::error!(%error, from = from.0, "a peer wants rows that cannot be read now");
-                            thread::sleep(AGAIN);
+                            thread::sleep(READ_RETRY_DELAY);
                             (Vec::new(), false)
                         }
                         None => (Vec::new(), false),
                     };
-                    answer(Done::ViewRows { view: id, rows, end });
+                    notify(DiskEvent::ViewRows { view: id, rows, end });
                 }
             }
         }

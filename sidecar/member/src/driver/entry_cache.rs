@@ -1,8 +1,8 @@
 //! The most recently applied entries, in memory: for subscribers at the tail, and for slots that are chosen
 //! and applied here before their rows are durable here.
 //!
-//! Invariant: the window ends at the last applied index, and every slot before its first one is durable and
-//! known to be chosen on disk. So each index is in the window or can be read from the disk.
+//! Invariant: the cache ends at the last applied index, and every slot before its first one is durable and
+//! known to be chosen on disk. So each index is in the cache or can be read from the disk.
 
 use parking_lot::Mutex;
 use std::collections::VecDeque;
@@ -12,9 +12,9 @@ use synod_paxos::{Applied, Index, Slot, Time};
 use tokio::sync::watch;
 
 /// Payload bytes above which the oldest durable slots are evicted.
-const BYTES: usize = 8 << 20;
+const MAX_BYTES: usize = 8 << 20;
 /// Entries above which the oldest durable slots are evicted.
-const ENTRIES: usize = 65_536;
+const MAX_ENTRIES: usize = 65_536;
 
 /// How far this member has applied the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -34,7 +34,7 @@ struct Batch {
 }
 
 #[derive(Debug, Default)]
-struct Kept {
+struct CacheState {
     batches: VecDeque<Batch>,
     bytes: usize,
     entries: usize,
@@ -42,18 +42,18 @@ struct Kept {
 
 /// The recently applied entries, shared between the driver, which writes, and the readers.
 #[derive(Debug)]
-pub struct Window {
-    kept: Mutex<Kept>,
+pub struct EntryCache {
+    state: Mutex<CacheState>,
     position: watch::Sender<Position>,
     /// The last index that was trimmed from this member's log.
     trimmed: AtomicU64,
 }
 
-impl Window {
-    /// An empty window behind the position that the disk had applied; the log begins at `first`.
-    pub fn new(position: Position, first: Index) -> Window {
-        Window {
-            kept: Mutex::default(),
+impl EntryCache {
+    /// An empty cache that starts after the position that the disk had applied; the log begins at `first`.
+    pub fn new(position: Position, first: Index) -> EntryCache {
+        EntryCache {
+            state: Mutex::default(),
             position: watch::Sender::new(position),
             trimmed: AtomicU64::new(first.previous().0),
         }
@@ -69,9 +69,9 @@ impl Window {
         *self.position.borrow()
     }
 
-    /// Continues behind a snapshot that replaced the log up to `position`, which contains all kept entries.
+    /// Continues after a snapshot that replaced the log up to `position`, which contains all cached entries.
     pub(super) fn install(&self, position: Position) {
-        *self.kept.lock() = Kept::default();
+        *self.state.lock() = CacheState::default();
         self.trimmed.store(position.index.0, Ordering::Release);
         self.position.send_replace(position);
     }
@@ -92,7 +92,7 @@ impl Window {
         let slot = last.slot;
         let mut index = self.position().index;
         {
-            let mut kept = self.kept.lock();
+            let mut state = self.state.lock();
             for Applied { slot, first, time, mut entries, skipped } in
                 applied.drain(..).filter(|a| !a.entries.is_empty())
             {
@@ -102,64 +102,64 @@ impl Window {
                     entries = entries.iter().map(Entry::copied).collect();
                 }
                 index = index.plus(entries.len() as u64);
-                kept.entries += entries.len();
-                kept.bytes += entries.iter().map(Entry::size).sum::<usize>();
-                kept.batches.push_back(Batch { slot, first, time, entries });
+                state.entries += entries.len();
+                state.bytes += entries.iter().map(Entry::size).sum::<usize>();
+                state.batches.push_back(Batch { slot, first, time, entries });
             }
         }
         self.position.send_replace(Position { slot, index });
     }
 
-    /// Whether the window exceeds one of its bounds.
-    pub(super) fn is_over(&self) -> bool {
-        let kept = self.kept.lock();
-        kept.bytes > BYTES || kept.entries > ENTRIES
+    /// Whether the cache exceeds one of its bounds.
+    pub(super) fn is_over_limit(&self) -> bool {
+        let state = self.state.lock();
+        state.bytes > MAX_BYTES || state.entries > MAX_ENTRIES
     }
 
     /// Evicts the oldest slots down to three quarters of the bounds, but none above `durable`.
     pub(super) fn evict(&self, durable: Slot) {
-        let mut kept = self.kept.lock();
-        while kept.bytes > BYTES / 4 * 3 || kept.entries > ENTRIES / 4 * 3 {
-            match kept.batches.front() {
+        let mut state = self.state.lock();
+        while state.bytes > MAX_BYTES / 4 * 3 || state.entries > MAX_ENTRIES / 4 * 3 {
+            match state.batches.front() {
                 Some(batch) if batch.slot <= durable => {}
                 _ => break,
             }
-            if let Some(batch) = kept.batches.pop_front() {
-                kept.entries -= batch.entries.len();
-                kept.bytes -= batch.entries.iter().map(Entry::size).sum::<usize>();
+            if let Some(batch) = state.batches.pop_front() {
+                state.entries -= batch.entries.len();
+                state.bytes -= batch.entries.iter().map(Entry::size).sum::<usize>();
             }
         }
     }
 
     /// Returns entries `from ..= through`: at most `entries` of them and about `bytes`, but at least one. If
-    /// `from` is not in the window, the error is the last index that must be read from the disk.
+    /// `from` is not in the cache, the error is the last index that must be read from the disk.
     pub fn entries(
         &self,
         (from, through): (Index, Index),
         entries: usize,
         bytes: usize,
     ) -> Result<Vec<Logged>, Index> {
-        let kept = self.kept.lock();
-        let first = match kept.batches.front() {
+        let state = self.state.lock();
+        let first = match state.batches.front() {
             Some(batch) => batch.first,
             None => return Err(through),
         };
         if from < first {
             return Err(first.previous().min(through));
         }
-        let at = kept.batches.partition_point(|batch| batch.first <= from).saturating_sub(1);
+        let at = state.batches.partition_point(|batch| batch.first <= from).saturating_sub(1);
         let mut found = Vec::new();
-        let mut taken = 0;
-        for batch in kept.batches.iter().skip(at) {
+        let mut total = 0;
+        for batch in state.batches.iter().skip(at) {
             let skip = usize::try_from(from.0.saturating_sub(batch.first.0)).unwrap_or(usize::MAX);
             for entry in batch.entries.iter().skip(skip) {
                 if found.len() as u64 > through.0.saturating_sub(from.0)
                     || found.len() >= entries
-                    || taken >= bytes
+                    || total >= bytes
                 {
                     return Ok(found);
                 }
-                taken += entry.size();
+                total += entry.size();
                 found.push(Logged { time: batch.time, entry: entry.clone() });
             }
         }
@@ -183,39 +183,39 @@ mod tests {
     }
 
     #[test]
-    fn an_index_is_in_the_window_or_on_the_disk() {
-        let window = Window::new(Position { slot: Slot(3), index: Index(10) }, Index(1));
-        assert_eq!(window.entries(span(4, 10), 9, 99), Err(Index(10)));
-        window.extend(&mut vec![applied(4, 11, 2, 1), applied(5, 13, 0, 0), applied(6, 13, 3, 1)]);
-        assert_eq!(window.position(), Position { slot: Slot(6), index: Index(15) });
-        assert_eq!(window.entries(span(4, 15), 9, 99), Err(Index(10)));
-        assert_eq!(window.entries(span(11, 15), 9, 99).unwrap().len(), 5);
-        assert_eq!(window.entries(span(12, 13), 9, 99).unwrap().len(), 2);
-        assert_eq!(window.entries(span(12, 15), 3, 99).unwrap().len(), 3);
-        assert_eq!(window.entries(span(12, 15), 9, 2).unwrap().len(), 2);
+    fn index_is_in_the_cache_or_on_the_disk() {
+        let cache = EntryCache::new(Position { slot: Slot(3), index: Index(10) }, Index(1));
+        assert_eq!(cache.entries(span(4, 10), 9, 99), Err(Index(10)));
+        cache.extend(&mut vec![applied(4, 11, 2, 1), applied(5, 13, 0, 0), applied(6, 13, 3, 1)]);
+        assert_eq!(cache.position(), Position { slot: Slot(6), index: Index(15) });
+        assert_eq!(cache.entries(span(4, 15), 9, 99), Err(Index(10)));
+        assert_eq!(cache.entries(span(11, 15), 9, 99).unwrap().len(), 5);
+        assert_eq!(cache.entries(span(12, 13), 9, 99).unwrap().len(), 2);
+        assert_eq!(cache.entries(span(12, 15), 3, 99).unwrap().len(), 3);
+        assert_eq!(cache.entries(span(12, 15), 9, 2).unwrap().len(), 2);
     }
 
     #[test]
     fn small_entry_does_not_keep_rejected_appends_in_memory() {
-        let window = Window::new(Position::default(), Index(1));
+        let cache = EntryCache::new(Position::default(), Index(1));
         let batch = Bytes::from(vec![7; 1 << 20]);
         let entries = vec![batch.slice(..1).into()];
-        window.extend(&mut vec![Applied { entries, skipped: vec![1], ..applied(1, 1, 0, 0) }]);
+        cache.extend(&mut vec![Applied { entries, skipped: vec![1], ..applied(1, 1, 0, 0) }]);
         assert!(batch.is_unique());
-        assert_eq!(window.entries(span(1, 1), 1, 1).unwrap()[0].entry.payload, batch.slice(..1));
+        assert_eq!(cache.entries(span(1, 1), 1, 1).unwrap()[0].entry.payload, batch.slice(..1));
     }
 
     #[test]
-    fn what_is_not_durable_stays() {
-        let window = Window::new(Position::default(), Index(1));
+    fn only_durable_slots_are_evicted() {
+        let cache = EntryCache::new(Position::default(), Index(1));
         let mut all = (0..6).map(|i| applied(i + 1, 4 * i + 1, 4, 1 << 20)).collect();
-        window.extend(&mut all);
-        assert!(window.is_over());
-        window.evict(Slot(2));
-        assert!(window.is_over());
-        assert_eq!(window.entries(span(1, 24), 1, 1), Err(Index(8)));
-        window.evict(Slot(6));
-        assert!(!window.is_over());
-        assert_eq!(window.position().index, Index(24));
+        cache.extend(&mut all);
+        assert!(cache.is_over_limit());
+        cache.evict(Slot(2));
+        assert!(cache.is_over_limit());
+        assert_eq!(cache.entries(span(1, 24), 1, 1), Err(Index(8)));
+        cache.evict(Slot(6));
+        assert!(!cache.is_over_limit());
+        assert_eq!(cache.position().index, Index(24));
     }
 }

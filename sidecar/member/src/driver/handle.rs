@@ -1,9 +1,9 @@
 //! The driver's interface for the servers and the transport.
 
-use super::disk::Done;
-use super::entry_cache::{Position, Window};
+use super::disk::DiskEvent;
+use super::entry_cache::{EntryCache, Position};
 use super::peers::Link;
-use super::reports::{Application, Facts, History, Report};
+use super::reports::{ApplicationState, History, StatusReport, StatusSummary};
 use crate::storage::{LogReader, Place, Scrubbed, StorageError};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,14 +19,14 @@ use synod_paxos::{
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-/// Largest total payload of unanswered appends at one member, in bytes (docs: reliability.md, "Bounds").
+/// Largest total payload of pending appends at one member, in bytes (docs: reliability.md, "Bounds").
 pub const APPENDS_IN_FLIGHT_BYTES: usize = 64 << 20;
 /// Largest total size of values in peers' messages that wait for the driver, in bytes; further messages wait
 /// on their connections.
 pub(super) const INBOX_BYTES: usize = 32 << 20;
 /// Bytes that a call counts for in addition to its payload.
 const CALL_OVERHEAD: usize = 512;
-/// Time that the driver gets to answer a request that was cancelled at its deadline.
+/// How long to wait for the driver's response to a request that was cancelled at its deadline.
 const CANCEL_GRACE: Duration = Duration::from_secs(1);
 
 /// The log's reply to a call, or why the call was rejected.
@@ -51,10 +51,10 @@ impl CallReply {
     }
 }
 
-/// Bytes of rows behind a damaged one that are checked for further damage.
-const LOOK_AHEAD: u64 = 16 << 20;
+/// Bytes of rows after a damaged one that are checked for further damage.
+const SCRUB_AHEAD_BYTES: u64 = 16 << 20;
 /// How long a reader waits for a damaged row to be healed from peers.
-const HEALING: Duration = Duration::from_secs(30);
+const HEAL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An input to the driver.
 #[derive(Debug)]
@@ -71,16 +71,16 @@ pub(crate) enum Command {
     Damaged(Slot),
     DamagedSnapshot(Slot),
     Space(Volume, BTreeSet<MemberId>),
-    Status(oneshot::Sender<Report>),
+    Status(oneshot::Sender<StatusReport>),
     History(oneshot::Sender<History>),
-    Application(oneshot::Sender<Application>),
+    ApplicationState(oneshot::Sender<ApplicationState>),
     RepeatOf(Append, oneshot::Sender<Option<Reply>>),
     LinkUp(MemberId, Box<dyn Link>),
     LinkDown(MemberId, u64),
     /// That incarnation of the peer has ended: nothing listens any more at the
     /// address where it was connected.
     PeerGone(MemberId, Incarnation),
-    Disk(Done),
+    Disk(DiskEvent),
     Stop,
 }
 
@@ -106,49 +106,49 @@ pub enum RequestError {
 
 /// A handle to a running driver; clones share it.
 #[derive(Clone, Debug)]
-pub struct Handle(pub(super) Arc<Ends>);
+pub struct Handle(pub(super) Arc<HandleInner>);
 
-/// The ends of a driver's queues, and what it publishes. Every call takes a handle several times, so a clone must
-/// not cost a count for each of them.
+/// The senders of a driver's queues, and what it publishes. They share one `Arc`, because every call clones the handle
+/// several times.
 #[derive(Debug)]
-pub(super) struct Ends {
+pub(super) struct HandleInner {
     pub(super) commands: mpsc::UnboundedSender<Command>,
     pub(super) messages: mpsc::Sender<(Incoming, OwnedSemaphorePermit)>,
     /// Permits for the bytes of values in peers' messages that wait for the driver.
     pub(super) inbox: Arc<Semaphore>,
     pub(super) next_request: Arc<AtomicU64>,
     pub(super) in_flight: Arc<Semaphore>,
-    pub(super) window: Arc<Window>,
+    pub(super) cache: Arc<EntryCache>,
     pub(super) checkpoints: watch::Receiver<Vec<Checkpoint>>,
-    pub(super) facts: watch::Receiver<Facts>,
+    pub(super) summary: watch::Receiver<StatusSummary>,
     pub(super) reader: LogReader,
     /// Changes when healed rows have reached the disk.
     pub(super) healed: watch::Receiver<u64>,
 }
 
 /// Cancels the request when it is dropped before the response came.
-struct Waiting<'a> {
+struct CancelOnDrop<'a> {
     handle: &'a Handle,
     request: RequestId,
-    answered: bool,
+    completed: bool,
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for CancelOnDrop<'_> {
     fn drop(&mut self) {
-        if !self.answered {
+        if !self.completed {
             self.handle.cancel(self.request);
         }
     }
 }
 
 impl Handle {
-    fn request(&self) -> RequestId {
+    fn next_request_id(&self) -> RequestId {
         RequestId(self.0.next_request.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// Sends a command. A stopped driver answers nothing, but its callers notice: the senders inside the
+    /// Sends a command. A stopped driver does not respond, but its callers notice: the senders inside the
     /// command are dropped.
-    pub(crate) fn tell(&self, command: Command) {
+    pub(crate) fn send_command(&self, command: Command) {
         drop(self.0.commands.send(command));
     }
 
@@ -162,14 +162,15 @@ impl Handle {
     }
 
     /// Bytes of appends and of peers' messages that wait for the driver, and the limit of each.
-    pub(crate) fn waiting(&self) -> [(usize, usize); 2] {
-        let taken = |limit: usize, places: &Semaphore| (limit - places.available_permits().min(limit), limit);
-        [taken(APPENDS_IN_FLIGHT_BYTES, &self.0.in_flight), taken(INBOX_BYTES, &self.0.inbox)]
+    pub(crate) fn queue_usage(&self) -> [(usize, usize); 2] {
+        let usage =
+            |limit: usize, permits: &Semaphore| (limit - permits.available_permits().min(limit), limit);
+        [usage(APPENDS_IN_FLIGHT_BYTES, &self.0.in_flight), usage(INBOX_BYTES, &self.0.inbox)]
     }
 
     /// Cancels a request that no caller waits for any more. A call that was not proposed yet never will be.
     pub fn cancel(&self, request: RequestId) {
-        self.tell(Command::Cancel(request));
+        self.send_command(Command::Cancel(request));
     }
 
     /// Hands a call to the driver.
@@ -183,49 +184,49 @@ impl Handle {
         let Ok(permit) = self.0.in_flight.clone().try_acquire_many_owned(size) else {
             return Err((Rejection::Backpressure, reply));
         };
-        let request = self.request();
-        self.tell(Command::Call { request, operation, reply, permit });
+        let request = self.next_request_id();
+        self.send_command(Command::Call { request, operation, reply, permit });
         Ok(request)
     }
 
     /// Makes a call and waits for its outcome.
     ///
     /// # Errors
-    /// See [`RequestError`]. At the deadline the call is cancelled, and the core's answer to that is returned.
+    /// See [`RequestError`]. At the deadline the call is cancelled, and the core's response to the cancellation is returned.
     pub async fn call_and_wait(
         &self,
         operation: Operation,
         deadline: Option<Instant>,
     ) -> Result<Reply, RequestError> {
-        let (reply, answer) = oneshot::channel();
+        let (reply, response) = oneshot::channel();
         let request = self
             .call(operation, CallReply::Once(reply))
             .map_err(|(rejection, _)| RequestError::Rejected(rejection))?;
-        self.wait(request, answer, deadline).await
+        self.wait(request, response, deadline).await
     }
 
     async fn wait<T>(
         &self,
         request: RequestId,
-        mut answer: oneshot::Receiver<Result<T, Rejection>>,
+        mut response: oneshot::Receiver<Result<T, Rejection>>,
         deadline: Option<Instant>,
     ) -> Result<T, RequestError> {
-        let mut waiting = Waiting { handle: self, request, answered: false };
+        let mut waiting = CancelOnDrop { handle: self, request, completed: false };
         let outcome = match deadline {
-            None => (&mut answer).await,
-            Some(deadline) => match tokio::time::timeout_at(deadline, &mut answer).await {
+            None => (&mut response).await,
+            Some(deadline) => match tokio::time::timeout_at(deadline, &mut response).await {
                 Ok(outcome) => outcome,
                 Err(_) => {
                     self.cancel(request);
-                    waiting.answered = true;
-                    match tokio::time::timeout(CANCEL_GRACE, answer).await {
+                    waiting.completed = true;
+                    match tokio::time::timeout(CANCEL_GRACE, response).await {
                         Ok(Ok(outcome)) => Ok(outcome),
                         Ok(Err(_)) | Err(_) => return Err(RequestError::Deadline),
                     }
                 }
             },
         };
-        waiting.answered = true;
+        waiting.completed = true;
         Ok(outcome.map_err(|_| RequestError::Stopping)??)
     }
 
@@ -238,10 +239,10 @@ impl Handle {
         consistency: Consistency,
         deadline: Instant,
     ) -> Result<Index, RequestError> {
-        let (reply, answer) = oneshot::channel();
-        let request = self.request();
-        self.tell(Command::Read(request, consistency, reply));
-        self.wait(request, answer, Some(deadline)).await
+        let (reply, response) = oneshot::channel();
+        let request = self.next_request_id();
+        self.send_command(Command::Read(request, consistency, reply));
+        self.wait(request, response, Some(deadline)).await
     }
 
     /// Waits until `index` is applied here, and returns the last applied index.
@@ -249,7 +250,7 @@ impl Handle {
     /// # Errors
     /// [`RequestError::Behind`] at the deadline.
     pub async fn applied(&self, index: Index, deadline: Instant) -> Result<Index, RequestError> {
-        let mut positions = self.0.window.watch();
+        let mut positions = self.0.cache.watch();
         let reached = positions.wait_for(|position| position.index >= index);
         match tokio::time::timeout_at(deadline, reached).await {
             Ok(Ok(position)) => Ok(position.index),
@@ -267,20 +268,20 @@ impl Handle {
         command: AdminCommand,
         deadline: Instant,
     ) -> Result<AdminOutcome, RequestError> {
-        let (reply, answer) = oneshot::channel();
-        let request = self.request();
-        self.tell(Command::Admin(request, command, reply));
-        self.wait(request, answer, Some(deadline)).await
+        let (reply, response) = oneshot::channel();
+        let request = self.next_request_id();
+        self.send_command(Command::Admin(request, command, reply));
+        self.wait(request, response, Some(deadline)).await
     }
 
     /// The core's current status. A response also proves that the driver's loop runs.
     ///
     /// # Errors
     /// If the driver has stopped.
-    pub async fn status(&self) -> Result<Report, RequestError> {
-        let (reply, answer) = oneshot::channel();
-        self.tell(Command::Status(reply));
-        answer.await.map_err(|_| RequestError::Stopping)
+    pub async fn status(&self) -> Result<StatusReport, RequestError> {
+        let (reply, response) = oneshot::channel();
+        self.send_command(Command::Status(reply));
+        response.await.map_err(|_| RequestError::Stopping)
     }
 
     /// The configurations and leaderships so far.
@@ -288,27 +289,26 @@ impl Handle {
     /// # Errors
     /// If the driver has stopped.
     pub async fn history(&self) -> Result<History, RequestError> {
-        let (reply, answer) = oneshot::channel();
-        self.tell(Command::History(reply));
-        answer.await.map_err(|_| RequestError::Stopping)
+        let (reply, response) = oneshot::channel();
+        self.send_command(Command::History(reply));
+        response.await.map_err(|_| RequestError::Stopping)
     }
 
     /// The consumers, checkpoints and positions of the application.
     ///
     /// # Errors
     /// If the driver has stopped.
-    pub async fn application(&self) -> Result<Application, RequestError> {
-        let (reply, answer) = oneshot::channel();
-        self.tell(Command::Application(reply));
-        answer.await.map_err(|_| RequestError::Stopping)
+    pub async fn application(&self) -> Result<ApplicationState, RequestError> {
+        let (reply, response) = oneshot::channel();
+        self.send_command(Command::ApplicationState(reply));
+        response.await.map_err(|_| RequestError::Stopping)
     }
 
-    /// The earlier response to an append, if this member has applied an append that it
-    /// repeats and still remembers it.
+    /// The original response, if the append is a duplicate of one that this member has applied and still remembers.
     pub async fn repeat_of(&self, append: Append) -> Option<Reply> {
-        let (reply, answer) = oneshot::channel();
-        self.tell(Command::RepeatOf(append, reply));
-        answer.await.ok().flatten()
+        let (reply, response) = oneshot::channel();
+        self.send_command(Command::RepeatOf(append, reply));
+        response.await.ok().flatten()
     }
 
     /// Reads this member's disk. Its calls block.
@@ -322,13 +322,13 @@ impl Handle {
     }
 
     /// This member's current state, and its changes.
-    pub fn facts(&self) -> watch::Receiver<Facts> {
-        self.0.facts.clone()
+    pub fn watch_summary(&self) -> watch::Receiver<StatusSummary> {
+        self.0.summary.clone()
     }
 
     /// This member's state at this moment.
-    pub(crate) fn current(&self) -> watch::Ref<'_, Facts> {
-        self.0.facts.borrow()
+    pub(crate) fn summary(&self) -> watch::Ref<'_, StatusSummary> {
+        self.0.summary.borrow()
     }
 
     /// Index of the newest checkpoint.
@@ -338,17 +338,17 @@ impl Handle {
 
     /// The position up to which this member has applied the log.
     pub fn position(&self) -> Position {
-        self.0.window.position()
+        self.0.cache.position()
     }
 
     /// The first index that can be read here; earlier entries were trimmed.
     pub fn first_index(&self) -> Index {
-        self.0.window.first_index()
+        self.0.cache.first_index()
     }
 
     /// The applied position, and its changes.
     pub fn watch(&self) -> watch::Receiver<Position> {
-        self.0.window.watch()
+        self.0.cache.watch()
     }
 
     /// Returns entries `from ..= through`, where `through` is applied: from memory, or else from the disk on
@@ -363,12 +363,12 @@ impl Handle {
         through: Index,
         (entries, bytes): (usize, usize),
     ) -> Result<Vec<Logged>, StorageError> {
-        let stored = match self.0.window.entries((from, through), entries, bytes) {
+        let stored = match self.0.cache.entries((from, through), entries, bytes) {
             Ok(found) => return Ok(found),
             Err(stored) => stored,
         };
         let mut healed = self.0.healed.clone();
-        let until = Instant::now() + HEALING;
+        let until = Instant::now() + HEAL_TIMEOUT;
         loop {
             // Before the disk is read, so that a row that is healed in the meantime is noticed.
             healed.mark_unchanged();
@@ -377,8 +377,8 @@ impl Handle {
             let found =
                 reading.await.map_err(|e| StorageError::Damaged { what: "the log", why: e.to_string() })?;
             let Err(StorageError::DamagedRow { slot }) = found else { return found };
-            // The rows behind a damaged one are mostly damaged as well: ask for all of them at once.
-            let more = self.scrub(Place::Row(slot), LOOK_AHEAD).await.map(|found| found.damaged);
+            // The rows after a damaged one are often damaged as well: request all of them at once.
+            let more = self.scrub(Place::Row(slot), SCRUB_AHEAD_BYTES).await.map(|found| found.damaged);
             self.damaged(slot);
             more.unwrap_or_default().into_iter().for_each(|slot| self.damaged(slot));
             match tokio::time::timeout_at(until, healed.changed()).await {
@@ -401,22 +401,22 @@ impl Handle {
 
     /// Reports the row of `slot` as damaged on this disk, so that it is healed.
     pub(crate) fn damaged(&self, slot: Slot) {
-        self.tell(Command::Damaged(slot));
+        self.send_command(Command::Damaged(slot));
     }
 
     /// Reports the snapshot at `slot` as damaged on this disk, so that it is rewritten.
     pub(crate) fn damaged_snapshot(&self, slot: Slot) {
-        self.tell(Command::DamagedSnapshot(slot));
+        self.send_command(Command::DamagedSnapshot(slot));
     }
 
     /// Reports this member's volume, and the peers whose disks are too full for appends.
     pub(crate) fn space(&self, volume: Volume, full_peers: BTreeSet<MemberId>) {
-        self.tell(Command::Space(volume, full_peers));
+        self.send_command(Command::Space(volume, full_peers));
     }
 
-    /// Ends the driver; waiting requests are answered with [`RequestError::Stopping`].
+    /// Ends the driver; pending requests fail with [`RequestError::Stopping`].
     pub fn stop(&self) {
-        self.tell(Command::Stop);
+        self.send_command(Command::Stop);
     }
 
     /// Resolves when the driver has ended.

@@ -1,13 +1,12 @@
 //! The only loop that owns the core.
 //!
 //! ```text
-//!  servers --Command--+                    +--> disk thread --Done--+
+//!  servers --Command--+                    +--> disk thread --event-+
 //!  peers ---Incoming--+--> Driver (Node) --+--> links to peers      |
-//!  timer -------------+        ^           +--> window, replies     |
+//!  timer -------------+        ^           +--> cache, replies      |
 //!                              +------------------------------------+
 //! ```
-//! Each turn takes all waiting inputs, then all outputs. The more there is to do, the more of it shares a
-//! slot, a message and a sync.
+//! Each iteration takes all waiting inputs, then all outputs. This batches under load: more work shares a slot, a message and a sync.
 
 mod disk;
 mod entry_cache;
@@ -17,18 +16,18 @@ mod peers;
 mod reports;
 mod responses;
 
-pub use entry_cache::{Position, Window};
+pub use entry_cache::{EntryCache, Position};
 pub(crate) use handle::Command;
-use handle::Ends;
+use handle::HandleInner;
 pub use handle::{APPENDS_IN_FLIGHT_BYTES, CallOutcome, CallReply, Handle, RequestError};
 pub use peers::Identity;
 pub(crate) use peers::Link;
-pub use reports::{Application, Facts, History, Report};
+pub use reports::{ApplicationState, History, StatusReport, StatusSummary};
 
 use crate::clock;
 use crate::storage::{LogReader, Mark, Opened, StorageError};
 use crate::telemetry::Metrics;
-use disk::{Done, Job, ViewJob};
+use disk::{DiskEvent, ViewJob, WriteJob};
 use responses::{Pending, Reply};
 use std::collections::HashMap;
 use std::sync::atomic::AtomicU64;
@@ -44,10 +43,10 @@ use synod_paxos::{
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 
-/// Largest number of inputs of each kind that one turn takes before it polls the core.
-const INPUTS: usize = 1_024;
-/// Time that the disk gets to finish its writes at a stop.
-const CLOSING: Duration = Duration::from_secs(5);
+/// Largest number of inputs of each kind that one iteration takes before it polls the core.
+const MAX_INPUTS: usize = 1_024;
+/// Timeout for the remaining disk writes at shutdown.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Writes after the notice of a healed row that may contain it: it is in the write in progress,
 /// or in the next one.
 const HEALING_WRITES: u32 = 3;
@@ -75,24 +74,24 @@ pub enum Fatal {
     },
 }
 
-/// Marks of the slots that added entries: noted when a slot is applied, written with the next write.
+/// Index extents of the slots that added entries: recorded when a slot is applied, written with the next write.
 #[derive(Default)]
-struct Marks {
+struct PendingExtents {
     new: Vec<Mark>,
-    /// The slot up to which marks are noted.
+    /// The slot up to which extents are recorded.
     noted: Slot,
-    /// The slot up to which marks are durable.
+    /// The slot up to which extents are durable.
     durable: Slot,
 }
 
-impl Marks {
-    /// A snapshot replaced the log up to `slot`, which makes the marks noted below it void.
+impl PendingExtents {
+    /// A snapshot replaced the log up to `slot`, which invalidates the extents recorded below it.
     fn install(&mut self, slot: Slot) {
         self.new.clear();
         self.noted = slot;
     }
 
-    fn note(&mut self, applied: &Applied) {
+    fn record(&mut self, applied: &Applied) {
         self.noted = applied.slot;
         if let Ok(count @ 1..) = u32::try_from(applied.entries.len()) {
             let skipped = applied.skipped.clone();
@@ -106,16 +105,16 @@ pub struct Driver {
     node: Node,
     commands: mpsc::UnboundedReceiver<Command>,
     messages: mpsc::Receiver<(Incoming, OwnedSemaphorePermit)>,
-    writer: blocking::Sender<Job>,
-    viewer: blocking::Sender<ViewJob>,
+    writer: blocking::Sender<WriteJob>,
+    view_reader: blocking::Sender<ViewJob>,
     reader: LogReader,
     links: HashMap<MemberId, Vec<Box<dyn Link>>>,
     pending: HashMap<RequestId, Pending>,
     cancelled: Vec<RequestId>,
-    window: Arc<Window>,
+    cache: Arc<EntryCache>,
     checkpoints: watch::Sender<Vec<Checkpoint>>,
-    facts: watch::Sender<Facts>,
-    marks: Marks,
+    summary: watch::Sender<StatusSummary>,
+    marks: PendingExtents,
     identity: watch::Sender<Identity>,
     metrics: Arc<Metrics>,
     /// Raised when healed rows have reached the disk.
@@ -157,21 +156,21 @@ impl Driver {
             tracing::warn!(?election, "uses this election timing instead of the log's");
             node.override_election(clock::now(), election);
         }
-        let window = Arc::new(Window::new(position, node.status(clock::now()).first_index));
+        let cache = Arc::new(EntryCache::new(position, node.status(clock::now()).first_index));
         let checkpoints = node.system().map(|system| system.checkpoints.clone()).unwrap_or_default();
         let checkpoints = watch::Sender::new(checkpoints);
-        let facts = watch::Sender::new(Facts::of(&node));
+        let summary = watch::Sender::new(StatusSummary::of(&node));
         let healed = watch::Sender::new(0);
         let (commands, command_queue) = mpsc::unbounded_channel();
-        let (messages, message_queue) = mpsc::channel(INPUTS);
-        let answer = {
+        let (messages, message_queue) = mpsc::channel(MAX_INPUTS);
+        let notify = {
             let commands = commands.clone();
             // A driver that has ended needs no response.
-            move |done| drop(commands.send(Command::Disk(done)))
+            move |event| drop(commands.send(Command::Disk(event)))
         };
-        let (writer, writing) = disk::start_writer(storage, metrics.clone(), answer.clone())?;
-        let (viewer, viewing) = disk::start_viewer(answer)?;
-        let handle = Handle(Arc::new(Ends {
+        let (writer, writer_thread) = disk::start_writer(storage, metrics.clone(), notify.clone())?;
+        let (view_reader, view_thread) = disk::start_view_reader(notify)?;
+        let handle = Handle(Arc::new(HandleInner {
             commands,
             messages,
             inbox: Arc::new(Semaphore::new(handle::INBOX_BYTES)),
@@ -179,9 +178,9 @@ impl Driver {
             // disk, where the count of boots repeats.
             next_request: Arc::new(AtomicU64::new(clock::seed()? >> 1)),
             in_flight: Arc::new(Semaphore::new(APPENDS_IN_FLIGHT_BYTES)),
-            window: window.clone(),
+            cache: cache.clone(),
             checkpoints: checkpoints.subscribe(),
-            facts: facts.subscribe(),
+            summary: summary.subscribe(),
             reader: reader.clone(),
             healed: healed.subscribe(),
         }));
@@ -190,20 +189,24 @@ impl Driver {
             commands: command_queue,
             messages: message_queue,
             writer,
-            viewer,
+            view_reader,
             reader,
             links: HashMap::new(),
             pending: HashMap::new(),
             cancelled: Vec::new(),
-            window,
+            cache,
             checkpoints,
-            facts,
-            marks: Marks { noted: position.slot, durable: position.slot, ..Marks::default() },
+            summary,
+            marks: PendingExtents {
+                noted: position.slot,
+                durable: position.slot,
+                ..PendingExtents::default()
+            },
             identity,
             metrics,
             healed,
             healing: 0,
-            threads: vec![writing, viewing],
+            threads: vec![writer_thread, view_thread],
             entry_clock: clock::EntryClock::new(clock::wall(), clock::now()),
             time_is_ahead: false,
             stopping: false,
@@ -214,7 +217,7 @@ impl Driver {
     /// Halts the core before it runs; see [`Node::halt`].
     pub fn halt(&mut self, why: String) {
         self.node.halt(why);
-        self.facts.send_replace(Facts::of(&self.node));
+        self.summary.send_replace(StatusSummary::of(&self.node));
     }
 
     /// Runs until it is stopped or fails, then waits for the write in progress, so that the disk is closed by
@@ -223,31 +226,31 @@ impl Driver {
     /// # Errors
     /// See [`Fatal`].
     pub async fn run(mut self) -> Result<(), Fatal> {
-        let outcome = self.turns().await;
+        let outcome = self.event_loop().await;
         let threads = std::mem::take(&mut self.threads);
         // This closes the queues of the threads, so that they end.
         drop(self);
         // The panic hook has already reported a panic there.
         let ending = tokio::task::spawn_blocking(|| threads.into_iter().for_each(|t| drop(t.join())));
-        if tokio::time::timeout(CLOSING, ending).await.is_err() {
+        if tokio::time::timeout(CLOSE_TIMEOUT, ending).await.is_err() {
             tracing::warn!("the disk takes too long: it is left as it is, as after a crash");
         }
         outcome
     }
 
-    async fn turns(&mut self) -> Result<(), Fatal> {
-        self.settle()?;
+    async fn event_loop(&mut self) -> Result<(), Fatal> {
+        self.drain_outputs()?;
         let mut timer = std::pin::pin!(tokio::time::sleep(Duration::ZERO));
         // Deadline the timer is armed for; `None` after it fired, since polling it again would spin.
-        let mut set_for: Option<Option<Instant>> = None;
+        let mut armed_for: Option<Option<Instant>> = None;
         while !self.stopping {
             let deadline = self.node.next_deadline();
-            if set_for != Some(deadline) {
-                set_for = Some(deadline);
+            if armed_for != Some(deadline) {
+                armed_for = Some(deadline);
                 let wait = deadline.map_or(Duration::from_secs(3_600), |d| d.since(clock::now()));
                 timer.as_mut().reset(tokio::time::Instant::now() + wait);
             }
-            self.metrics.turns.inc();
+            self.metrics.loop_iterations.inc();
             tokio::select! {
                 biased;
                 command = self.commands.recv() => match command {
@@ -255,9 +258,9 @@ impl Driver {
                     None => return Ok(()),
                 },
                 Some((message, _)) = self.messages.recv() => self.handle(Input::Message(message)),
-                () = &mut timer => set_for = None,
+                () = &mut timer => armed_for = None,
             }
-            for _ in 0..INPUTS {
+            for _ in 0..MAX_INPUTS {
                 let Ok(command) = self.commands.try_recv() else { break };
                 self.command(command)?;
             }
@@ -266,14 +269,14 @@ impl Driver {
                 self.handle(Input::Tick);
                 self.check_entry_time();
             }
-            self.settle()?;
+            self.drain_outputs()?;
         }
         self.node.close();
-        self.settle()
+        self.drain_outputs()
     }
 
     /// Gives a new session a number that no one can guess, if the log's format level has such sessions.
-    fn drawn(&self, operation: Operation) -> Operation {
+    fn with_random_session_id(&self, operation: Operation) -> Operation {
         let level = self.node.system().map_or(1, |system| system.settings.format_level);
         match (operation, clock::seed()) {
             (Operation::OpenSession, Ok(number)) if level >= 2 && number != 0 => {
@@ -303,7 +306,7 @@ impl Driver {
     }
 
     fn take_messages(&mut self) {
-        for _ in 0..INPUTS {
+        for _ in 0..MAX_INPUTS {
             let Ok((message, _)) = self.messages.try_recv() else { break };
             self.handle(Input::Message(message));
         }
@@ -320,7 +323,7 @@ impl Driver {
                     false
                 };
                 self.pending.insert(request, Pending::Call(reply, appends, permit));
-                let operation = self.drawn(operation);
+                let operation = self.with_random_session_id(operation);
                 self.handle(Input::Call { request, operation });
             }
             Command::Read(request, consistency, reply) => {
@@ -350,7 +353,7 @@ impl Driver {
                 // The caller may be gone.
                 let _ = reply.send(system.and_then(|system| system.repeat_of(&append)));
             }
-            Command::Application(reply) => drop(reply.send(self.application())),
+            Command::ApplicationState(reply) => drop(reply.send(self.application())),
             Command::LinkUp(member, link) => {
                 let links = self.links.entry(member).or_default();
                 links.push(link);
@@ -364,7 +367,7 @@ impl Driver {
                 self.take_messages();
                 self.handle(Input::PeerGone { member, incarnation });
             }
-            Command::Disk(Done::Persisted(completed, marked)) => {
+            Command::Disk(DiskEvent::Persisted(completed, marked)) => {
                 self.marks.durable = self.marks.durable.max(marked);
                 if self.healing > 0 {
                     self.healing -= 1;
@@ -372,16 +375,16 @@ impl Driver {
                 }
                 self.handle(Input::Persisted(completed));
             }
-            Command::Disk(Done::ViewRows { view, rows, end }) => {
+            Command::Disk(DiskEvent::ViewRows { view, rows, end }) => {
                 self.handle(Input::ViewRows { view, rows, end });
             }
-            Command::Disk(Done::Snapshot { slot, state, damaged }) => {
+            Command::Disk(DiskEvent::Snapshot { slot, state, damaged }) => {
                 self.handle(Input::SnapshotRead { slot, state });
                 if damaged {
                     self.handle(Input::DamagedSnapshot(slot));
                 }
             }
-            Command::Disk(Done::Failed(error)) => return Err(error.into()),
+            Command::Disk(DiskEvent::Failed(error)) => return Err(error.into()),
             Command::Stop => self.stopping = true,
         }
         Ok(())
@@ -397,7 +400,7 @@ impl Driver {
     }
 
     /// Handles every output of the core.
-    fn settle(&mut self) -> Result<(), Fatal> {
+    fn drain_outputs(&mut self) -> Result<(), Fatal> {
         let now = clock::now();
         let mut batches = Vec::new();
         let mut applied = Vec::new();
@@ -420,17 +423,17 @@ impl Driver {
                     self.view(ViewJob::Snapshot { slot, reader: self.reader.clone() });
                 }
                 Output::Applied(slot) => {
-                    self.marks.note(&slot);
+                    self.marks.record(&slot);
                     applied.push(slot);
                 }
                 Output::CallReply { request, outcome } => replies.push((request, Reply::Call(outcome))),
                 Output::Installed { slot, index } => {
-                    // The snapshot contains what was applied before; the log continues behind it.
+                    // The snapshot contains what was applied before; the log continues after it.
                     applied.clear();
                     self.marks.install(slot);
-                    self.window.install(Position { slot, index });
+                    self.cache.install(Position { slot, index });
                 }
-                Output::Trimmed { index, .. } => self.window.trim(index),
+                Output::Trimmed { index, .. } => self.cache.trim(index),
                 Output::ReadReady { request, outcome } => replies.push((request, Reply::Read(outcome))),
                 Output::AdminReply { request, outcome } => replies.push((request, Reply::Admin(outcome))),
                 Output::LeaderChanged { leader } => match leader {
@@ -442,39 +445,39 @@ impl Driver {
                     if matches!(notice, Notice::Healed { .. }) {
                         self.healing = HEALING_WRITES;
                     }
-                    notices::tell(notice)?;
+                    notices::log(notice)?;
                 }
             }
         }
         self.persist(batches);
-        // Publish what was applied before answering, so that a caller with a response can
+        // Publish what was applied before responding, so that a caller with a response can
         // read what it refers to.
-        self.window.extend(&mut applied);
-        self.tell_checkpoints();
-        let now = Facts::of(&self.node);
-        self.facts.send_if_modified(|facts| {
-            let is_new = *facts != now;
-            *facts = now;
+        self.cache.extend(&mut applied);
+        self.publish_checkpoints();
+        let now = StatusSummary::of(&self.node);
+        self.summary.send_if_modified(|summary| {
+            let is_new = *summary != now;
+            *summary = now;
             is_new
         });
         for (request, reply) in replies {
-            self.answer(request, reply);
+            self.respond(request, reply);
         }
         for request in std::mem::take(&mut self.cancelled) {
             if let Some(pending) = self.pending.remove(&request) {
-                pending.give_up();
+                pending.fail_cancelled();
             }
         }
-        if self.window.is_over() {
-            // Both the rows and the marks must be on disk before an entry can be read from there.
-            self.window.evict(self.node.durable_through().min(self.marks.durable));
+        if self.cache.is_over_limit() {
+            // Both the rows and the index extents must be on disk before an entry can be read from there.
+            self.cache.evict(self.node.durable_through().min(self.marks.durable));
         }
         Ok(())
     }
 
-    /// Writes the batches, and the marks of this turn with the first one: a `Write::System` of this turn can
-    /// only refer to slots whose marks are here or were handed over before. In a turn without a write, the
-    /// marks wait for the next.
+    /// Writes the batches. The index extents of this iteration go with the first one, since its `Write::System` can only
+    /// refer to slots whose extents are here or were submitted before. Without a write, the extents wait for the next
+    /// one.
     fn persist(&mut self, batches: Vec<WriteBatch>) {
         let level = self.node.system().map_or(1, |system| system.settings.format_level);
         for batch in batches {
@@ -490,12 +493,12 @@ impl Driver {
             }
             let marks = std::mem::take(&mut self.marks.new);
             // This fails only after the writer has ended, and its reason is already in the queue.
-            drop(self.writer.send(Job { batch, marks, noted: self.marks.noted, level }));
+            drop(self.writer.send(WriteJob { batch, marks, noted: self.marks.noted, level }));
         }
     }
 
     fn view(&self, job: ViewJob) {
         // This fails only after the viewer has ended, and its reason is already in the queue.
-        drop(self.viewer.send(job));
+        drop(self.view_reader.send(job));
     }
 }

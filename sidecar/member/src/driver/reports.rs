@@ -1,4 +1,4 @@
-//! What the driver tells of its core.
+//! The driver's reports on the state of its core.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use synod_paxos::{Ballot, Index, MemberId, Node, Settings, Slot, Status};
 
 /// The core's status, with the newest configuration that it has applied.
 #[derive(Clone, Debug)]
-pub struct Report {
+pub struct StatusReport {
     /// The status as the core reports it.
     pub status: Status,
     /// The newest configuration, and whether it governs the next slot.
@@ -32,8 +32,8 @@ pub struct History {
 
 /// A member's current state. It is published at each change, so that every call can read it at no cost.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Facts {
-    /// Whether the member takes part in its cluster.
+pub struct StatusSummary {
+    /// Whether the member is active in its cluster.
     pub state: MemberState,
     /// Its role in the configuration.
     pub role: Role,
@@ -51,11 +51,11 @@ pub struct Facts {
     pub no_room: Option<NoRoom>,
 }
 
-impl Facts {
-    pub(super) fn of(node: &Node) -> Facts {
+impl StatusSummary {
+    pub(super) fn of(node: &Node) -> StatusSummary {
         let system = node.system();
         let newest = system.and_then(|system| system.newest_leader());
-        Facts {
+        StatusSummary {
             state: node.member_state().clone(),
             role: node.role(),
             epoch: system.map_or(Slot(0), |system| system.fencing_epoch()),
@@ -68,8 +68,8 @@ impl Facts {
         }
     }
 
-    /// Why the member takes no part; `None` if it takes part or is about to.
-    pub fn excluded(&self) -> Option<&str> {
+    /// Why the member is inactive; `None` if it is active or about to become so.
+    pub fn inactive_reason(&self) -> Option<&str> {
         match &self.state {
             MemberState::Active | MemberState::Joining | MemberState::Recovering => None,
             MemberState::Uninitialized => {
@@ -83,7 +83,7 @@ impl Facts {
 
 /// What the log knows of the application's positions, as far as this member has applied it.
 #[derive(Clone, Debug, Default)]
-pub struct Application {
+pub struct ApplicationState {
     /// Named positions that the log is not trimmed past.
     pub consumers: BTreeMap<String, Index>,
     /// Expiry of each consumer that expires: it is removed after this time without an update.

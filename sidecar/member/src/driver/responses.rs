@@ -1,8 +1,8 @@
-//! Answers to those who asked the driver: outcomes of requests, and what the core knows now.
+//! The driver's responses: outcomes of requests, and reports on the core's state.
 
 use super::Driver;
 use super::handle::{CallOutcome, CallReply};
-use super::reports::{Application, History, Report};
+use super::reports::{ApplicationState, History, StatusReport};
 use crate::clock;
 use synod_paxos::{AdminOutcome, Index, Rejection, RequestId};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
@@ -16,8 +16,8 @@ pub(super) enum Pending {
 }
 
 impl Pending {
-    /// Answers a request that was cancelled and for which the core had no response.
-    pub(super) fn give_up(self) {
+    /// Fails a cancelled request for which the core had no response.
+    pub(super) fn fail_cancelled(self) {
         match self {
             Pending::Call(reply, ..) => reply.send(Err(Rejection::OutcomeUnknown)),
             Pending::Read(reply) => drop(reply.send(Err(Rejection::NotConfirmed))),
@@ -35,8 +35,8 @@ pub(super) enum Reply {
 }
 
 impl Driver {
-    pub(super) fn answer(&mut self, request: RequestId, reply: Reply) {
-        // A request that was given up needs no response.
+    pub(super) fn respond(&mut self, request: RequestId, reply: Reply) {
+        // A cancelled request needs no response.
         let Some(pending) = self.pending.remove(&request) else { return };
         match (pending, reply) {
             (Pending::Call(waiting, appends, _permit), Reply::Call(outcome)) => {
@@ -53,7 +53,7 @@ impl Driver {
         }
     }
 
-    pub(super) fn report(&self) -> Report {
+    pub(super) fn report(&self) -> StatusReport {
         let status = self.node.status(clock::now());
         let configuration = self.node.system().map(|system| {
             let latest = system.configurations.latest();
@@ -64,15 +64,15 @@ impl Driver {
         let session_rows_in_use =
             system.map_or(0, |s| s.sessions.rows_in_use(s.log_time, &s.settings.limits));
         let entry_time_ahead = system.map(|s| clock::ahead(s.entry_time)).unwrap_or_default();
-        Report { status, configuration, session_rows_in_use, entry_time_ahead }
+        StatusReport { status, configuration, session_rows_in_use, entry_time_ahead }
     }
 
-    pub(super) fn application(&self) -> Application {
-        let (first_index, last_index) = (self.window.first_index(), self.window.position().index);
+    pub(super) fn application(&self) -> ApplicationState {
+        let (first_index, last_index) = (self.cache.first_index(), self.cache.position().index);
         let Some(system) = self.node.system() else {
-            return Application { first_index, last_index, ..Application::default() };
+            return ApplicationState { first_index, last_index, ..ApplicationState::default() };
         };
-        Application {
+        ApplicationState {
             consumers: system.consumers.clone(),
             consumer_expiry: system
                 .consumer_expiry
@@ -87,12 +87,12 @@ impl Driver {
     }
 
     /// Publishes the checkpoints that the log names, if they have changed.
-    pub(super) fn tell_checkpoints(&self) {
+    pub(super) fn publish_checkpoints(&self) {
         let named = self.node.system().map(|system| system.checkpoints.as_slice()).unwrap_or_default();
-        self.checkpoints.send_if_modified(|told| {
-            let differs = told.as_slice() != named;
+        self.checkpoints.send_if_modified(|published| {
+            let differs = published.as_slice() != named;
             if differs {
-                *told = named.to_vec();
+                *published = named.to_vec();
             }
             differs
         });

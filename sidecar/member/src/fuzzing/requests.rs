@@ -13,15 +13,15 @@ use synod_paxos::{
 };
 
 /// Generates requests from the remaining bytes; past their end every byte reads as zero.
-pub(super) struct Asked(Bytes);
+pub(super) struct RequestGenerator(Bytes);
 
 /// Largest number of values generated from one input.
 const VALUES: usize = 16;
 
-impl Asked {
+impl RequestGenerator {
     /// Consumes the first byte; `None` if there is none.
-    pub(super) fn read(bytes: &[u8]) -> Option<Asked> {
-        (!bytes.is_empty()).then(|| Asked(Bytes::copy_from_slice(bytes)))
+    pub(super) fn read(bytes: &[u8]) -> Option<RequestGenerator> {
+        (!bytes.is_empty()).then(|| RequestGenerator(Bytes::copy_from_slice(bytes)))
     }
 
     fn byte(&mut self) -> u8 {

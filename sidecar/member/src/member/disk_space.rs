@@ -16,14 +16,14 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// Pause between two checks of the free space: close to a bound, and otherwise.
-const SPACE_PAUSES: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
+const CHECK_INTERVALS: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 /// Pause between two checks while a member waits for space.
-const WAITING_PAUSE: Duration = Duration::from_millis(250);
-/// Time after which a start is tried again although no more space is free: a quota does not show there.
-const RETRY: Duration = Duration::from_secs(30);
+const WAIT_INTERVAL: Duration = Duration::from_millis(250);
+/// Time after which a start is tried again although no more space is free: free space does not reflect quotas.
+const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
 /// A member whose disk is not open yet.
-pub(super) struct Starting<'a> {
+pub(super) struct DiskOpener<'a> {
     pub(super) config: &'a Config,
     pub(super) space: &'a Space,
     pub(super) health: &'a Health,
@@ -32,14 +32,14 @@ pub(super) struct Starting<'a> {
     pub(super) limits: Limits,
 }
 
-impl Starting<'_> {
-    /// Opens the disk, as soon as it has space for that. A process that ended instead could not be asked why, and a kubelet
-    /// would start it again only minutes after there is space. docs: decisions/0101.
+impl DiskOpener<'_> {
+    /// Opens the disk, waiting for space if necessary. A process that exited instead could not report why, and the
+    /// kubelet's backoff would delay its restart by minutes. docs: decisions/0101.
     pub(super) async fn open(&self) -> Result<Opened, StartError> {
-        let mut told = false;
+        let mut logged = false;
         loop {
             // If the file cannot be removed, opening the disk reports why.
-            drop(self.space.give_up_ballast());
+            drop(self.space.release_ballast());
             if self.space.is_enough_to_start() {
                 let opening = async {
                     finish_recovery(self.config).await?;
@@ -56,12 +56,12 @@ impl Starting<'_> {
                 dir.display(),
                 inodes::advice(dir)
             );
-            if !std::mem::replace(&mut told, true) {
+            if !std::mem::replace(&mut logged, true) {
                 tracing::error!("{why}");
             }
             self.health.set_wait_reason(Some(why.clone()));
             tokio::select! {
-                () = self.more_space() => {}
+                () = self.wait_for_space() => {}
                 Err(error) = self.reject_all(why) => return Err(error),
             }
             self.health.set_wait_reason(None);
@@ -69,15 +69,16 @@ impl Starting<'_> {
     }
 
     /// Resolves when another try may succeed.
-    async fn more_space(&self) {
+    async fn wait_for_space(&self) {
         let dir = &self.config.data_dir;
         let left = || (space::free(dir), inodes::left(dir));
         let ((bytes, files), began) = (left(), Instant::now());
         loop {
-            look(self.space).await;
-            tokio::time::sleep(WAITING_PAUSE).await;
+            check_space(self.space).await;
+            tokio::time::sleep(WAIT_INTERVAL).await;
             let now = left();
-            if self.space.is_enough_to_start() && (now.0 > bytes || now.1 > files || began.elapsed() >= RETRY)
+            if self.space.is_enough_to_start()
+                && (now.0 > bytes || now.1 > files || began.elapsed() >= RETRY_INTERVAL)
             {
                 return;
             }
@@ -90,7 +91,7 @@ impl Starting<'_> {
         let tls = self.tls.cloned();
         let service = Access::for_port(tls.as_ref()).disk_full_service(why);
         let incoming = Incoming::new(listen::tcp(address).await?, self.limits, tls, KnownPeers::default());
-        // Only a server that has a signal for its end takes its connections with it.
+        // Only a server with a shutdown signal closes its connections when it is dropped.
         let serving =
             server().serve_with_incoming_shutdown(service, incoming.stream(), std::future::pending());
         if let Err(error) = serving.await {
@@ -100,12 +101,12 @@ impl Starting<'_> {
     }
 }
 
-/// Checks the free space, and makes more of it if it is needed and can be had.
-async fn look(space: &Space) {
-    space.look();
+/// Measures the free space, and removes a former member's log if the disk is full.
+async fn check_space(space: &Space) {
+    space.refresh();
     if space.room() >= Room::Full {
         let space = space.clone();
-        if let Err(error) = blocking(move || space.give_up_former_log()).await {
+        if let Err(error) = blocking(move || space.remove_former_log()).await {
             tracing::warn!(%error, "the log of a former member cannot be removed");
         }
     }
@@ -117,9 +118,9 @@ pub(super) async fn watch(shared: Arc<Shared>) {
     let space = shared.space();
     let mut reported = None;
     loop {
-        look(space).await;
+        check_space(space).await;
         let (handle, volume, full_peers) = (shared.handle(), space.volume(), space.full_peers());
-        // A core that starts again knows nothing of it.
+        // A restarted core needs the report again.
         let core = {
             let identity = shared.identity();
             let identity = identity.borrow();
@@ -130,12 +131,12 @@ pub(super) async fn watch(shared: Arc<Shared>) {
             handle.space(volume, full_peers);
             reported = current;
         }
-        let mut facts = handle.facts();
-        space.note_decision(facts.borrow_and_update().no_room);
-        let is_far = space.keep_ballast() && space.is_far();
+        let mut summary = handle.watch_summary();
+        space.note_decision(summary.borrow_and_update().no_room);
+        let is_far_from_limits = space.ensure_ballast() && space.is_far_from_limits();
         tokio::select! {
-            () = tokio::time::sleep(if is_far { SPACE_PAUSES.1 } else { SPACE_PAUSES.0 }) => {}
-            Ok(()) = facts.changed() => {}
+            () = tokio::time::sleep(if is_far_from_limits { CHECK_INTERVALS.1 } else { CHECK_INTERVALS.0 }) => {}
+            Ok(()) = summary.changed() => {}
         }
     }
 }

@@ -3,7 +3,7 @@
 use super::{Config, StartError, check_origin, identity, open_disk};
 use crate::checkpoints::blocking;
 use crate::driver::{Driver, Fatal};
-use crate::recovery::Succession;
+use crate::recovery::LogReplacement;
 use crate::server::admin::Renewal;
 use crate::shared::Shared;
 use crate::space::prune_former_logs;
@@ -30,23 +30,23 @@ impl Supervisor {
         self,
         driver: Driver,
         mut renewals: mpsc::Receiver<Renewal>,
-        mut successions: mpsc::Receiver<Succession>,
+        mut replacements: mpsc::Receiver<LogReplacement>,
     ) -> Result<(), StartError> {
         let mut running = tokio::spawn(driver.run().in_current_span());
         loop {
             tokio::select! {
                 ended = &mut running => return finish(ended),
-                Some(Succession { votes, reply }) = successions.recv() => {
+                Some(LogReplacement { votes, reply }) = replacements.recv() => {
                     let reader = self.shared.handle().reader();
                     self.shared.begin_replacing();
                     finish((&mut running).await)?;
-                    if !blocking(move || votes.are_all(&reader)).await? {
+                    if !blocking(move || votes.are_unchanged(&reader)).await? {
                         // The next start continues with the old log.
                         return Err(StartError::Voted);
                     }
-                    let (driver, member) = self.succeed().await?;
+                    let (driver, member) = self.replace_log().await?;
                     running = tokio::spawn(driver.run().in_current_span());
-                    // The caller may be gone; it asks again.
+                    // The caller may be gone; it will retry.
                     let _ = reply.send(member);
                 }
                 Some(Renewal { member, left_cluster, reply }) = renewals.recv() => {
@@ -89,23 +89,23 @@ impl Supervisor {
     /// Moves the log aside and starts with an empty one.
     async fn renew(&self, old: MemberId) -> Result<(Driver, MemberId), StartError> {
         let aside = storage::move_aside(&self.config.data_dir, old)?;
-        let (driver, member) = self.begin_again().await?;
+        let (driver, member) = self.restart_core().await?;
         tracing::info!(%old, new = %member, aside = %aside.display(), "the disk was reset for a new member");
         Ok((driver, member))
     }
 
-    /// Puts the recovered log, which waits beside this member's, in its place, and starts on it.
-    async fn succeed(&self) -> Result<(Driver, MemberId), StartError> {
+    /// Replaces this member's log with the recovered one, and starts a core on it.
+    async fn replace_log(&self) -> Result<(Driver, MemberId), StartError> {
         let old = self.shared.identity().borrow().member;
         let dir = self.config.data_dir.clone();
         blocking(move || storage::succeed(&dir, old)).await?;
-        let (driver, member) = self.begin_again().await?;
+        let (driver, member) = self.restart_core().await?;
         tracing::warn!(%old, new = %member, "the recovered log is in use");
         Ok((driver, member))
     }
 
     /// Starts a core on another log in the same directory.
-    async fn begin_again(&self) -> Result<(Driver, MemberId), StartError> {
+    async fn restart_core(&self) -> Result<(Driver, MemberId), StartError> {
         let config = Config { cluster: None, ..self.config.clone() };
         let dir = config.data_dir.clone();
         if let Err(error) = blocking(move || prune_former_logs(&dir)).await {

@@ -1,7 +1,7 @@
 //! Reads the disks of survivors: this member's own, and those of others through the peers' port.
 
 use crate::storage::{LogReader, StorageError};
-use crate::transport::{Context, LARGEST_MESSAGE, wire};
+use crate::transport::{Context, MAX_MESSAGE_BYTES, wire};
 use std::sync::Arc;
 use std::time::Duration;
 use synod_paxos::{DurableState, Genesis, MemberId, Row, Slot};
@@ -15,9 +15,9 @@ use tonic::{Request, Response, Status};
 /// Bytes of rows, or of the snapshot, in one message.
 const PART_BYTES: usize = 1 << 20;
 /// Number of messages that wait for the network.
-const WAITING: usize = 2;
-/// Time that a survivor gets to send the next message.
-const TIMEOUT: Duration = Duration::from_secs(30);
+const MAX_QUEUED_PARTS: usize = 2;
+/// Timeout for a survivor's next message.
+const PART_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns everything on this member's disk that a recovery needs. Blocks.
 pub(super) fn own(reader: &LogReader) -> Result<DurableState, StorageError> {
@@ -55,14 +55,14 @@ pub(super) async fn fetch(
 ) -> Result<DurableState, Status> {
     let between = context.between(member);
     let mut client =
-        PeerDiskClient::new(context.channel(member).await?).max_decoding_message_size(2 * LARGEST_MESSAGE);
+        PeerDiskClient::new(context.channel(member).await?).max_decoding_message_size(2 * MAX_MESSAGE_BYTES);
     let late = |_| Status::deadline_exceeded("it did not answer in time");
     let opening = client.read(ReadDiskRequest { between, from: from.0 });
-    let mut parts = tokio::time::timeout(TIMEOUT, opening).await.map_err(late)??.into_inner();
+    let mut parts = tokio::time::timeout(PART_TIMEOUT, opening).await.map_err(late)??.into_inner();
     let malformed = |what: wire::Malformed| Status::data_loss(what.to_string());
     let mut disk = DurableState::empty(member);
     let mut snapshot = Vec::new();
-    while let Some(part) = tokio::time::timeout(TIMEOUT, parts.message()).await.map_err(late)?? {
+    while let Some(part) = tokio::time::timeout(PART_TIMEOUT, parts.message()).await.map_err(late)?? {
         if let Some(head) = part.head {
             if head.genesis_digest != genesis.digest().0.as_slice() {
                 return Err(Status::data_loss("it belongs to another cluster"));
@@ -125,10 +125,10 @@ impl PeerDisk for PeerDiskService {
         let permit = self.reads.clone().acquire_owned().await;
         let permit = permit.map_err(|_| Status::unavailable("this member is stopping"))?;
         let reader = self.context.shared.handle().reader();
-        let (sender, parts) = mpsc::channel(WAITING);
+        let (sender, parts) = mpsc::channel(MAX_QUEUED_PARTS);
         tokio::task::spawn_blocking(move || {
             // If the sender fails, the caller is gone.
-            let sent = give(&reader, from, |part| sender.blocking_send(Ok(part)).is_ok());
+            let sent = send_disk(&reader, from, |part| sender.blocking_send(Ok(part)).is_ok());
             if let Err(error) = sent {
                 drop(sender.blocking_send(Err(Status::data_loss(error.to_string()))));
             }
@@ -139,7 +139,7 @@ impl PeerDisk for PeerDiskService {
 }
 
 /// Sends the disk in parts, until `send` returns false. Blocks.
-fn give(reader: &LogReader, from: Slot, send: impl Fn(DiskPart) -> bool) -> Result<(), StorageError> {
+fn send_disk(reader: &LogReader, from: Slot, send: impl Fn(DiskPart) -> bool) -> Result<(), StorageError> {
     let mut state = reader.head()?;
     let digest = state.genesis.as_ref().map(|genesis| bytes::Bytes::copy_from_slice(&genesis.digest().0));
     let head = DiskHead {

@@ -1,4 +1,4 @@
-//! The way on from a quorum that is lost for good, in the place of a survivor (docs: protocol.md, "Quorum lost
+//! Disaster recovery from a permanently lost quorum, in place on a surviving member (docs: protocol.md, "Quorum lost
 //! for good"; decisions/0090).
 //!
 //! ```text
@@ -13,7 +13,7 @@ mod disks;
 pub use disks::PeerDiskService;
 
 use crate::checkpoints::{Checkpoints, blocking};
-use crate::driver::{Report, RequestError};
+use crate::driver::{RequestError, StatusReport};
 use crate::storage::{self, LogReader, StorageError};
 use crate::transport::Context;
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,19 +32,19 @@ pub enum Rejected {
     /// The member belongs to another cluster, or to none.
     #[error("this member does not belong to cluster {0}: look at its status again")]
     OtherCluster(ClusterId),
-    /// The asked member is not on the list.
+    /// This member is not listed among the survivors.
     #[error("{0} is not among the survivors: it has to be, since its disk would hold the new log")]
     NotListed(MemberId),
     /// There is a leader.
     #[error("{0} leads the log: a quorum is there, and nothing has to be recovered")]
-    Led(MemberId),
-    /// A member that is said to be lost responses.
+    HasLeader(MemberId),
+    /// A member that is declared lost is still connected.
     #[error(
         "{0} is connected: name it among the survivors, or what only it has would be lost. If it is fenced, destroy its \
          volume (on Kubernetes, delete its claim and its pod)"
     )]
     Alive(MemberId),
-    /// Another survivor does not give what it has.
+    /// The disk of another survivor cannot be fetched.
     #[error("the disk of survivor {member} cannot be read: {why}")]
     Survivor {
         /// The survivor.
@@ -63,7 +63,7 @@ pub enum Rejected {
         /// The digest of the current plan.
         found: String,
     },
-    /// The voters that are said to be destroyed are not those that have to be.
+    /// The voters declared destroyed differ from those that the plan requires.
     #[error("the plan needs exactly these voters to be destroyed: {}", listed(.0))]
     Destroyed(Vec<MemberId>),
     /// The new log does not fit on the disk beside the old one.
@@ -93,7 +93,7 @@ pub enum Rejected {
     /// The disk cannot be read or written.
     #[error(transparent)]
     Disk(#[from] StorageError),
-    /// The core does not answer.
+    /// The core does not respond.
     #[error(transparent)]
     Request(#[from] RequestError),
     /// The member ended before the new log was in use. Its next start uses the old one or the new one.
@@ -142,17 +142,17 @@ impl Survivor {
 
 /// What a recovery would do.
 #[derive(Debug)]
-pub struct Planned {
+pub struct RecoveryPlan {
     /// The core's plan.
     pub plan: Plan,
     /// The members that are left.
     pub survivors: Vec<Survivor>,
-    /// Checkpoints that the kept log names and that no survivor has whole.
+    /// Checkpoints that the kept log names and that no survivor has intact.
     pub lost_checkpoints: Vec<Index>,
     votes: Votes,
 }
 
-impl Planned {
+impl RecoveryPlan {
     /// The digest that approves this plan.
     pub fn digest(&self) -> String {
         format!("{:016x}", self.plan.fingerprint())
@@ -161,7 +161,7 @@ impl Planned {
 
 /// An approved recovery.
 #[derive(Clone, Debug)]
-pub struct Order {
+pub struct ApprovedRecovery {
     /// The cluster that has lost its quorum.
     pub cluster: ClusterId,
     /// The members that are left.
@@ -210,7 +210,7 @@ impl Votes {
     ///
     /// # Errors
     /// If the disk cannot be read.
-    pub fn are_all(&self, reader: &LogReader) -> Result<bool, StorageError> {
+    pub fn are_unchanged(&self, reader: &LogReader) -> Result<bool, StorageError> {
         let mut rows = BTreeMap::new();
         disks::each_part(reader, self.after.next(), |part| {
             rows.extend(part.into_iter().map(|row| (row.slot, (row.ballot, row.checksum))));
@@ -220,10 +220,10 @@ impl Votes {
     }
 }
 
-/// A log that waits beside this member's to take its place.
+/// A request to replace this member's log with the recovered one.
 #[derive(Debug)]
-pub struct Succession {
-    /// The votes that the new log takes into account: if there are others by now, it is void.
+pub struct LogReplacement {
+    /// The votes that the new log takes into account: if the member has voted since, the new log is invalid.
     pub votes: Votes,
     /// Receives the new member's id.
     pub reply: oneshot::Sender<MemberId>,
@@ -238,9 +238,9 @@ struct Inner {
     checkpoints: Checkpoints,
     data_dir: PathBuf,
     name: String,
-    successions: mpsc::Sender<Succession>,
+    replacements: mpsc::Sender<LogReplacement>,
     /// One recovery at a time.
-    turn: Mutex<()>,
+    exclusive: Mutex<()>,
 }
 
 impl Recovery {
@@ -249,15 +249,15 @@ impl Recovery {
         context: Context,
         checkpoints: Checkpoints,
         (data_dir, name): (PathBuf, String),
-        successions: mpsc::Sender<Succession>,
+        replacements: mpsc::Sender<LogReplacement>,
     ) -> Recovery {
         Recovery(Arc::new(Inner {
             context,
             checkpoints,
             data_dir,
             name,
-            successions,
-            turn: Mutex::default(),
+            replacements,
+            exclusive: Mutex::default(),
         }))
     }
 
@@ -269,55 +269,55 @@ impl Recovery {
         &self,
         cluster: ClusterId,
         survivors: &BTreeSet<MemberId>,
-    ) -> Result<Planned, Rejected> {
-        let _turn = self.0.turn.try_lock().map_err(|_| Rejected::Busy)?;
-        self.look(cluster, survivors).await
+    ) -> Result<RecoveryPlan, Rejected> {
+        let _exclusive = self.0.exclusive.try_lock().map_err(|_| Rejected::Busy)?;
+        self.build_plan(cluster, survivors).await
     }
 
     /// Carries out an approved recovery: this member's log becomes that of a new member, alone in a new cluster.
-    /// Goes on when the caller is gone. A repeat returns the same member.
+    /// Continues if the caller disconnects. A retry returns the same member.
     ///
     /// # Errors
     /// See [`Rejected`].
-    pub async fn recover(&self, order: Order) -> Result<MemberId, Rejected> {
+    pub async fn recover(&self, approval: ApprovedRecovery) -> Result<MemberId, Rejected> {
         let this = self.clone();
-        let task = tokio::spawn(async move { this.carry_out(order).await });
+        let task = tokio::spawn(async move { this.execute(approval).await });
         task.await.unwrap_or(Err(Rejected::Ended))
     }
 
-    async fn carry_out(&self, order: Order) -> Result<MemberId, Rejected> {
-        let _turn = self.0.turn.try_lock().map_err(|_| Rejected::Busy)?;
+    async fn execute(&self, approval: ApprovedRecovery) -> Result<MemberId, Rejected> {
+        let _exclusive = self.0.exclusive.try_lock().map_err(|_| Rejected::Busy)?;
         let identity = self.0.context.shared.identity().borrow().clone();
-        if identity.cluster.is_some_and(|(cluster, _)| cluster == order.new_cluster) {
+        if identity.cluster.is_some_and(|(cluster, _)| cluster == approval.new_cluster) {
             return Ok(identity.member);
         }
-        let planned = self.look(order.cluster, &order.survivors).await?;
+        let planned = self.build_plan(approval.cluster, &approval.survivors).await?;
         let found = planned.digest();
-        if found != order.digest {
-            return Err(Rejected::OtherPlan { approved: order.digest, found });
+        if found != approval.digest {
+            return Err(Rejected::OtherPlan { approved: approval.digest, found });
         }
-        if !planned.plan.missing.iter().eq(&order.destroyed) {
+        if !planned.plan.missing.iter().eq(&approval.destroyed) {
             return Err(Rejected::Destroyed(planned.plan.missing));
         }
         let bootstrap_member = BTreeMap::from([(storage::mint_member()?, self.0.name.clone())]);
-        let Planned { plan, votes, .. } = planned;
+        let RecoveryPlan { plan, votes, .. } = planned;
         let votes = votes.with(&plan);
-        let disks = plan.found(order.new_cluster, &bootstrap_member)?;
+        let disks = plan.found(approval.new_cluster, &bootstrap_member)?;
         drop(plan);
-        self.check_room(&disks)?;
+        self.check_space(&disks)?;
         let dir = self.0.data_dir.clone();
         blocking(move || disks.iter().try_for_each(|disk| storage::draft(&dir, disk))).await?;
-        tracing::warn!(from = %order.cluster, to = %order.new_cluster, "the log goes on without its lost quorum");
-        let (reply, answer) = oneshot::channel();
-        let succession = Succession { votes, reply };
-        self.0.successions.send(succession).await.map_err(|_| Rejected::Ended)?;
-        answer.await.map_err(|_| Rejected::Ended)
+        tracing::warn!(from = %approval.cluster, to = %approval.new_cluster, "the log goes on without its lost quorum");
+        let (reply, response) = oneshot::channel();
+        let replacement = LogReplacement { votes, reply };
+        self.0.replacements.send(replacement).await.map_err(|_| Rejected::Ended)?;
+        response.await.map_err(|_| Rejected::Ended)
     }
 
     /// Whether the new log fits beside the old one.
-    fn check_room(&self, disks: &[DurableState]) -> Result<(), Rejected> {
+    fn check_space(&self, disks: &[DurableState]) -> Result<(), Rejected> {
         let space = self.0.context.shared.space();
-        space.look();
+        space.refresh();
         let free = space.free().saturating_sub(space.reserve());
         let rows = disks.iter().flat_map(|disk| disk.rows.values());
         let values: u64 = rows.map(|row| row.value.len() as u64 + 128).sum();
@@ -325,10 +325,14 @@ impl Recovery {
         if needed > free { Err(Rejected::Full { needed, free }) } else { Ok(()) }
     }
 
-    async fn look(&self, cluster: ClusterId, survivors: &BTreeSet<MemberId>) -> Result<Planned, Rejected> {
+    async fn build_plan(
+        &self,
+        cluster: ClusterId,
+        survivors: &BTreeSet<MemberId>,
+    ) -> Result<RecoveryPlan, Rejected> {
         let context = &self.0.context;
         let handle = context.shared.handle();
-        let Report { status, configuration, .. } = handle.status().await?;
+        let StatusReport { status, configuration, .. } = handle.status().await?;
         if status.cluster != Some(cluster) {
             return Err(Rejected::OtherCluster(cluster));
         }
@@ -336,7 +340,7 @@ impl Recovery {
             return Err(Rejected::NotListed(status.member));
         }
         if let Some(leader) = status.leader {
-            return Err(Rejected::Led(leader.member));
+            return Err(Rejected::HasLeader(leader.member));
         }
         check_memory(&self.0.data_dir)?;
         let reader = handle.reader();
@@ -347,11 +351,11 @@ impl Recovery {
         for member in survivors.iter().filter(|member| **member != status.member) {
             let disk = self.fetch(*member, &genesis, &disks[0]).await?;
             positions.push(Survivor::of(&disk));
-            disks.push(within(disk, &disks[0]));
+            disks.push(align_trim_point(disk, &disks[0]));
         }
         positions.sort_by_key(|survivor| survivor.member);
         let plan = blocking(move || recovery::plan(&disks)).await?;
-        // Learners count, too: one of them may have what no voter that is left has.
+        // Learners count, too: one of them may have rows that no surviving voter has.
         let configured = configuration.map(|(latest, _)| latest.members).unwrap_or_default();
         let is_left_out = |member: &MemberId| {
             plan.missing.contains(member) || configured.contains_key(member) && !survivors.contains(member)
@@ -360,7 +364,7 @@ impl Recovery {
             return Err(Rejected::Alive(alive));
         }
         let lost_checkpoints = self.lost_checkpoints(&plan).await;
-        Ok(Planned { plan, survivors: positions, lost_checkpoints, votes })
+        Ok(RecoveryPlan { plan, survivors: positions, lost_checkpoints, votes })
     }
 
     /// Fetches what another survivor has beyond the chosen slots that are intact here.
@@ -370,7 +374,7 @@ impl Recovery {
         genesis: &Genesis,
         own: &DurableState,
     ) -> Result<DurableState, Rejected> {
-        let from = sure_through(own, genesis.cluster).next();
+        let from = intact_through(own, genesis.cluster).next();
         disks::fetch(&self.0.context, member, genesis, from).await.map_err(|status| {
             let why = match status.code() {
                 tonic::Code::Unimplemented => "it runs an older version: restart it with this one".to_owned(),
@@ -384,7 +388,7 @@ impl Recovery {
     async fn lost_checkpoints(&self, plan: &Plan) -> Vec<Index> {
         let mut lost = Vec::new();
         for checkpoint in &plan.checkpoints {
-            if let Err(error) = self.0.checkpoints.obtain(*checkpoint, None).await {
+            if let Err(error) = self.0.checkpoints.ensure_local(*checkpoint, None).await {
                 tracing::warn!(%error, index = checkpoint.index.0, "a checkpoint would be lost");
                 lost.push(checkpoint.index);
             }
@@ -394,7 +398,7 @@ impl Recovery {
 }
 
 /// The end of the chosen prefix whose rows are all intact on this disk: nothing of it is needed from others.
-fn sure_through(own: &DurableState, cluster: ClusterId) -> Slot {
+fn intact_through(own: &DurableState, cluster: ClusterId) -> Slot {
     let mut through = own.trim_through;
     for (slot, row) in &own.rows {
         if *slot != through.next() || *slot > own.chosen_through || !row.is_intact(cluster) {
@@ -406,7 +410,7 @@ fn sure_through(own: &DurableState, cluster: ClusterId) -> Slot {
 }
 
 /// Another survivor's disk as if it were trimmed where ours is: earlier rows were not fetched.
-fn within(mut disk: DurableState, own: &DurableState) -> DurableState {
+fn align_trim_point(mut disk: DurableState, own: &DurableState) -> DurableState {
     disk.trim_through = disk.trim_through.max(own.trim_through);
     disk
 }

@@ -33,20 +33,20 @@ fn kept(disks: &[DurableState]) -> BTreeMap<Slot, Row> {
 /// What `fetch` leaves out of a survivor's disk changes no value that is kept: only rows of chosen slots that are
 /// intact here are left out.
 #[test]
-fn the_part_that_others_have_beyond_this_disk_is_enough() {
+fn fetching_rows_after_the_intact_prefix_is_enough() {
     let own = disk(1, 6, (1..=7).map(|slot| (slot, 1)));
     let other = disk(2, 4, (1..=9).map(|slot| (slot, 2)));
     let mut damaged = own.clone();
     damaged.rows.get_mut(&Slot(3)).unwrap().checksum ^= 1;
-    for (own, sure) in [(own, 6), (damaged, 2)] {
-        assert_eq!(sure_through(&own, CLUSTER), Slot(sure));
+    for (own, intact) in [(own, 6), (damaged, 2)] {
+        assert_eq!(intact_through(&own, CLUSTER), Slot(intact));
         let mut part = other.clone();
-        part.rows = part.rows.split_off(&Slot(sure + 1));
+        part.rows = part.rows.split_off(&Slot(intact + 1));
         let whole = kept(&[own.clone(), other.clone()]);
-        let partly = kept(&[own.clone(), within(part, &own)]);
+        let partly = kept(&[own.clone(), align_trim_point(part, &own)]);
         assert!(whole.keys().eq((1..=10).map(Slot).collect::<Vec<_>>().iter()), "{whole:?}");
         assert!(whole.keys().eq(partly.keys()), "{partly:?}");
-        assert!(whole.range(Slot(sure + 1)..).eq(partly.range(Slot(sure + 1)..)), "{whole:?} {partly:?}");
+        assert!(whole.range(Slot(intact + 1)..).eq(partly.range(Slot(intact + 1)..)), "{whole:?} {partly:?}");
     }
 }
 

@@ -6,9 +6,9 @@
 use super::grpc::cluster;
 use super::{convert, deadline, failure};
 use crate::connections::Caller;
-use crate::recovery::{Order, Recovery, Rejected, Survivor};
+use crate::recovery::{ApprovedRecovery, Recovery, Rejected, Survivor};
 use crate::shared::Shared;
-use crate::tls::{Holder, Tls};
+use crate::tls::{CertificateRole, Tls};
 use crate::transport::wire;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -67,9 +67,9 @@ impl Access {
         let caller = Caller::of(request.extensions())?;
         let admit = || caller.admit().map_err(super::connection_limit_status);
         let Access::Operator(tls) = self else { return admit() };
-        match tls.holder(caller.certificates()) {
-            Holder::Operator => admit(),
-            Holder::Member | Holder::Stranger => {
+        match tls.certificate_role(caller.certificates()) {
+            CertificateRole::Operator => admit(),
+            CertificateRole::Member | CertificateRole::Unknown => {
                 let message = "the admin service is for this cluster's operator only";
                 Err(failure::status(failure::rejected(Reason::NotTheOperator, message)))
             }
@@ -331,14 +331,14 @@ impl Admin for AdminService {
     async fn recover(&self, request: Request<RecoverRequest>) -> Result<Response<RecoverResponse>, Status> {
         let RecoverRequest { cluster_id, survivors, digest, destroyed, new_cluster_id } =
             request.into_inner();
-        let order = Order {
+        let approval = ApprovedRecovery {
             cluster: cluster_id_of(&cluster_id)?,
             survivors: survivors.into_iter().map(MemberId).collect(),
             digest,
             destroyed: destroyed.into_iter().map(MemberId).collect(),
             new_cluster: cluster_id_of(&new_cluster_id)?,
         };
-        let member = self.recovery.recover(order).await.map_err(recovery_error)?;
+        let member = self.recovery.recover(approval).await.map_err(recovery_error)?;
         Ok(Response::new(RecoverResponse { member: member.0 }))
     }
 }

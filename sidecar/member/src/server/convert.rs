@@ -1,7 +1,7 @@
 //! Converts the core's view to the messages of the API.
 
 use super::failure;
-use crate::driver::{History, Identity, Report};
+use crate::driver::{History, Identity, StatusReport};
 use crate::space::{Room, Space};
 use crate::transport::wire::ballot_out;
 use bytes::Bytes;
@@ -84,7 +84,7 @@ pub(super) fn role(role: Role) -> v1::Role {
     }
 }
 
-pub(super) fn status(report: &Report, identity: &Identity, space: &Space) -> v1::StatusResponse {
+pub(super) fn status(report: &StatusReport, identity: &Identity, space: &Space) -> v1::StatusResponse {
     let status = &report.status;
     let (latest, in_force) = match &report.configuration {
         Some((latest, in_force)) => (Some(latest), *in_force),

@@ -59,7 +59,7 @@ impl Guard {
     }
 
     fn may_append(&self) -> Result<(), Box<Failure>> {
-        self.space.rejects().map_or(Ok(()), |why| Err(Box::new(failure::disk_full(why))))
+        self.space.rejection_reason().map_or(Ok(()), |why| Err(Box::new(failure::disk_full(why))))
     }
 
     /// Acquires a permit to read or to wait for a read point.
@@ -101,8 +101,8 @@ fn ensure_active(shared: &Shared) -> Result<(), Status> {
 /// Why this member serves no calls to the log; `None` if it does.
 fn inactive_failure(shared: &Shared) -> Option<Failure> {
     let handle = shared.handle();
-    let facts = handle.current();
-    facts.excluded().map(|why| failure::not_active(&facts.state, why))
+    let summary = handle.summary();
+    summary.inactive_reason().map(|why| failure::not_active(&summary.state, why))
 }
 
 /// The error for a connection that cannot be admitted.

@@ -25,7 +25,7 @@ pub(crate) fn check_request(bytes: &[u8]) {
         check_call(Operation::SetConsumer { name, index: Index(index) });
     }
     if let Ok(request) = v1::ResumeRequest::decode(bytes)
-        && let Some(checkpoint) = crate::checkpoints::named(request.checkpoint)
+        && let Some(checkpoint) = crate::checkpoints::from_proto(request.checkpoint)
     {
         check_call(Operation::SaveCheckpoint(checkpoint));
     }

@@ -1,6 +1,6 @@
 //! The incoming side: streams that peers open to this member.
 
-use super::{Contact, Context, GreetingError, LARGEST_MESSAGE, check_greeting, duplicate, wire};
+use super::{Contact, Context, GreetingError, MAX_MESSAGE_BYTES, check_greeting, duplicate, wire};
 use futures::Stream;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
-/// Time that a new stream gets to send its greeting.
+/// Timeout for the greeting on a new stream.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The peer service of one member.
@@ -26,7 +26,7 @@ type Greetings = Pin<Box<dyn Stream<Item = Result<Greeting, Status>> + Send>>;
 impl PeerService {
     /// The service, for a router.
     pub fn server(context: Context) -> PeerServer<PeerService> {
-        PeerServer::new(PeerService { context }).max_decoding_message_size(LARGEST_MESSAGE)
+        PeerServer::new(PeerService { context }).max_decoding_message_size(MAX_MESSAGE_BYTES)
     }
 
     async fn accept(&self, request: Request<Streaming<PeerFrame>>) -> Result<Response<Greetings>, Status> {
@@ -44,9 +44,9 @@ impl PeerService {
             .map_err(|error| Status::failed_precondition(format!("the dialling member {error}")))?;
         duplicate::check(&self.context, own.member, &greeting).await?;
         caller.admit().map_err(|error| Status::resource_exhausted(error.to_string()))?;
-        let (answer, answers) = mpsc::channel(1);
+        let (response, responses) = mpsc::channel(1);
         // The channel has room for one.
-        drop(answer.try_send(Ok(self.context.greeting(&own))));
+        drop(response.try_send(Ok(self.context.greeting(&own))));
         if member != own.member {
             // The channel may have no receiver; then every address is being dialled already.
             drop(
@@ -54,9 +54,9 @@ impl PeerService {
                     .contacts
                     .send(Contact { member, addresses: addresses(greeting.address, remote) }),
             );
-            tokio::spawn(receive(self.context.clone(), own.member, member, frames, answer));
+            tokio::spawn(receive(self.context.clone(), own.member, member, frames, response));
         }
-        Ok(Response::new(Box::pin(ReceiverStream::new(answers))))
+        Ok(Response::new(Box::pin(ReceiverStream::new(responses))))
     }
 }
 
@@ -70,14 +70,14 @@ fn addresses(advertised: String, remote: Option<SocketAddr>) -> Vec<String> {
     all
 }
 
-/// Passes a peer's messages to the core while the stream is open. `answer` is kept only so that its end,
-/// which the peer sees, coincides with the stream's.
+/// Passes a peer's messages to the core while the stream is open. `response` is held only so that the peer sees its
+/// response stream close when this stream ends.
 async fn receive(
     context: Context,
     own: MemberId,
     peer: MemberId,
     mut frames: Streaming<PeerFrame>,
-    answer: mpsc::Sender<Result<Greeting, Status>>,
+    response: mpsc::Sender<Result<Greeting, Status>>,
 ) {
     let identity = context.identity();
     // The peer then greets this member again, and drops the connection if this is a stray copy.
@@ -85,7 +85,7 @@ async fn receive(
     loop {
         let frame = tokio::select! {
             frame = frames.message() => frame,
-            () = answer.closed() => return,
+            () = response.closed() => return,
             () = &mut fenced => return,
             () = context.shared.closed() => return,
         };
@@ -118,7 +118,7 @@ async fn receive(
             tracing::debug!(%peer, to = %incoming.to, cluster = %incoming.cluster, "a message for somebody else is dropped");
             continue;
         }
-        context.shared.space().heard(peer, disk_full);
+        context.shared.space().note_peer_disk(peer, disk_full);
         if !context.handle().deliver(incoming).await {
             return;
         }

@@ -3,7 +3,7 @@
 
 use super::{Context, check_namespace};
 use crate::connections::Caller;
-use crate::tls::Holder;
+use crate::tls::CertificateRole;
 use synod_paxos::{MemberId, Status as CoreStatus};
 use synod_proto::peer::v1::Between;
 use tonic::{Extensions, Status};
@@ -13,7 +13,7 @@ impl Context {
     pub(super) fn authenticate(&self, extensions: &Extensions) -> Result<Caller, Status> {
         let caller = Caller::of(extensions)?;
         match &self.tls {
-            Some(tls) if tls.holder(caller.certificates()) != Holder::Member => {
+            Some(tls) if tls.certificate_role(caller.certificates()) != CertificateRole::Member => {
                 Err(Status::permission_denied("this port is for members of this cluster"))
             }
             _ => Ok(caller.clone()),
@@ -24,7 +24,8 @@ impl Context {
     /// be removed, and addresses this member. Returns the client's id and this member's status.
     ///
     /// # Errors
-    /// `PERMISSION_DENIED` for a stranger or a removed member, `FAILED_PRECONDITION` for another cluster, namespace or recipient.
+    /// `PERMISSION_DENIED` for a non-member or a removed member, `FAILED_PRECONDITION` for another cluster, namespace or
+    /// recipient.
     pub(crate) async fn authorize(
         &self,
         extensions: &Extensions,

@@ -1,9 +1,9 @@
 //! The outgoing side: one task for each address, which keeps three streams to the member at that address.
 
 use super::link::{Frames, Lanes, Link};
-use super::port_probe::rejects;
+use super::port_probe::is_refused;
 use super::{
-    CONNECTION_WINDOW, Contact, Context, GreetingError, Linked, PeerSource, STREAM_WINDOW, check_greeting,
+    CONNECTION_WINDOW, Contact, Context, GreetingError, LinkedPeer, PeerSource, STREAM_WINDOW, check_greeting,
 };
 use crate::driver::{Command, Identity, Link as _};
 use crate::tls::Tls;
@@ -30,27 +30,27 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status, Streaming};
 use tracing::Instrument;
 
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
-const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+const MIN_BACKOFF: Duration = Duration::from_millis(50);
+const MAX_BACKOFF: Duration = Duration::from_secs(2);
 /// Pause before the next attempt at an address that led to this member itself, or to one
 /// that is already connected.
-const OWN_PAUSE: Duration = Duration::from_secs(10);
+const REDUNDANT_BACKOFF: Duration = Duration::from_secs(10);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A connection on which nothing arrived for an election timeout is dialled again, without waiting for TCP's
 /// own retransmission (docs: operator-rules.md, "Network").
-const PING_EVERY: Duration = Duration::from_millis(500);
+const PING_INTERVAL: Duration = Duration::from_millis(500);
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
-/// The same for a connection that carries values, where a ping waits behind what a slow link has not carried
-/// yet. The control stream's connection detects that the peer is gone.
-pub(super) const BULKY_PING_TIMEOUT: Duration = Duration::from_secs(30);
-/// Pause between two checks of the list of peers.
-const LIST_PAUSE: Duration = Duration::from_secs(1);
+/// The same for a connection that carries values, where a ping may queue behind data on a slow link. The control
+/// stream's connection detects that the peer is gone.
+pub(super) const BULK_PING_TIMEOUT: Duration = Duration::from_secs(30);
+/// Interval between checks of the list of peers.
+const PEER_LIST_INTERVAL: Duration = Duration::from_secs(1);
 /// Number of different reasons that are logged while a peer is unreachable.
-const REASONS: usize = 8;
+const MAX_LOGGED_REASONS: usize = 8;
 /// Largest number of addresses that are known only from peers, besides the list.
-const HEARD_ADDRESSES: usize = 64;
+const MAX_LEARNED_ADDRESSES: usize = 64;
 /// Time after which such an address is forgotten if it was never reached.
-const HEARD_TIMEOUT: Duration = Duration::from_secs(60);
+const LEARNED_ADDRESS_TTL: Duration = Duration::from_secs(60);
 
 static NEXT_LINK: AtomicU64 = AtomicU64::new(1);
 
@@ -68,7 +68,7 @@ enum DialError {
     #[error("this is the member itself")]
     Own,
     #[error("another address leads to the same member")]
-    Linked,
+    AlreadyLinked,
     #[error("the peer is fenced, and its address is not on the list")]
     Fenced,
 }
@@ -96,12 +96,12 @@ impl Dialer {
     pub async fn run(mut self) {
         let mut contacts = self.context.contacts.subscribe();
         let mut listed = HashSet::new();
-        let mut look = tokio::time::interval(LIST_PAUSE);
+        let mut ticker = tokio::time::interval(PEER_LIST_INTERVAL);
         let shared = self.context.shared.clone();
         loop {
             tokio::select! {
                 () = shared.closed() => return,
-                _ = look.tick() => {
+                _ = ticker.tick() => {
                     if let Some(addresses) = self.source.changed() {
                         tracing::info!(count = addresses.len(), "the list of peers was read");
                         listed = addresses;
@@ -120,8 +120,8 @@ impl Dialer {
                 contact = contacts.recv() => match contact {
                     Ok(contact) if !self.context.linked.lock().contains_key(&contact.member) => {
                         for address in &contact.addresses {
-                            if self.tasks.len() < listed.len() + HEARD_ADDRESSES {
-                                self.start(address, Some(HEARD_TIMEOUT));
+                            if self.tasks.len() < listed.len() + MAX_LEARNED_ADDRESSES {
+                                self.start(address, Some(LEARNED_ADDRESS_TTL));
                             }
                         }
                     }
@@ -135,7 +135,7 @@ impl Dialer {
     fn start(&mut self, address: &str, timeout: Option<Duration>) {
         if !self.tasks.contains_key(address) {
             let task =
-                tokio::spawn(keep(self.context.clone(), address.to_owned(), timeout).in_current_span());
+                tokio::spawn(dial_loop(self.context.clone(), address.to_owned(), timeout).in_current_span());
             self.tasks.insert(address.to_owned(), task);
         }
     }
@@ -147,11 +147,11 @@ impl Drop for Dialer {
     }
 }
 
-/// Dials an address repeatedly; gives up after `patience` without success.
-async fn keep(context: Context, address: String, timeout: Option<Duration>) {
+/// Dials an address repeatedly; gives up after `timeout` without success.
+async fn dial_loop(context: Context, address: String, timeout: Option<Duration>) {
     let mut contacts = context.contacts.subscribe();
-    let mut pause = FIRST_PAUSE;
-    let mut told = HashSet::new();
+    let mut backoff = MIN_BACKOFF;
+    let mut logged = HashSet::new();
     let mut reached = Instant::now();
     loop {
         let began = Instant::now();
@@ -159,36 +159,36 @@ async fn keep(context: Context, address: String, timeout: Option<Duration>) {
         let wait = match ended {
             Ok(()) => {
                 reached = Instant::now();
-                told.clear();
-                if began.elapsed() > LONGEST_PAUSE {
-                    pause = FIRST_PAUSE;
+                logged.clear();
+                if began.elapsed() > MAX_BACKOFF {
+                    backoff = MIN_BACKOFF;
                 }
-                pause
+                backoff
             }
-            Err(DialError::Own) => OWN_PAUSE,
-            Err(DialError::Linked) => {
+            Err(DialError::Own) => REDUNDANT_BACKOFF,
+            Err(DialError::AlreadyLinked) => {
                 reached = Instant::now();
-                OWN_PAUSE
+                REDUNDANT_BACKOFF
             }
             Err(DialError::Call(status)) if status.code() == Code::AlreadyExists => {
                 context.shared.note_duplicate(status.message());
-                pause
+                backoff
             }
             Err(error) => {
                 let why = describe(&error);
                 // A repeated reason is logged once until the peer was reached.
-                if !told.contains(&why) && told.len() < REASONS {
+                if !logged.contains(&why) && logged.len() < MAX_LOGGED_REASONS {
                     tracing::info!(address, why, "a peer cannot be reached; retrying");
-                    told.insert(why);
+                    logged.insert(why);
                 }
-                pause
+                backoff
             }
         };
         // The address did not work or was not needed; a peer there will make itself known again.
         if timeout.is_some_and(|timeout| reached.elapsed() > timeout) {
             return;
         }
-        pause = (pause * 2).min(LONGEST_PAUSE);
+        backoff = (backoff * 2).min(MAX_BACKOFF);
         let wait = jittered(wait);
         let wake = tokio::time::sleep(wait);
         tokio::pin!(wake);
@@ -199,7 +199,7 @@ async fn keep(context: Context, address: String, timeout: Option<Duration>) {
                     Ok(Contact { member, addresses })
                         if addresses.contains(&address) && !context.linked.lock().contains_key(&member) =>
                     {
-                        pause = FIRST_PAUSE;
+                        backoff = MIN_BACKOFF;
                         break;
                     }
                     Ok(_) | Err(RecvError::Lagged(_)) => {}
@@ -210,7 +210,7 @@ async fn keep(context: Context, address: String, timeout: Option<Duration>) {
     }
 }
 
-/// A random time between half and all of `span`, so that members that start together do not dial in step.
+/// A random time between half and all of `span`, so that members that start together do not dial in lockstep.
 fn jittered(span: Duration) -> Duration {
     let random = crate::clock::seed().unwrap_or(0) % 512;
     span * (512 + u32::try_from(random).unwrap_or(0)) / 1_024
@@ -233,7 +233,7 @@ fn endpoint(tls: Option<&Tls>, address: &str) -> Result<Endpoint, tonic::transpo
     // The connector below secures the connection, so tonic must not do it as well.
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?
         .connect_timeout(CONNECT_TIMEOUT * 2)
-        .http2_keep_alive_interval(PING_EVERY)
+        .http2_keep_alive_interval(PING_INTERVAL)
         .keep_alive_while_idle(true)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW);
@@ -300,16 +300,16 @@ fn outgoing(greeting: Greeting, greeted: oneshot::Receiver<Frames>) -> impl Stre
 }
 
 #[derive(Clone, Copy)]
-enum Which {
+enum StreamKind {
     Control,
     Data,
     Bulk,
 }
 
 /// A stream on which the peer has greeted.
-struct Opened {
+struct GreetedStream {
     greeting: Option<Greeting>,
-    answers: Streaming<Greeting>,
+    responses: Streaming<Greeting>,
     remote: Option<SocketAddr>,
     /// Takes the queue of frames for the peer.
     greeted: oneshot::Sender<Frames>,
@@ -320,27 +320,27 @@ struct Opened {
 async fn greet(
     context: &Context,
     (address, listed): (&str, bool),
-    which: Which,
+    kind: StreamKind,
     own: &Identity,
     is_former: bool,
-) -> Result<Opened, DialError> {
-    let ping_timeout = match which {
-        Which::Control => PING_TIMEOUT,
-        Which::Data | Which::Bulk => BULKY_PING_TIMEOUT,
+) -> Result<GreetedStream, DialError> {
+    let ping_timeout = match kind {
+        StreamKind::Control => PING_TIMEOUT,
+        StreamKind::Data | StreamKind::Bulk => BULK_PING_TIMEOUT,
     };
     let (channel, remote) = connect_to(context, address, listed, ping_timeout).await?;
     let mut client = PeerClient::new(Under::<formerly::Peer>::new(channel, is_former));
     let (greeted, queued) = oneshot::channel();
     let frames = outgoing(context.greeting(own), queued);
     let opening = async {
-        let answers = match which {
-            Which::Control => client.control(frames).await,
-            Which::Data => client.data(frames).await,
-            Which::Bulk => client.bulk(frames).await,
+        let responses = match kind {
+            StreamKind::Control => client.control(frames).await,
+            StreamKind::Data => client.data(frames).await,
+            StreamKind::Bulk => client.bulk(frames).await,
         };
-        let mut answers = answers?.into_inner();
-        let greeting = answers.message().await?;
-        Ok::<_, Status>(Opened { greeting, answers, remote, greeted })
+        let mut responses = responses?.into_inner();
+        let greeting = responses.message().await?;
+        Ok::<_, Status>(GreetedStream { greeting, responses, remote, greeted })
     };
     let opened = tokio::time::timeout(CONNECT_TIMEOUT * 2, opening).await;
     Ok(opened.map_err(|_| Status::deadline_exceeded("the peer did not greet in time"))??)
@@ -355,42 +355,42 @@ struct Peer {
     process: u64,
 }
 
-/// Opens a stream; a peer of the version before knows the service by its former name (docs/decisions/0027-packages.md).
+/// Opens a stream; a peer of the previous version knows the service by its former name (docs/decisions/0027-packages.md).
 async fn open(
     context: &Context,
-    place: (&str, bool),
-    which: Which,
+    target: (&str, bool),
+    kind: StreamKind,
     own: &Identity,
     frames: Frames,
 ) -> Result<(Peer, Streaming<Greeting>), DialError> {
-    let opened = match greet(context, place, which, own, false).await {
+    let opened = match greet(context, target, kind, own, false).await {
         Err(DialError::Call(status)) if status.code() == Code::Unimplemented => {
-            greet(context, place, which, own, true).await
+            greet(context, target, kind, own, true).await
         }
         opened => opened,
     };
-    let Opened { greeting, answers, remote, greeted } = opened?;
+    let GreetedStream { greeting, responses, remote, greeted } = opened?;
     let greeting = greeting.ok_or(GreetingError::Malformed)?;
     let member = check_greeting(own, context.format_level(), &greeting)?;
-    if greeting.fenced && !place.1 {
+    if greeting.fenced && !target.1 {
         // A fenced copy must not hold the only connection to its member id when the original returns.
         return Err(DialError::Fenced);
     }
     // If the stream has ended in the meantime, its responses report it.
     drop(greeted.send(frames));
     let incarnation = Incarnation(greeting.incarnation);
-    Ok((Peer { member, incarnation, name: greeting.name, remote, process: greeting.process }, answers))
+    Ok((Peer { member, incarnation, name: greeting.name, remote, process: greeting.process }, responses))
 }
 
-/// The right to be the only connection to a member when several addresses lead to it.
-struct Claim<'a> {
+/// A guard that ensures a single connection to a member when several addresses lead to it.
+struct LinkClaim<'a> {
     context: &'a Context,
     member: MemberId,
 }
 
-impl Claim<'_> {
-    fn take<'a>(context: &'a Context, member: MemberId, peer: Linked) -> Option<Claim<'a>> {
-        // Create the claim only if it is taken: an unused `Claim` would, when dropped, release the existing
+impl LinkClaim<'_> {
+    fn take<'a>(context: &'a Context, member: MemberId, peer: LinkedPeer) -> Option<LinkClaim<'a>> {
+        // Create the claim only if it is taken: an unused `LinkClaim` would, when dropped, release the existing
         // one, and deadlock on the lock that this statement still holds.
         let taken = match context.linked.lock().entry(member) {
             Entry::Vacant(entry) => {
@@ -399,11 +399,11 @@ impl Claim<'_> {
             }
             Entry::Occupied(_) => false,
         };
-        taken.then(|| Claim { context, member })
+        taken.then(|| LinkClaim { context, member })
     }
 }
 
-impl Drop for Claim<'_> {
+impl Drop for LinkClaim<'_> {
     fn drop(&mut self) {
         self.context.linked.lock().remove(&self.member);
     }
@@ -414,50 +414,50 @@ async fn connect(context: &Context, address: &str, listed: bool) -> Result<(), D
     let mut identity = context.identity();
     let own = identity.borrow_and_update().clone();
     // Each connection resolves the name again, and uses the certificates that are current then.
-    let place = (address, listed);
+    let target = (address, listed);
     let (outbox, space) = (context.outbox.clone(), context.shared.space().clone());
     let (link, Lanes { control, data, bulk }) =
         Link::new(NEXT_LINK.fetch_add(1, Ordering::Relaxed), outbox, space);
-    let (peer, mut control) = open(context, place, Which::Control, &own, control).await?;
+    let (peer, mut control) = open(context, target, StreamKind::Control, &own, control).await?;
     let Peer { member, incarnation, name, remote, process } = peer;
     if member == own.member {
         return Err(DialError::Own);
     }
-    let _claim = Claim::take(context, member, Linked { address: address.to_owned(), process })
-        .ok_or(DialError::Linked)?;
-    let (on_data, mut data) = open(context, place, Which::Data, &own, data).await?;
-    let (on_bulk, mut bulk) = open(context, place, Which::Bulk, &own, bulk).await?;
+    let _claim = LinkClaim::take(context, member, LinkedPeer { address: address.to_owned(), process })
+        .ok_or(DialError::AlreadyLinked)?;
+    let (on_data, mut data) = open(context, target, StreamKind::Data, &own, data).await?;
+    let (on_bulk, mut bulk) = open(context, target, StreamKind::Bulk, &own, bulk).await?;
     if on_data.member != member || on_bulk.member != member {
         return Err(DialError::Mixed);
     }
     let handle = context.handle();
     let id = link.id();
     tracing::info!(address, %member, name, "connected to a peer");
-    handle.tell(Command::LinkUp(member, Box::new(link)));
+    handle.send_command(Command::LinkUp(member, Box::new(link)));
     let why = tokio::select! {
-        end = control.message() => end_of(end),
-        end = data.message() => end_of(end),
-        end = bulk.message() => end_of(end),
-        () = other_member(&mut identity, own.member) => "this member was renewed".to_owned(),
+        end = control.message() => close_reason(end),
+        end = data.message() => close_reason(end),
+        end = bulk.message() => close_reason(end),
+        () = identity_changed(&mut identity, own.member) => "this member was renewed".to_owned(),
         () = context.shared.closed() => "stopping".to_owned(),
     };
-    handle.tell(Command::LinkDown(member, id));
+    handle.send_command(Command::LinkDown(member, id));
     tracing::info!(address, %member, why, "the connection to a peer ended");
     if let Some(remote) = remote {
         // In a separate task, because a lost node would delay the next attempt to connect.
         let from = context.dial_from;
-        let look = async move {
-            if rejects(remote, from).await {
+        let probe = async move {
+            if is_refused(remote, from).await {
                 tracing::info!(%member, %remote, "the peer's address refuses connections");
-                handle.tell(Command::PeerGone(member, incarnation));
+                handle.send_command(Command::PeerGone(member, incarnation));
             }
         };
-        tokio::spawn(look.in_current_span());
+        tokio::spawn(probe.in_current_span());
     }
     Ok(())
 }
 
-fn end_of(end: Result<Option<Greeting>, Status>) -> String {
+fn close_reason(end: Result<Option<Greeting>, Status>) -> String {
     match end {
         Ok(Some(_)) => "the peer greeted twice".to_owned(),
         Ok(None) => "the peer closed it".to_owned(),
@@ -465,7 +465,7 @@ fn end_of(end: Result<Option<Greeting>, Status>) -> String {
     }
 }
 
-async fn other_member(identity: &mut tokio::sync::watch::Receiver<Identity>, own: MemberId) {
+async fn identity_changed(identity: &mut tokio::sync::watch::Receiver<Identity>, own: MemberId) {
     // The sender is gone only when the process stops, which another branch reports.
     if identity.wait_for(|identity| identity.member != own).await.is_err() {
         std::future::pending::<()>().await;

@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 /// and the core sends them again.
 const QUEUE_BYTES: usize = 16 << 20;
 
-/// What all links of this member count.
+/// Statistics of the outgoing queues of all links.
 #[derive(Debug, Default)]
 pub(crate) struct Outbox {
     /// Messages that were dropped because a queue was full.
@@ -39,7 +39,7 @@ impl Outbox {
 
     fn count(&self, queue: &Arc<AtomicUsize>) {
         let mut queues = self.waiting.lock();
-        // Those of links that have ended.
+        // Drop the queues of links that have ended.
         queues.retain(|queue| queue.strong_count() > 0);
         queues.push(Arc::downgrade(queue));
     }
@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_fullest_queue_is_told_until_its_link_ends() {
+    async fn fullest_queue_is_reported_until_its_link_ends() {
         let outbox = Outbox::default();
         let (queue, mut frames) = Queue::new(&outbox);
         let (other, _frames) = Queue::new(&outbox);

@@ -36,7 +36,7 @@ use tonic::transport::Channel;
 
 /// Largest encoding of a message, in bytes: a chunk of rows, whose last row may exceed the bound
 /// by a full batch.
-pub(crate) const LARGEST_MESSAGE: usize = 8 << 20;
+pub(crate) const MAX_MESSAGE_BYTES: usize = 8 << 20;
 /// Bytes that one stream may have in transit before the receiver has read them.
 const STREAM_WINDOW: u32 = 2 << 20;
 const CONNECTION_WINDOW: u32 = 4 << 20;
@@ -152,7 +152,7 @@ struct Contact {
 
 /// The process at the other end of an outgoing connection.
 #[derive(Debug)]
-struct Linked {
+struct LinkedPeer {
     address: String,
     /// Its process id; 0 if it sends none.
     process: u64,
@@ -169,10 +169,10 @@ pub struct Context {
     pub(crate) known: KnownPeers,
     contacts: broadcast::Sender<Contact>,
     /// Members to which this one has an outgoing connection.
-    linked: Arc<Mutex<BTreeMap<MemberId, Linked>>>,
+    linked: Arc<Mutex<BTreeMap<MemberId, LinkedPeer>>>,
     /// A random id of this process.
     process: u64,
-    /// What waits for peers.
+    /// Statistics of the outgoing queues.
     pub(crate) outbox: Arc<Outbox>,
 }
 
@@ -201,14 +201,15 @@ impl Context {
     }
 
     fn is_fenced(&self) -> bool {
-        matches!(self.handle().current().state, MemberState::Fenced(_))
+        matches!(self.handle().summary().state, MemberState::Fenced(_))
     }
 
     /// Resolves when this member becomes fenced; never if it already is.
     async fn becomes_fenced(&self) {
-        let mut facts = self.handle().facts();
-        let is_fenced = |facts: &crate::driver::Facts| matches!(facts.state, MemberState::Fenced(_));
-        if self.is_fenced() || facts.wait_for(is_fenced).await.is_err() {
+        let mut summary = self.handle().watch_summary();
+        let is_fenced =
+            |summary: &crate::driver::StatusSummary| matches!(summary.state, MemberState::Fenced(_));
+        if self.is_fenced() || summary.wait_for(is_fenced).await.is_err() {
             std::future::pending::<()>().await;
         }
     }
@@ -225,7 +226,7 @@ impl Context {
     pub(crate) async fn channel(&self, member: MemberId) -> Result<Channel, Status> {
         let address = self.linked.lock().get(&member).map(|peer| peer.address.clone());
         let address = address.ok_or_else(|| Status::unavailable(format!("{member} is not connected")))?;
-        dial::connect_to(self, &address, false, dial::BULKY_PING_TIMEOUT)
+        dial::connect_to(self, &address, false, dial::BULK_PING_TIMEOUT)
             .await
             .map(|(channel, _)| channel)
             .map_err(|error| Status::unavailable(error.to_string()))
@@ -237,7 +238,7 @@ impl Context {
 
     /// The log's format level; 0 if this member does not know it yet.
     fn format_level(&self) -> u32 {
-        self.handle().current().settings.map_or(0, |settings| settings.format_level)
+        self.handle().summary().settings.map_or(0, |settings| settings.format_level)
     }
 
     fn handle(&self) -> Handle {
@@ -276,7 +277,7 @@ mod tests {
 
     /// docs: reliability.md, fault 44: a pod address that another cluster uses now.
     #[test]
-    fn greetings_are_judged() {
+    fn invalid_greetings_are_rejected() {
         let own = identity(1, Some(7));
         let check = |greeting: &Greeting| check_greeting(&own, 5, greeting);
         assert_eq!(check(&greeting_of(&identity(2, Some(7)))), Ok(MemberId(2)));

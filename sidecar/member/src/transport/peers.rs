@@ -9,13 +9,13 @@ pub struct PeerSource {
     fixed: Vec<String>,
     file: Option<PathBuf>,
     last: Option<String>,
-    told: String,
+    logged_error: String,
 }
 
 impl PeerSource {
     /// From `--peer` and `--peers-file`.
     pub fn new(fixed: Vec<String>, file: Option<PathBuf>) -> PeerSource {
-        PeerSource { fixed, file, last: None, told: String::new() }
+        PeerSource { fixed, file, last: None, logged_error: String::new() }
     }
 
     /// Returns all addresses if they have changed since the last call. An unreadable file leaves the list as
@@ -27,15 +27,15 @@ impl PeerSource {
                 Ok(text) => text,
                 Err(error) => {
                     let why = error.to_string();
-                    if why != self.told {
+                    if why != self.logged_error {
                         tracing::warn!(path = %path.display(), why, "the list of peers cannot be read");
-                        self.told = why;
+                        self.logged_error = why;
                     }
                     return None;
                 }
             },
         };
-        self.told.clear();
+        self.logged_error.clear();
         if self.last.as_ref() == Some(&text) {
             return None;
         }

@@ -9,14 +9,14 @@ use tokio::net::{TcpSocket, TcpStream};
 /// Pauses before the attempts. A dying process may close its connections a moment before its listener.
 const PAUSES: [Duration; 4] =
     [Duration::ZERO, Duration::from_millis(5), Duration::from_millis(20), Duration::from_millis(60)];
-/// Time that an address gets to refuse: longer than a packet takes around the world.
-const TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout of one attempt: longer than a round trip around the world.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Whether `remote` refuses connections from this member, which dials from the address `from`.
-pub(super) async fn rejects(remote: SocketAddr, from: Option<IpAddr>) -> bool {
+pub(super) async fn is_refused(remote: SocketAddr, from: Option<IpAddr>) -> bool {
     for pause in PAUSES {
         tokio::time::sleep(pause).await;
-        match tokio::time::timeout(TIMEOUT, dial(remote, from)).await {
+        match tokio::time::timeout(PROBE_TIMEOUT, dial(remote, from)).await {
             Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => return true,
             // A listener that is about to close still accepts, or resets what it had accepted.
             Ok(Ok(_)) => {}
@@ -41,20 +41,20 @@ mod tests {
     use tokio::net::TcpListener;
 
     #[tokio::test]
-    async fn only_a_listener_that_is_gone_rejects() {
+    async fn only_a_closed_port_refuses() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        assert!(!rejects(address, None).await);
+        assert!(!is_refused(address, None).await);
         drop(listener);
-        assert!(rejects(address, None).await);
-        assert!(rejects(address, Some("127.0.0.1".parse().unwrap())).await);
+        assert!(is_refused(address, None).await);
+        assert!(is_refused(address, Some("127.0.0.1".parse().unwrap())).await);
         // A local address of the other family does not prevent the check.
-        assert!(rejects(address, Some("::1".parse().unwrap())).await);
+        assert!(is_refused(address, Some("::1".parse().unwrap())).await);
     }
 
     /// A dying process may close its listener after its connections.
     #[tokio::test]
-    async fn a_listener_may_go_last() {
+    async fn listener_may_close_after_its_connections() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let first = async {
@@ -62,7 +62,7 @@ mod tests {
             drop(listener);
             drop(accepted);
         };
-        let (rejected, ()) = tokio::join!(rejects(address, None), first);
-        assert!(rejected);
+        let (refused, ()) = tokio::join!(is_refused(address, None), first);
+        assert!(refused);
     }
 }

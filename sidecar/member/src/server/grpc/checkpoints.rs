@@ -1,6 +1,8 @@
 //! The checkpoints service on the socket.
 
-use crate::checkpoints::{CHUNK_BYTES, Checkpoints as CheckpointManager, Error, Saving, named, out};
+use crate::checkpoints::{
+    CHUNK_BYTES, Checkpoints as CheckpointManager, Error, Upload, from_proto, to_proto,
+};
 use crate::server::middleware;
 use crate::server::middleware::WithErrorDetails;
 use crate::server::read::consistency;
@@ -58,7 +60,7 @@ impl CheckpointsService {
         CheckpointsService { manager, fetches: Arc::new(Semaphore::new(MAX_FETCHES)) }
     }
 
-    pub(crate) async fn begin(&self, begin: SaveBegin) -> Result<Saving, Status> {
+    pub(crate) async fn begin(&self, begin: SaveBegin) -> Result<Upload, Status> {
         let SaveBegin { index, length, digest, offset } = begin;
         let announced = match (length, maybe_digest(&digest)?) {
             (Some(length), Some(digest)) => Some((length, digest)),
@@ -102,7 +104,7 @@ fn to_failure(error: &Error) -> Failure {
         Error::TooSlow => with_reason(Reason::Stalled),
         Error::Unknown => with_reason(Reason::NoCheckpoint),
         Error::Behind => with_reason(Reason::Behind).retry_after(RETRY_BUSY),
-        Error::NobodyHasIt(_) => with_reason(Reason::NoSource),
+        Error::NoSource(_) => with_reason(Reason::NoSource),
         Error::Request(error) => failure::request_error(error),
         Error::NotActive => with_reason(Reason::NotActive),
         Error::Stopping => failure::stopping(),
@@ -141,11 +143,11 @@ impl Checkpoints for CheckpointsService {
     ) -> Result<Response<SaveCheckpointResponse>, Status> {
         let mut parts = request.into_inner();
         let shared = self.manager.shared().clone();
-        let saving = async {
+        let upload = async {
             let Part::Begin(begin) = next_part(&mut parts).await? else {
                 return Err(invalid("the first message is `begin`"));
             };
-            let mut saving = self.begin(begin).await?;
+            let mut upload = self.begin(begin).await?;
             loop {
                 match next_part(&mut parts).await? {
                     Part::Begin(_) => return Err(invalid("`begin` is the first message only")),
@@ -155,29 +157,29 @@ impl Checkpoints for CheckpointsService {
                         return Err(failure::status(failure));
                     }
                     Part::Chunk(chunk) => {
-                        saving.check_rate(chunk.len()).map_err(|error| to_status(&error))?;
-                        saving.push(chunk).await.map_err(|error| to_status(&error))?;
+                        upload.check_rate(chunk.len()).map_err(|error| to_status(&error))?;
+                        upload.push(chunk).await.map_err(|error| to_status(&error))?;
                     }
                     Part::Finish(SaveFinish { length, digest }) => {
                         let digest = maybe_digest(&digest)?;
-                        let saved = saving.finish(length, digest).await;
+                        let saved = upload.finish(length, digest).await;
                         return saved.map_err(|error| to_status(&error));
                     }
                 }
             }
         };
         let saved = tokio::select! {
-            saved = saving => saved?,
+            saved = upload => saved?,
             () = shared.stopped() => return Err(failure::status(failure::stopping())),
         };
-        Ok(Response::new(SaveCheckpointResponse { checkpoint: Some(out(&saved)) }))
+        Ok(Response::new(SaveCheckpointResponse { checkpoint: Some(to_proto(&saved)) }))
     }
 
     async fn resume(&self, request: Request<ResumeRequest>) -> Result<Response<ResumeResponse>, Status> {
-        let Some(checkpoint) = named(request.into_inner().checkpoint) else {
+        let Some(checkpoint) = from_proto(request.into_inner().checkpoint) else {
             return Err(invalid("name the state by its index, length and SHA-256"));
         };
-        let bytes = self.manager.standing(&checkpoint);
+        let bytes = self.manager.received_bytes(&checkpoint);
         Ok(Response::new(ResumeResponse { bytes }))
     }
 
@@ -196,13 +198,13 @@ impl Checkpoints for CheckpointsService {
         let found = match digest {
             None => {
                 fresh().await?;
-                self.manager.named(index, None).await
+                self.manager.find(index, None).await
             }
             // A caller that resumes a download has already learned the checkpoint's name, so no fresh view is
             // needed first. A member that has just started may not have applied yet what it served before.
-            Some(_) => match self.manager.named(index, digest).await {
+            Some(_) => match self.manager.find(index, digest).await {
                 Err(Error::Unknown) => match fresh().await {
-                    Ok(_) => self.manager.named(index, digest).await,
+                    Ok(_) => self.manager.find(index, digest).await,
                     Err(_) => Err(Error::Behind),
                 },
                 found => found,
@@ -212,7 +214,7 @@ impl Checkpoints for CheckpointsService {
         if offset > found.length {
             return Err(invalid("the offset is behind the end of the state"));
         }
-        let head = FetchCheckpointResponse { checkpoint: Some(out(&found)), chunk: Bytes::new() };
+        let head = FetchCheckpointResponse { checkpoint: Some(to_proto(&found)), chunk: Bytes::new() };
         let chunks = self.manager.read(found, offset).map(move |chunk| {
             // The transfer counts until the last chunk is sent.
             let _permit = &permit;
@@ -239,9 +241,10 @@ impl Checkpoints for CheckpointsService {
         let consistency = request.into_inner().consistency;
         consistency::read_point(self.manager.shared(), consistency, deadline).await?;
         let listed = self.manager.list().await.map_err(|error| to_status(&error))?;
-        let listed = listed
-            .iter()
-            .map(|listed| ListedCheckpoint { checkpoint: Some(out(&listed.checkpoint)), here: listed.here });
+        let listed = listed.iter().map(|listed| ListedCheckpoint {
+            checkpoint: Some(to_proto(&listed.checkpoint)),
+            here: listed.here,
+        });
         Ok(Response::new(ListCheckpointsResponse { checkpoints: listed.collect() }))
     }
 }

@@ -1,7 +1,7 @@
 //! The cluster service on the socket: the status of this member and its view of the cluster. The admin service uses its
 //! status and history, too.
 
-use crate::driver::Facts;
+use crate::driver::StatusSummary;
 use crate::server::middleware::WithErrorDetails;
 use crate::server::{Guard, convert, ensure_active, failure};
 use crate::shared::Shared;
@@ -77,12 +77,12 @@ pub(crate) async fn history(shared: &Shared) -> Result<HistoryResponse, Status> 
 }
 
 /// A member's role, as applications use it.
-fn role(facts: &Facts) -> WatchRoleResponse {
+fn role(summary: &StatusSummary) -> WatchRoleResponse {
     WatchRoleResponse {
-        role: convert::role(facts.role).into(),
-        leads: facts.leads,
-        fencing_epoch: facts.epoch.0,
-        leader: facts.leader.map(|leader| leader.0),
+        role: convert::role(summary.role).into(),
+        leads: summary.leads,
+        fencing_epoch: summary.epoch.0,
+        leader: summary.leader.map(|leader| leader.0),
     }
 }
 
@@ -91,14 +91,14 @@ type Roles = Pin<Box<dyn Stream<Item = Result<WatchRoleResponse, Status>> + Send
 /// Reports the current role and each change.
 struct RoleWatcher {
     shared: Arc<Shared>,
-    facts: watch::Receiver<Facts>,
+    summary: watch::Receiver<StatusSummary>,
     last: Option<WatchRoleResponse>,
 }
 
 impl RoleWatcher {
     async fn next(&mut self) -> Result<WatchRoleResponse, Status> {
         loop {
-            let now = role(&self.facts.borrow_and_update());
+            let now = role(&self.summary.borrow_and_update());
             ensure_active(&self.shared)?;
             // Before it has applied any leadership, as after a start, the member knows neither its
             // own role nor another's.
@@ -108,7 +108,7 @@ impl RoleWatcher {
                 return Ok(now);
             }
             tokio::select! {
-                changed = self.facts.changed() => {
+                changed = self.summary.changed() => {
                     changed.map_err(|_| failure::status(failure::stopping()))?;
                 }
                 () = self.shared.stopped() => return Err(failure::status(failure::stopping())),
@@ -153,7 +153,7 @@ impl Cluster for ClusterService {
         &self,
         _: Request<ServerInfoRequest>,
     ) -> Result<Response<ServerInfoResponse>, Status> {
-        let facts = self.shared.handle().current().clone();
+        let summary = self.shared.handle().summary().clone();
         let limits = v1::ServerLimits {
             entry_bytes: limits::ENTRY_BYTES as u64,
             call_bytes: limits::BATCH_BYTES as u64,
@@ -173,15 +173,15 @@ impl Cluster for ClusterService {
             limits: Some(limits),
             reads_format_level: Settings::FORMAT_LEVEL,
             log: crate::server::log_id::log_id(&self.shared).unwrap_or_default(),
-            state: failure::state(&facts.state).into(),
+            state: failure::state(&summary.state).into(),
         }))
     }
 
     async fn watch_role(&self, _: Request<WatchRoleRequest>) -> Result<Response<Roles>, Status> {
         ensure_active(&self.shared)?;
         let permit = self.guard.subscriber_permit().map_err(|failure| failure::status(*failure))?;
-        let facts = self.shared.handle().facts();
-        let watcher = RoleWatcher { shared: self.shared.clone(), facts, last: None };
+        let summary = self.shared.handle().watch_summary();
+        let watcher = RoleWatcher { shared: self.shared.clone(), summary, last: None };
         let roles = futures::stream::try_unfold((watcher, permit), |(mut watcher, permit)| async move {
             Ok(Some((watcher.next().await?, (watcher, permit))))
         });

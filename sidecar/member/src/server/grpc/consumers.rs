@@ -3,7 +3,7 @@
 //! All calls are idempotent: a position moves back only by an explicit seek, and a
 //! removed one stays removed.
 
-use crate::driver::{Application, Handle, RequestError};
+use crate::driver::{ApplicationState, Handle, RequestError};
 use crate::server::middleware::WithErrorDetails;
 use crate::server::read::consistency;
 use crate::server::{Guard, deadline, failure};
@@ -59,7 +59,7 @@ impl ConsumersService {
         self.shared.handle().position().index.0.saturating_sub(index)
     }
 
-    async fn positions(&self, handle: &Handle) -> Result<Application, Status> {
+    async fn positions(&self, handle: &Handle) -> Result<ApplicationState, Status> {
         handle.application().await.map_err(|error| failure::status(failure::request_error(&error)))
     }
 }
@@ -188,7 +188,7 @@ impl Consumers for ConsumersService {
     }
 }
 
-fn consumer(positions: &Application, name: &str, index: Index) -> Consumer {
+fn consumer(positions: &ApplicationState, name: &str, index: Index) -> Consumer {
     let expiry = positions.consumer_expiry.get(name).map(|expiry| synod_proto::duration(*expiry));
     let lag = positions.last_index.0.saturating_sub(index.0);
     Consumer { name: name.to_owned(), index: index.0, lag, expiry }

@@ -86,7 +86,7 @@ impl Log for LogService {
         let append = convert::append(request.into_inner());
         let append = append.map_err(|failure| failure::status(failure.of_append()))?;
         let handle = self.shared.handle();
-        let append = trace_headers::inject(append, trace.as_ref(), handle.current().settings.as_ref());
+        let append = trace_headers::inject(append, trace.as_ref(), handle.summary().settings.as_ref());
         if let Err(failure) = self.guard.may_append() {
             let repeated = duplicate_response(&handle, &append).await;
             return repeated.map(Response::new).ok_or_else(|| failure::status(failure.of_append()));

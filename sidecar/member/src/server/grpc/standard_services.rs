@@ -37,13 +37,13 @@ pub(crate) async fn report(reporter: HealthReporter, shared: Arc<Shared>) {
     let mut identity = shared.identity();
     loop {
         identity.mark_unchanged();
-        let mut facts = shared.handle().facts();
+        let mut summary = shared.handle().watch_summary();
         loop {
-            let serves = facts.borrow_and_update().excluded().is_none();
+            let serves = summary.borrow_and_update().inactive_reason().is_none();
             set_status(&reporter, if serves { ServingStatus::Serving } else { ServingStatus::NotServing })
                 .await;
             tokio::select! {
-                changed = facts.changed() => if changed.is_err() { break },
+                changed = summary.changed() => if changed.is_err() { break },
                 () = shared.stopped() => return set_status(&reporter, ServingStatus::NotServing).await,
             }
         }

@@ -5,7 +5,7 @@ pub(crate) mod disk_usage;
 use super::{convert, failure};
 use crate::connections::{Connection, Incoming, SocketMetrics};
 use crate::descriptors;
-use crate::driver::{Application, Report};
+use crate::driver::{ApplicationState, StatusReport};
 use crate::shared::Shared;
 use crate::space::{Room, Space};
 use crate::telemetry::Metrics;
@@ -69,13 +69,13 @@ impl Health {
         drop(self.running.set(Running { shared, outbox, usage, tls, live_registry }));
     }
 
-    async fn report(&self) -> Option<Report> {
+    async fn report(&self) -> Option<StatusReport> {
         let running = self.running.get()?;
         let handle = running.shared.handle();
         tokio::time::timeout(LOOP_TIMEOUT, handle.status()).await.ok()?.ok()
     }
 
-    async fn application(&self) -> Option<Application> {
+    async fn application(&self) -> Option<ApplicationState> {
         let running = self.running.get()?;
         let handle = running.shared.handle();
         tokio::time::timeout(LOOP_TIMEOUT, handle.application()).await.ok()?.ok()
@@ -204,11 +204,11 @@ fn live_metrics(metrics: &Metrics) -> Registry {
     registry.register(
         "append_repeats",
         "Append calls that an earlier try had appended",
-        metrics.append_repeats.clone(),
+        metrics.append_duplicates.clone(),
     );
     registry.register("append_refused", "Append calls refused for certain", metrics.append_rejected.clone());
     registry.register("append_unknown", "Append calls with unknown outcome", metrics.append_unknown.clone());
-    registry.register("turns", "Turns of the driver's loop", metrics.turns.clone());
+    registry.register("turns", "Turns of the driver's loop", metrics.loop_iterations.clone());
     registry.register("commit_batches", "Write batches of the core", metrics.commit_batches.clone());
     registry.register("commit_seconds", "Time of a disk transaction", metrics.commit_seconds.clone());
     rows(&mut registry, metrics);
@@ -221,7 +221,7 @@ fn live_metrics(metrics: &Metrics) -> Registry {
 }
 
 /// Gauges of the replicated state that show a problem before requests do.
-fn replicated_state(registry: &mut Registry, report: &Report) {
+fn replicated_state(registry: &mut Registry, report: &StatusReport) {
     let limit = report.status.settings.map_or(0, |settings| settings.limits.session_rows);
     let gauges = [
         (
@@ -244,7 +244,7 @@ fn replicated_state(registry: &mut Registry, report: &Report) {
 }
 
 /// Metrics that are read from the core and the system at each scrape.
-fn sampled_metrics(running: &Running, report: &Report) -> Registry {
+fn sampled_metrics(running: &Running, report: &StatusReport) -> Registry {
     let mut registry = Registry::with_prefix("synod");
     let mut gauge = |name: &str, help: &str, value: u64| {
         let gauge = Gauge::<i64>::default();
@@ -316,7 +316,7 @@ fn sampled_metrics(running: &Running, report: &Report) -> Registry {
 
 /// Positions of consumers. A log may have a thousand of them; those furthest behind are what keeps entries
 /// from being trimmed.
-fn consumers(registry: &mut Registry, application: &Application) {
+fn consumers(registry: &mut Registry, application: &ApplicationState) {
     let count = Gauge::<i64>::default();
     count.set(i64::try_from(application.consumers.len()).unwrap_or(i64::MAX));
     registry.register("consumers", "Registered consumers", count);
@@ -415,7 +415,7 @@ fn labelled_gauge(
 
 /// The size and the limit of each queue.
 fn queues(registry: &mut Registry, running: &Running, unwritten: usize) {
-    let [appends, inbox] = running.shared.handle().waiting();
+    let [appends, inbox] = running.shared.handle().queue_usage();
     let writes = (unwritten, limits::ACCEPT_BACKLOG_BYTES);
     let queues =
         [("appends", appends), ("inbox", inbox), ("writes", writes), ("outbox", running.outbox.fullest())];
@@ -459,7 +459,7 @@ fn disk(registry: &mut Registry, space: &Space) {
         "Whether appends are refused because of this disk",
         u64::from(space.room() >= Room::Full),
     );
-    let rejected = u64::from(space.rejects().is_some());
+    let rejected = u64::from(space.rejection_reason().is_some());
     gauge("appends_refused_disk_full", "Whether appends are refused here because of any disk", rejected);
 }
 
@@ -515,11 +515,11 @@ fn checkpoints(registry: &mut Registry, metrics: &Metrics) {
     registry.register(
         "checkpoint_bytes_given",
         "Bytes of checkpoints that peers got from this member",
-        metrics.checkpoint_bytes_given.clone(),
+        metrics.checkpoint_bytes_sent.clone(),
     );
     registry.register(
         "checkpoint_bytes_taken",
         "Bytes of checkpoints that this member got from its peers",
-        metrics.checkpoint_bytes_taken.clone(),
+        metrics.checkpoint_bytes_received.clone(),
     );
 }

@@ -83,7 +83,7 @@ pub(super) async fn resume(api: &Api, incoming: ApiRequest) -> ApiResult {
     let digest = incoming.query.digest("digest")?.unwrap_or(Digest([0; 32]));
     let length = incoming.query.number("length")?.unwrap_or_default();
     let id = CheckpointId { index: Index(index(&incoming)?), length, digest };
-    json(&UploadProgress { bytes: api.checkpoints.manager().standing(&id) })
+    json(&UploadProgress { bytes: api.checkpoints.manager().received_bytes(&id) })
 }
 
 /// Saves the body as a state.
@@ -99,7 +99,7 @@ pub(super) async fn save(api: &Api, incoming: ApiRequest) -> ApiResult {
         }
     };
     match saved.await {
-        Ok(saved) => json(&to_json(&crate::checkpoints::out(&saved), true)),
+        Ok(saved) => json(&to_json(&crate::checkpoints::to_proto(&saved), true)),
         Err(problem) => {
             drain(&mut parts).await;
             Err(problem)
@@ -135,24 +135,24 @@ async fn receive_state(
     parts: &mut Parts,
 ) -> Result<CheckpointId, Problem> {
     let mut length = begin.offset;
-    let mut saving = api.checkpoints.begin(begin).await?;
+    let mut upload = api.checkpoints.begin(begin).await?;
     let mut buffer = BytesMut::new();
     loop {
         let part = tokio::time::timeout(CHUNK_TIMEOUT, parts.next()).await.map_err(|_| stalled())?;
         let Some(part) = part else { break };
         let part = part.map_err(|error| Problem::of_body(&error))?;
-        saving.check_rate(part.len()).map_err(|error| to_status(&error))?;
+        upload.check_rate(part.len()).map_err(|error| to_status(&error))?;
         length += part.len() as u64;
         buffer.extend_from_slice(&part);
         while buffer.len() >= WRITE_BUFFER_BYTES {
             let bytes = buffer.split_to(WRITE_BUFFER_BYTES).freeze();
-            saving.push(bytes).await.map_err(|error| to_status(&error))?;
+            upload.push(bytes).await.map_err(|error| to_status(&error))?;
         }
     }
     if !buffer.is_empty() {
-        saving.push(buffer.freeze()).await.map_err(|error| to_status(&error))?;
+        upload.push(buffer.freeze()).await.map_err(|error| to_status(&error))?;
     }
-    Ok(saving.finish(length, digest).await.map_err(|error| to_status(&error))?)
+    Ok(upload.finish(length, digest).await.map_err(|error| to_status(&error))?)
 }
 
 /// Drains a rejected body: a client that gets its response while it still sends may mistake that for a broken connection.

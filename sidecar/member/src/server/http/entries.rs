@@ -3,7 +3,7 @@
 use super::input::IndexOrKeyword;
 use super::problem::Problem;
 use super::{Api, ApiRequest, ApiResult, events, input, json};
-use crate::entry_json::ShownEntry;
+use crate::entry_json::JsonEntry;
 use crate::server::{failure, log_id};
 use axum::http::HeaderValue;
 use bytes::Bytes;
@@ -39,7 +39,7 @@ pub(super) struct Appended {
 #[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct Page {
     /// The entries in the requested order; empty if there are none yet.
-    entries: Vec<ShownEntry>,
+    entries: Vec<JsonEntry>,
     /// The start of the next page.
     next: u64,
     /// The first index that this member can still return.
@@ -123,7 +123,7 @@ pub(super) async fn read(api: &Api, incoming: ApiRequest) -> ApiResult {
         }
     };
     let ReadResponse { entries, next, first_index, last_index } = page;
-    let entries = entries.into_iter().map(ShownEntry::from).collect();
+    let entries = entries.into_iter().map(JsonEntry::from).collect();
     json(&Page { entries, next, first_index, last_index })
 }
 
@@ -203,7 +203,7 @@ fn event_text_from_now(message: SubscribeResponse, log: &str) -> Bytes {
 fn event_text(message: SubscribeResponse, log: &str) -> Bytes {
     let mut text = String::new();
     for entry in message.entries {
-        let entry = ShownEntry::from(entry);
+        let entry = JsonEntry::from(entry);
         let data = serde_json::to_string(&entry).unwrap_or_default();
         text.push_str(&format!("id: {}@{log}\ndata: {data}\n\n", entry.index));
     }

@@ -4,7 +4,7 @@ use super::consistency;
 use super::pages;
 use super::pages::{PAGE, PageReader};
 use super::time_search;
-use crate::driver::{Facts, Handle, Position};
+use crate::driver::{Handle, Position, StatusSummary};
 use crate::server::{ensure_active, failure};
 use crate::shared::Shared;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ const HEARTBEAT: Duration = Duration::from_secs(10);
 /// A subscription. With backpressure: a page is read only when the client has consumed the previous one.
 pub(crate) struct Subscription {
     positions: watch::Receiver<Position>,
-    facts: watch::Receiver<Facts>,
+    summary: watch::Receiver<StatusSummary>,
     shared: Arc<Shared>,
     reader: PageReader,
     /// The last requested index.
@@ -92,7 +92,7 @@ impl Subscription {
         };
         Ok(Subscription {
             positions: handle.watch(),
-            facts: handle.facts(),
+            summary: handle.watch_summary(),
             shared,
             reader: PageReader { handle, next },
             until,
@@ -151,7 +151,7 @@ impl Subscription {
         tokio::select! {
             biased;
             () = self.shared.stopped() => Step::Stopping,
-            changed = self.facts.wait_for(|facts| facts.excluded().is_some()) => {
+            changed = self.summary.wait_for(|summary| summary.inactive_reason().is_some()) => {
                 if changed.is_ok() { Step::NotActive } else { Step::Stopping }
             }
             reached = self.positions.wait_for(|position| position.index >= next) => {

@@ -8,13 +8,13 @@ use synod_paxos::{Ballot, ClusterId, Digest, Incarnation, MemberId, Row, Slot, W
 use synod_proto::peer::v1 as peer;
 use synod_proto::v1;
 
-/// Bound for slots, rounds, starts and writes: they are counted one by one and never get so far, so the core
+/// Bound for slots, rounds, starts and writes: they are incremented by one and never reach it, so the core
 /// can safely add to a peer's numbers.
-const MOST: u64 = 1 << 62;
+const MAX_COUNT: u64 = 1 << 62;
 
-/// Checks a number that is counted one by one.
+/// Checks that a counter is below the bound.
 pub(super) fn count(number: u64) -> Result<u64, Malformed> {
-    if number < MOST { Ok(number) } else { Err(Malformed("number below 2^62")) }
+    if number < MAX_COUNT { Ok(number) } else { Err(Malformed("number below 2^62")) }
 }
 
 pub(crate) fn slot(number: u64) -> Result<Slot, Malformed> {

@@ -1,5 +1,5 @@
 //! Maps the core's messages to those on the wire and back: for each, both directions are side by side, in a file
-//! for each topic. They are complete: a new message or field does not compile until it is handled here.
+//! for each topic. The mappings are exhaustive: a new message or field does not compile until it is handled here.
 
 mod catch_up;
 mod common;
@@ -132,7 +132,7 @@ mod tests {
 
     /// The core adds one to these numbers, so the largest possible one is rejected; no real count gets so far.
     #[test]
-    fn numbers_that_nothing_can_be_added_to_are_rejected() {
+    fn counters_near_overflow_are_rejected() {
         let ballot = |round| Some(v1::Ballot { round, member: 1 });
         let messages = |number| {
             [
@@ -151,8 +151,8 @@ mod tests {
         };
         for (number, taken) in [((1 << 62) - 1, true), (1 << 62, false), (u64::MAX, false)] {
             for message in messages(number) {
-                let said = format!("{message:?}");
-                assert_eq!(decode(envelope(Some(message))).is_ok(), taken, "{said}");
+                let description = format!("{message:?}");
+                assert_eq!(decode(envelope(Some(message))).is_ok(), taken, "{description}");
             }
             let starts = peer::Envelope { incarnation: number, ..envelope(Some(messages(1)[0].clone())) };
             assert_eq!(decode(starts).is_ok(), taken, "{number}");
@@ -162,7 +162,7 @@ mod tests {
     /// Fields of a newer version are ignored, and its messages are of an unknown kind; neither
     /// makes the frame invalid.
     #[test]
-    fn what_a_newer_version_adds_is_left_out() {
+    fn unknown_fields_and_messages_are_ignored() {
         use prost::Message as _;
         let frame = |envelope: peer::Envelope| peer::PeerFrame {
             frame: Some(peer::peer_frame::Frame::Envelope(envelope)),
