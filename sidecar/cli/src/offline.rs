@@ -15,7 +15,7 @@ use synod_paxos::system::SystemState;
 use synod_paxos::{Ballot, DurableState, Index};
 
 use synod_member::checkpoints::{self, Integrity};
-use synod_member::storage::{self, Checked, Offline, Rows, SegmentFile, StorageError};
+use synod_member::storage::{self, CheckReport, Offline, Rows, SegmentFile, StorageError};
 
 /// Entries of one read while exporting.
 const PAGE: (usize, usize) = (4_096, 4 << 20);
@@ -303,7 +303,7 @@ pub(super) fn verify(options: &InspectOptions) -> anyhow::Result<()> {
     progress.set_style(style);
     let checked = offline.check(|| progress.inc(1))?;
     progress.finish_and_clear();
-    let Checked { rows, entries, bytes, snapshots, mut damaged } = checked;
+    let CheckReport { rows, entries, bytes, snapshots, mut damaged } = checked;
     let checkpoints = look_at_checkpoints(&offline, &options.directory.dir).unwrap_or_else(|error| Looked {
         damaged: vec![format!("what the log names as checkpoints: {error}")],
         ..Looked::default()

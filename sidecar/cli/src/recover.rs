@@ -266,7 +266,7 @@ fn found(
     for disk in plan.found(cluster, &BTreeMap::from([(member, options.name.clone())]))? {
         storage::draft(&options.to, &disk)?;
     }
-    storage::settle(&options.to)?;
+    storage::install_draft(&options.to)?;
     Ok((cluster, member))
 }
 

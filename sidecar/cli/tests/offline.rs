@@ -9,7 +9,7 @@ use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::{Command, Output};
-use synod_member::storage::{DIRECTORY, LEGACY, Mark, Options, open, open_with};
+use synod_member::storage::{DIRECTORY, IndexExtent, LEGACY, Options, open, open_with};
 use synod_paxos::value::{Append, Call, Fields, Operation, Origin, Value};
 use synod_paxos::{Ballot, ClusterId, Genesis, MemberId, Row, Slot, Storage, SystemState, Write, row};
 use synod_paxos::{Incarnation, Index, RequestId};
@@ -64,8 +64,8 @@ fn directory(damaged: &[u64]) -> tempfile::TempDir {
         writes.push(Write::Row(row));
     }
     writes.push(Write::ChosenThrough(Slot(3)));
-    let mark = |n| Mark { first: Index(n), slot: Slot(n), count: 1, skipped: Vec::new() };
-    opened.storage.add_marks([mark(1), mark(2), mark(3)], Slot(3));
+    let mark = |n| IndexExtent { first: Index(n), slot: Slot(n), count: 1, skipped: Vec::new() };
+    opened.storage.add_extents([mark(1), mark(2), mark(3)], Slot(3));
     opened.storage.commit(opened.state.written.next(), &mut writes.iter()).unwrap();
     dir
 }
@@ -181,17 +181,17 @@ fn what_is_no_stopped_member_is_rejected_with_a_hint() {
 #[ignore = "suite: process"]
 fn every_segment_is_looked_at_and_a_damaged_one_is_named() {
     let dir = directory(&[]);
-    let options = Options { most_bytes: 8 << 10, least_bytes: 4 << 10, background: false };
+    let options = Options { max_segment_bytes: 8 << 10, min_segment_bytes: 4 << 10, background: false };
     let mut opened = open_with(dir.path(), None, options).unwrap();
     for slot in 4..=40 {
         let written = opened.state.written;
-        opened.storage.add_marks(
-            [Mark { first: Index(slot), slot: Slot(slot), count: 1, skipped: Vec::new() }],
+        opened.storage.add_extents(
+            [IndexExtent { first: Index(slot), slot: Slot(slot), count: 1, skipped: Vec::new() }],
             Slot(slot),
         );
         let row = Write::Row(batch(slot, &"x".repeat(1_500)));
         opened.storage.commit(written, &mut [row, Write::ChosenThrough(Slot(slot))].iter()).unwrap();
-        opened.storage.keep_house();
+        opened.storage.run_background_work();
     }
     drop(opened);
     let before = bytes(dir.path());

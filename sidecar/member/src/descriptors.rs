@@ -1,7 +1,7 @@
 //! File descriptors: what [`synod_storage::descriptors`] has, and waiting for a free one on an async runtime.
 
 use std::io;
-use synod_storage::descriptors::{PAUSE, told};
+use synod_storage::descriptors::{PAUSE, log_shortage};
 
 pub use synod_storage::descriptors::{count_wait, for_connections, is_shortage, limit, raise, wait, waited};
 
@@ -15,7 +15,7 @@ pub async fn wait_in_task<T, F: Future<Output = io::Result<T>>>(
 ) -> io::Result<T> {
     let mut waited = false;
     loop {
-        match told(what, open().await, &mut waited) {
+        match log_shortage(what, open().await, &mut waited) {
             Some(opened) => return opened,
             None => tokio::time::sleep(PAUSE).await,
         }

@@ -176,7 +176,7 @@ async fn open_disk(config: &Config) -> Result<Opened, StorageError> {
 /// Finishes a recovery that was decided when the last process ended.
 async fn finish_recovery(config: &Config) -> Result<(), StorageError> {
     let dir = config.data_dir.clone();
-    blocking(move || storage::finish_succession(&dir)).await
+    blocking(move || storage::finish_replacement(&dir)).await
 }
 
 /// Why the member must halt, if its volume was restored from another namespace.

@@ -3,7 +3,7 @@
 
 use crate::rate_limit::RateLimiter;
 use crate::shared::Shared;
-use crate::storage::{Place, StorageError};
+use crate::storage::{ScrubPosition, StorageError};
 use crate::telemetry::Metrics;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -67,13 +67,13 @@ impl Scrubber {
 
     /// Reads the whole log once.
     async fn pass(&self, limiter: &RateLimiter) -> Result<(), StorageError> {
-        let mut next = Some(Place::default());
+        let mut next = Some(ScrubPosition::default());
         while let Some(position) = next {
             let handle = self.shared.handle();
             let found = handle.scrub(position, STEP_BYTES).await?;
             self.metrics.scrub_rows.inc_by(found.rows);
             self.metrics.scrub_bytes.inc_by(found.bytes);
-            if let Some(Place::Row(slot)) = found.next {
+            if let Some(ScrubPosition::Row(slot)) = found.next {
                 self.metrics.scrub_slot.set(i64::try_from(slot.0).unwrap_or(i64::MAX));
             }
             found.damaged.into_iter().for_each(|slot| handle.damaged(slot));

@@ -222,7 +222,7 @@ fn inflict(fault: DiskFault) {
             life.disk.medium().full = true;
             for slot in ROWS + 1..ROWS + 5 {
                 life.append(slot).unwrap();
-                life.opened.storage.keep_house();
+                life.opened.storage.run_background_work();
             }
             let image = life.disk.medium().image.clone();
             assert_eq!(found(image).unwrap(), booted(life.acknowledged));
@@ -269,7 +269,7 @@ fn inflict(fault: DiskFault) {
             // A log of the newest format has a WAL from its next segment on.
             life.opened.storage.note_level(Settings::FORMAT_LEVEL);
             for more in 1..6 {
-                life.opened.storage.keep_house();
+                life.opened.storage.run_background_work();
                 life.append(ROWS + more).unwrap();
             }
             for damage in WalDamage::LOSSES {

@@ -16,7 +16,7 @@ use synod_paxos::{
 const CLUSTER: ClusterId = ClusterId([7; 16]);
 
 /// Options with which a new segment begins every few commits.
-const SMALL: Options = Options { most_bytes: 16 << 10, least_bytes: 2 << 10, background: false };
+const SMALL: Options = Options { max_segment_bytes: 16 << 10, min_segment_bytes: 2 << 10, background: false };
 
 fn open(disk: &Disk) -> Result<Opened, StorageError> {
     open_on(disk.files(), None, SMALL)
@@ -121,7 +121,7 @@ fn live(disk: &Disk, before: Option<&DurableState>, every: usize) -> Acknowledge
             }
             told.states.push((disk.medium().asked, state.clone()));
             if number % every == 0 {
-                opened.storage.keep_house();
+                opened.storage.run_background_work();
             }
         }
         model = Some(state);
@@ -289,11 +289,11 @@ fn no_commit_succeeds_after_one_failed_sync() {
 /// The same for a start that discards a prepared segment: redb closes it, and reports no error of that.
 #[test]
 fn no_start_succeeds_after_one_failed_operation() {
-    let options = Options { least_bytes: SMALL.most_bytes, ..SMALL };
+    let options = Options { min_segment_bytes: SMALL.max_segment_bytes, ..SMALL };
     let disk = Disk::default();
     let mut opened = open_on(disk.files(), None, options).unwrap();
     opened.storage.commit(WriteCounter(1), &mut [stored(1, 1, 10_000)].iter()).unwrap();
-    opened.storage.keep_house();
+    opened.storage.run_background_work();
     let killed = disk.medium().image.clone();
     assert!(killed.names.contains_key("segment-0000000002.redb"), "{:?}", killed.names);
     let start = |fails_once_at| {
@@ -318,7 +318,7 @@ fn no_space_for_the_next_segment_is_no_failure() {
             let writes = [stored(slot, 1, 900)];
             writes.iter().for_each(|write| state.apply(write));
             opened.storage.commit(state.written, &mut writes.iter()).unwrap();
-            opened.storage.keep_house();
+            opened.storage.run_background_work();
         }
         assert_eq!(shown(opened).rows, state.rows);
     };

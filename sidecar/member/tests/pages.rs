@@ -6,7 +6,7 @@ use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
-use synod_member::storage::{Mark, Opened, Options, StorageError, open_on};
+use synod_member::storage::{IndexExtent, Opened, Options, StorageError, open_on};
 use synod_paxos::value::{Append, Call, Entry, Fields, Logged, Operation, Origin, Value};
 use synod_paxos::{
     Ballot, ClusterId, DurableState, Genesis, Incarnation, Index, MemberId, RequestId, Row, Slot,
@@ -23,7 +23,8 @@ const PAGE: usize = 4_096;
 const HEAD: usize = 25;
 
 /// Options with which a member of this size has a few segments.
-const SMALL: Options = Options { most_bytes: 120 << 10, least_bytes: 120 << 10, background: false };
+const SMALL: Options =
+    Options { max_segment_bytes: 120 << 10, min_segment_bytes: 120 << 10, background: false };
 
 fn open(disk: &Disk) -> Result<Opened, StorageError> {
     open_on(disk.files(), None, SMALL)
@@ -70,16 +71,16 @@ fn member(slots: u64, end: End) -> Image {
     for first in (1..slots).step_by(40) {
         let rows = (first..first + 40).map(|slot| Write::Row(batch(slot, slots)));
         let writes: Vec<Write> = rows.chain([Write::ChosenThrough(Slot(first + 39))]).collect();
-        let marks = (first..first + 40).map(|slot| Mark {
+        let marks = (first..first + 40).map(|slot| IndexExtent {
             first: Index(2 * slot - 1),
             slot: Slot(slot),
             count: 2,
             skipped: Vec::new(),
         });
-        opened.storage.add_marks(marks, Slot(first + 39));
+        opened.storage.add_extents(marks, Slot(first + 39));
         written = written.next();
         opened.storage.commit(written, &mut writes.iter()).unwrap();
-        opened.storage.keep_house();
+        opened.storage.run_background_work();
     }
     let mut votes: Vec<Write> =
         (slots + 1..=slots + VOTES).map(|slot| Write::Row(batch(slot, slots))).collect();
@@ -331,7 +332,7 @@ fn a_sector_that_cannot_be_read_is_like_a_damaged_one() {
                 drop(opened.reader.view().and_then(|view| view.read(Slot(0), usize::MAX)));
                 let (written, write) = (opened.state.written.next(), Write::ChosenThrough(Slot(SLOTS)));
                 drop(opened.storage.commit(written, &mut [write].iter()));
-                opened.storage.keep_house();
+                opened.storage.run_background_work();
             }));
             // What the first start wrote may be there, and no member starts without that.
             let mut twin = meanwhile.medium().image.clone();

@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
-use synod_member::storage::{DIRECTORY, LEGACY, Mark, Opened, Options, StorageError, open, open_with};
+use synod_member::storage::{DIRECTORY, IndexExtent, LEGACY, Opened, Options, StorageError, open, open_with};
 use synod_paxos::messages::Counters;
 use synod_paxos::value::{Append, Call, Fields, Operation, Origin, Value};
 use synod_paxos::{
@@ -65,7 +65,7 @@ fn writes() -> impl Strategy<Value = Write> {
 }
 
 /// Options with which almost every commit begins a new segment.
-const SMALL: Options = Options { most_bytes: 16 << 10, least_bytes: 8 << 10, background: false };
+const SMALL: Options = Options { max_segment_bytes: 16 << 10, min_segment_bytes: 8 << 10, background: false };
 
 fn all_rows(opened: &Opened) -> BTreeMap<Slot, Row> {
     let (rows, end) = opened.reader.view().unwrap().read(Slot(0), usize::MAX).unwrap();
@@ -92,7 +92,7 @@ proptest! {
         background in any::<bool>(),
     ) {
         let dir = tempfile::tempdir().unwrap();
-        let options = Options { most_bytes: 2 << 10, least_bytes: 1 << 10, background };
+        let options = Options { max_segment_bytes: 2 << 10, min_segment_bytes: 1 << 10, background };
         let mut opened = open_with(dir.path(), None, options).unwrap();
         let mut model = DurableState::empty(opened.state.member);
         for commits in lives {
@@ -129,7 +129,7 @@ proptest! {
                 opened.storage.commit(model.written, &mut writes.iter()).unwrap();
                 writes.iter().for_each(|write| model.apply(write));
                 prop_assert_eq!(all_rows(&opened), model.rows.clone());
-                opened.storage.keep_house();
+                opened.storage.run_background_work();
             }
             drop(opened);
             opened = open_with(dir.path(), None, options).unwrap();
@@ -162,11 +162,12 @@ fn with_log(dir: &Path) -> Opened {
         Write::Row(void),
         Write::Row(batch(5, Some(3), &["four"])),
     ];
-    let mark = |first, slot, count| Mark { first: Index(first), slot: Slot(slot), count, skipped: vec![0] };
-    opened.storage.add_marks([mark(1, 2, 3), mark(4, 5, 1)], Slot(5));
+    let mark =
+        |first, slot, count| IndexExtent { first: Index(first), slot: Slot(slot), count, skipped: vec![0] };
+    opened.storage.add_extents([mark(1, 2, 3), mark(4, 5, 1)], Slot(5));
     let written = opened.state.written.next();
     opened.storage.commit(written, &mut writes.iter()).unwrap();
-    assert_eq!(opened.storage.marked(), Slot(5));
+    assert_eq!(opened.storage.indexed_through(), Slot(5));
     opened
 }
 
@@ -264,10 +265,10 @@ fn in_segments(dir: &Path, slots: u64, snapshot: u64) -> Opened {
         if slot == snapshot {
             writes.push(Write::Snapshot { slot: Slot(slot), state: Bytes::from("snapshot") });
         }
-        let mark = Mark { first: Index(slot), slot: Slot(slot), count: 1, skipped: vec![0] };
-        opened.storage.add_marks([mark], Slot(slot));
+        let mark = IndexExtent { first: Index(slot), slot: Slot(slot), count: 1, skipped: vec![0] };
+        opened.storage.add_extents([mark], Slot(slot));
         opened.storage.commit(WriteCounter(slot), &mut writes.iter()).unwrap();
-        opened.storage.keep_house();
+        opened.storage.run_background_work();
     }
     opened
 }
@@ -283,11 +284,11 @@ fn a_trim_removes_whole_segments() {
     let view = opened.reader.view().unwrap();
     let trim = [Write::Trim { through: Slot(40) }, Write::ChosenThrough(Slot(60))];
     opened.storage.commit(WriteCounter(61), &mut trim.iter()).unwrap();
-    opened.storage.keep_house();
+    opened.storage.run_background_work();
     assert!(segments(dir.path()).starts_with(&before), "somebody reads in them");
     assert_eq!(view.read(Slot(0), usize::MAX).unwrap().0.len(), 60);
     drop(view);
-    opened.storage.keep_house();
+    opened.storage.run_background_work();
     let after = segments(dir.path());
     assert!(after.len() < before.len() / 2, "{after:?} of {before:?}");
     assert_eq!(all_rows(&opened).into_keys().collect::<Vec<_>>(), (41..=60).map(Slot).collect::<Vec<_>>());
@@ -304,7 +305,7 @@ fn a_trim_removes_whole_segments() {
 #[test]
 fn what_is_left_of_a_trimmed_segment_is_carried_into_the_next() {
     let dir = tempfile::tempdir().unwrap();
-    let options = Options { most_bytes: 1 << 30, least_bytes: 1 << 20, background: false };
+    let options = Options { max_segment_bytes: 1 << 30, min_segment_bytes: 1 << 20, background: false };
     let mut opened = open_with(dir.path(), None, options).unwrap();
     let rows: Vec<Write> =
         (1..=2_000).map(|slot| Write::Row(batch(slot, None, &["x".repeat(999).as_str()]))).collect();
@@ -312,10 +313,10 @@ fn what_is_left_of_a_trimmed_segment_is_carried_into_the_next() {
     let through = Slot(1_990);
     let trim = [Write::Snapshot { slot: through, state: Bytes::from("s") }, Write::Trim { through }];
     opened.storage.commit(WriteCounter(2), &mut trim.iter()).unwrap();
-    opened.storage.keep_house();
+    opened.storage.run_background_work();
     let kept = all_rows(&opened);
     opened.storage.commit(WriteCounter(3), &mut [Write::ChosenThrough(Slot(2_000))].iter()).unwrap();
-    opened.storage.keep_house();
+    opened.storage.run_background_work();
     assert_eq!(segments(dir.path()), [2]);
     assert_eq!((kept.len(), all_rows(&opened)), (10, kept));
     drop(opened);

@@ -1,8 +1,8 @@
 //! Open files: the limit of this process, and how to handle a shortage.
 //!
 //! Connections get a fixed share of the limit, and the rest is for the disk. If a file still cannot be opened
-//! for lack of a descriptor, the caller waits. The shortage is temporary, and a member that ended because of
-//! it would leave its cluster for no reason.
+//! for lack of a descriptor, the caller waits. The shortage is temporary, and a member that exited because of it would
+//! leave its cluster for no reason.
 
 use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit, setrlimit};
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// Number of descriptors that are reserved for the disk, outgoing connections and the runtime, if the limit
 /// allows it.
-const KEPT_BACK: u64 = 192;
+const RESERVED: u64 = 192;
 /// Interval between attempts to open a file while no descriptor is free.
 pub const PAUSE: Duration = Duration::from_millis(50);
 
@@ -40,7 +40,7 @@ pub fn limit() -> u64 {
 
 /// Number of descriptors that connections may use, of `limit`.
 pub fn for_connections(limit: u64) -> usize {
-    usize::try_from(limit - KEPT_BACK.min(limit / 2)).unwrap_or(usize::MAX)
+    usize::try_from(limit - RESERVED.min(limit / 2)).unwrap_or(usize::MAX)
 }
 
 /// Whether an operation failed because this process or the machine has no free descriptor.
@@ -66,7 +66,7 @@ pub fn count_wait() {
 pub fn wait<T>(what: &str, mut open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
     let mut waited = false;
     loop {
-        match told(what, open(), &mut waited) {
+        match log_shortage(what, open(), &mut waited) {
             Some(opened) => return opened,
             None => std::thread::sleep(PAUSE),
         }
@@ -74,7 +74,7 @@ pub fn wait<T>(what: &str, mut open: impl FnMut() -> io::Result<T>) -> io::Resul
 }
 
 /// Logs the beginning and the end of a wait for a descriptor. Returns `None` if there was no free descriptor.
-pub fn told<T>(what: &str, opened: io::Result<T>, waited: &mut bool) -> Option<io::Result<T>> {
+pub fn log_shortage<T>(what: &str, opened: io::Result<T>, waited: &mut bool) -> Option<io::Result<T>> {
     let is_short = opened.as_ref().is_err_and(is_shortage);
     if is_short && !*waited {
         count_wait();
@@ -96,19 +96,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_shortage_is_waited_out_and_nothing_else_is() {
-        let mut answers = vec![
+    fn only_a_shortage_is_retried() {
+        let mut results = vec![
             Ok(7),
             Err(io::Error::from_raw_os_error(Errno::NFILE.raw_os_error())),
             Err(io::Error::from_raw_os_error(Errno::MFILE.raw_os_error())),
         ];
-        assert_eq!(wait("a file", || answers.pop().expect("no more attempts")).ok(), Some(7));
+        assert_eq!(wait("a file", || results.pop().expect("no more attempts")).ok(), Some(7));
         let missing = wait("a file", || Err::<(), _>(io::Error::from(io::ErrorKind::NotFound)));
         assert_eq!(missing.map_err(|error| error.kind()), Err(io::ErrorKind::NotFound));
     }
 
     #[test]
-    fn the_disk_keeps_a_part_of_any_limit() {
+    fn part_of_any_limit_is_reserved() {
         for (limit, connections) in [(0, 0), (64, 32), (256, 128), (1_024, 832), (65_536, 65_344)] {
             assert_eq!(for_connections(limit), connections, "{limit}");
         }

@@ -15,11 +15,11 @@ pub(crate) const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("
 pub(crate) const PEERS: TableDefinition<'_, u64, (u64, u64, u64)> = TableDefinition::new("counters");
 /// [`PEERS`] of format 1.
 pub(crate) const OLD_PEERS: TableDefinition<'_, u64, (u64, u64)> = TableDefinition::new("peers");
-/// First index -> slot, count, and [`mark_checksum`].
-pub(crate) const MARKS: TableDefinition<'_, u64, (u64, u32, u64)> = TableDefinition::new("marks");
+/// First index -> slot, count, and [`extent_checksum`].
+pub(crate) const EXTENTS: TableDefinition<'_, u64, (u64, u32, u64)> = TableDefinition::new("marks");
 /// Slot -> positions in the batch, four bytes each, of calls whose entries were not added.
 pub(crate) const SKIPPED: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("skipped");
-/// Slot of a mark -> the encoded system state at that slot.
+/// Slot of a snapshot point -> the encoded system state at that slot.
 pub(crate) const SNAPSHOTS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("snapshots");
 /// Offset -> a part of the snapshot that is being fetched.
 pub(crate) const FETCHED: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("fetched");
@@ -48,7 +48,7 @@ impl Format {
     pub(crate) const NEWEST: Format = Format::Fifth;
 
     /// Returns the format of segments that begin while the log is at this format level. A member that cannot
-    /// read a format must not meet it as long as the log lets the member take part (docs: decisions/0016).
+    /// read a format must not meet it as long as the log lets the member participate (docs: decisions/0016).
     pub(crate) fn at_level(level: u32) -> Format {
         match level {
             ..2 => Format::Second,
@@ -94,20 +94,20 @@ pub(crate) mod name {
     pub(crate) const TRIM_THROUGH: &str = "trim_through";
     pub(crate) const LEASE: &str = "lease";
     /// The segment's own number, while it is prepared and not written yet. Only the format is stored with it.
-    pub(crate) const UNBORN: &str = "unborn";
+    pub(crate) const PREPARED: &str = "unborn";
     /// The list of the older segments and their contents.
     pub(crate) const SEGMENTS: &str = "segments";
     /// The segment of each snapshot.
     pub(crate) const SNAPSHOTS: &str = "snapshots";
     /// The key of the WAL's records, and the last one that is in the database. Absent after a clean stop.
     pub(crate) const PLAIN_WAL: &str = "journal";
-    /// As [`JOURNAL`], for a WAL with a checksum in every sector.
+    /// As [`PLAIN_WAL`], for a WAL with a checksum in every sector.
     pub(crate) const WAL: &str = "wal";
     /// Present from the replay of a WAL with an unreadable end until the member's peers have settled it.
     pub(crate) const UNDECIDED: &str = "undecided";
 
     /// Names that every written segment has; if one is missing, the segment is damaged.
-    pub(crate) const ALWAYS: [&str; 10] = [
+    pub(crate) const REQUIRED: [&str; 10] = [
         MEMBER,
         INCARNATION,
         WRITTEN,
@@ -125,7 +125,7 @@ pub(crate) mod name {
     pub(crate) fn level(name: &str) -> Option<u32> {
         match name {
             FORMAT | MEMBER | INCARNATION | WRITTEN | PROMISED | CHOSEN_THROUGH | APPLIED | SYSTEM
-            | GENESIS | JOINED | CONFIRMED | TOMBSTONE | FENCED | TRIM_THROUGH | LEASE | UNBORN
+            | GENESIS | JOINED | CONFIRMED | TOMBSTONE | FENCED | TRIM_THROUGH | LEASE | PREPARED
             | SEGMENTS | SNAPSHOTS => Some(1),
             LAYOUT => Some(2),
             PLAIN_WAL => Some(5),
@@ -135,7 +135,7 @@ pub(crate) mod name {
     }
 
     /// Names that a segment may have. A name in neither list is damage.
-    pub(crate) const SOMETIMES: [&str; 11] =
+    pub(crate) const OPTIONAL: [&str; 11] =
         [FORMAT, LAYOUT, SYSTEM, GENESIS, JOINED, CONFIRMED, TOMBSTONE, FENCED, PLAIN_WAL, WAL, UNDECIDED];
 }
 
@@ -216,10 +216,10 @@ pub(crate) struct Summary {
     pub(crate) number: u64,
     /// Slots of the rows.
     pub(crate) slots: (u64, u64),
-    /// First indexes of the marks.
-    pub(crate) marks: (u64, u64),
-    /// The slot of the last mark.
-    pub(crate) marked: u64,
+    /// First indexes of the extents.
+    pub(crate) extents: (u64, u64),
+    /// The slot of the last extent.
+    pub(crate) last_extent_slot: u64,
     /// How far the file is written, in bytes.
     pub(crate) bytes: u64,
 }
@@ -229,14 +229,14 @@ impl Summary {
         self.slots = widened(self.slots, slot);
     }
 
-    pub(crate) fn add_mark(&mut self, first: u64, slot: u64) {
-        self.marks = widened(self.marks, first);
-        self.marked = self.marked.max(slot);
+    pub(crate) fn add_extent(&mut self, first: u64, slot: u64) {
+        self.extents = widened(self.extents, first);
+        self.last_extent_slot = self.last_extent_slot.max(slot);
     }
 
     /// Whether everything in the segment is at or below `trim_through`.
     pub(crate) fn is_trimmed(&self, trim_through: u64) -> bool {
-        self.slots.1.max(self.marked) <= trim_through
+        self.slots.1.max(self.last_extent_slot) <= trim_through
     }
 }
 
@@ -247,8 +247,8 @@ fn widened((first, last): (u64, u64), with: u64) -> (u64, u64) {
 /// Encodes the list of older segments, oldest first, after the number up to which all were closed cleanly.
 pub(crate) fn segments(closed: u64, segments: &[Summary]) -> Vec<u8> {
     let numbers = segments.iter().flat_map(|segment| {
-        let Summary { number, slots, marks, marked, bytes } = *segment;
-        [number, slots.0, slots.1, marks.0, marks.1, marked, bytes]
+        let Summary { number, slots, extents, last_extent_slot, bytes } = *segment;
+        [number, slots.0, slots.1, extents.0, extents.1, last_extent_slot, bytes]
     });
     std::iter::once(closed).chain(numbers).flat_map(u64::to_le_bytes).collect()
 }
@@ -261,8 +261,8 @@ pub(crate) fn read_segments(bytes: &[u8]) -> Result<(u64, Vec<Summary>), Storage
             found.push(Summary {
                 number: r.u64()?,
                 slots: (r.u64()?, r.u64()?),
-                marks: (r.u64()?, r.u64()?),
-                marked: r.u64()?,
+                extents: (r.u64()?, r.u64()?),
+                last_extent_slot: r.u64()?,
                 bytes: r.u64()?,
             });
         }
@@ -333,9 +333,9 @@ pub(crate) fn convert_row(from: Format, to: Format, slot: u64, stored: &[u8]) ->
     converted
 }
 
-/// Returns the checksum of a mark and the calls that it skips: a flipped bit must not serve an entry under
+/// Returns the checksum of an extent and the calls that it skips: a flipped bit must not serve an entry under
 /// another's index.
-pub(crate) fn mark_checksum(first: u64, slot: u64, count: u32, skipped: &[u8]) -> u64 {
+pub(crate) fn extent_checksum(first: u64, slot: u64, count: u32, skipped: &[u8]) -> u64 {
     let mut hash = Xxh3::new();
     hash.update(&first.to_le_bytes());
     hash.update(&slot.to_le_bytes());
@@ -344,17 +344,17 @@ pub(crate) fn mark_checksum(first: u64, slot: u64, count: u32, skipped: &[u8]) -
     hash.digest()
 }
 
-/// Verifies a stored mark, and returns the calls that it skips.
-pub(crate) fn read_mark(
+/// Verifies a stored extent, and returns the calls that it skips.
+pub(crate) fn read_extent(
     first: u64,
     (slot, count, checksum): (u64, u32, u64),
     skipped: Option<&[u8]>,
 ) -> Result<Vec<u32>, StorageError> {
     let skipped = skipped.unwrap_or_default();
-    if checksum != mark_checksum(first, slot, count, skipped) {
+    if checksum != extent_checksum(first, slot, count, skipped) {
         return Err(StorageError::damaged("a mark", format!("that of index {first} fails its checksum")));
     }
-    Ok(skipped.as_chunks().0.iter().map(|place| u32::from_le_bytes(*place)).collect())
+    Ok(skipped.as_chunks().0.iter().map(|position| u32::from_le_bytes(*position)).collect())
 }
 
 pub(crate) fn number(value: u64) -> [u8; 8] {
@@ -409,8 +409,8 @@ pub(crate) fn counters(
     Ok(Counters { incarnation: Incarnation(incarnation), written: WriteCounter(written) })
 }
 
-pub(crate) fn places(skipped: &[u32]) -> Vec<u8> {
-    skipped.iter().flat_map(|place| place.to_le_bytes()).collect()
+pub(crate) fn encode_positions(skipped: &[u32]) -> Vec<u8> {
+    skipped.iter().flat_map(|position| position.to_le_bytes()).collect()
 }
 
 #[cfg(test)]
@@ -435,9 +435,9 @@ mod tests {
     /// The previous version treats names that are not in this list as damage. So they need a level above 1,
     /// and are not written before the log is at that level.
     #[test]
-    fn each_name_has_a_level_and_those_of_level_1_are_known_to_the_version_before() {
+    fn each_name_has_a_level_and_level_1_matches_the_previous_version() {
         let mut names: Vec<&str> =
-            name::ALWAYS.into_iter().chain(name::SOMETIMES).chain([name::UNBORN]).collect();
+            name::REQUIRED.into_iter().chain(name::OPTIONAL).chain([name::PREPARED]).collect();
         names.sort_unstable();
         for name in &names {
             assert!(name::level(name).is_some(), "{name} has no level");

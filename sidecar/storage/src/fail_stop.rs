@@ -31,7 +31,7 @@ impl Failure {
     }
 }
 
-/// A directory that takes no change after a failed one. Reads continue.
+/// A directory that rejects all changes after a failed one. Reads continue.
 #[derive(Debug)]
 pub(crate) struct FailStop {
     inner: Arc<dyn Files>,
@@ -49,12 +49,12 @@ impl FailStop {
 }
 
 impl Files for FailStop {
-    fn place(&self) -> &Path {
-        self.inner.place()
+    fn path(&self) -> &Path {
+        self.inner.path()
     }
 
-    fn room(&self) -> u64 {
-        self.inner.room()
+    fn free_bytes(&self) -> u64 {
+        self.inner.free_bytes()
     }
 
     fn drop_cached(&self, name: &str) {

@@ -23,9 +23,9 @@ pub(crate) const LOCK: &str = "LOCK";
 /// Creating, renaming or removing a file is durable only after [`Files::sync`].
 pub trait Files: Debug + Send + Sync {
     /// The directory's path, for messages.
-    fn place(&self) -> &Path;
+    fn path(&self) -> &Path;
     /// Number of bytes that new files may take; `u64::MAX` if unknown.
-    fn room(&self) -> u64 {
+    fn free_bytes(&self) -> u64 {
         u64::MAX
     }
     /// Asks the system to drop its cached pages of a file. After large reads or writes it keeps large pages,
@@ -94,12 +94,13 @@ impl Directory {
     }
 
     /// Opens `dir` for inspection: creates nothing, and fails if a process has the directory open.
-    pub(crate) fn look(dir: &Path) -> Result<Directory, StorageError> {
+    pub(crate) fn open_read_only(dir: &Path) -> Result<Directory, StorageError> {
         let explain = |error| explain_io(dir, error);
-        let log = there(descriptors::wait("the log", || File::open(dir.join(DIRECTORY)))).map_err(explain)?;
+        let log =
+            if_exists(descriptors::wait("the log", || File::open(dir.join(DIRECTORY)))).map_err(explain)?;
         // A copy of the segments has no lock file, and no process can have it open.
         let lock = match &log {
-            Some(log) => there(descriptors::wait("the lock", || open_at(log, LOCK, OFlags::RDONLY))),
+            Some(log) => if_exists(descriptors::wait("the lock", || open_at(log, LOCK, OFlags::RDONLY))),
             None => Ok(None),
         };
         let lock = lock.map_err(explain)?;
@@ -110,8 +111,8 @@ impl Directory {
         }
     }
 
-    /// The directory that a file is in: that of format 1 is beside the others.
-    fn home(&self, name: &str) -> io::Result<File> {
+    /// The directory that a file is in: the file of format 1 is outside the log's directory.
+    fn parent(&self, name: &str) -> io::Result<File> {
         match &self.log {
             _ if name == LEGACY => File::open(&self.dir),
             Some(log) => log.try_clone(),
@@ -120,17 +121,17 @@ impl Directory {
     }
 
     fn open_file(&self, name: &str, flags: OFlags) -> io::Result<File> {
-        descriptors::wait(name, || open_at(&self.home(name)?, name, flags))
+        descriptors::wait(name, || open_at(&self.parent(name)?, name, flags))
     }
 }
 
-fn open_at(home: &File, name: &str, flags: OFlags) -> io::Result<File> {
+fn open_at(parent: &File, name: &str, flags: OFlags) -> io::Result<File> {
     // The mode of a new file, as the standard library has it; the process's mask applies.
-    Ok(openat(home, name, flags | OFlags::CLOEXEC, Mode::from_raw_mode(0o666))?.into())
+    Ok(openat(parent, name, flags | OFlags::CLOEXEC, Mode::from_raw_mode(0o666))?.into())
 }
 
 /// A file that may be missing.
-fn there(found: io::Result<File>) -> io::Result<Option<File>> {
+fn if_exists(found: io::Result<File>) -> io::Result<Option<File>> {
     match found {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         found => found.map(Some),
@@ -138,11 +139,11 @@ fn there(found: io::Result<File>) -> io::Result<Option<File>> {
 }
 
 impl Files for Directory {
-    fn place(&self) -> &Path {
+    fn path(&self) -> &Path {
         &self.dir
     }
 
-    fn room(&self) -> u64 {
+    fn free_bytes(&self) -> u64 {
         statvfs(&self.dir).map_or(u64::MAX, |space| space.f_bavail.saturating_mul(space.f_frsize))
     }
 
@@ -176,19 +177,19 @@ impl Files for Directory {
                 TryLockError::Error(error) => error,
             })?;
         }
-        Ok(Box::new(Stored(file)))
+        Ok(Box::new(FileBackend(file)))
     }
 
     fn create(&self, name: &str) -> io::Result<Box<dyn StorageBackend>> {
-        Ok(Box::new(Stored(self.open_file(name, OFlags::RDWR | OFlags::CREATE | OFlags::TRUNC)?)))
+        Ok(Box::new(FileBackend(self.open_file(name, OFlags::RDWR | OFlags::CREATE | OFlags::TRUNC)?)))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        descriptors::wait(from, || Ok(renameat(self.home(from)?, from, self.home(to)?, to)?))
+        descriptors::wait(from, || Ok(renameat(self.parent(from)?, from, self.parent(to)?, to)?))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        descriptors::wait(name, || Ok(unlinkat(self.home(name)?, name, AtFlags::empty())?))
+        descriptors::wait(name, || Ok(unlinkat(self.parent(name)?, name, AtFlags::empty())?))
     }
 
     fn sync(&self) -> io::Result<()> {
@@ -201,9 +202,9 @@ impl Files for Directory {
 
 /// A file without its own lock, since the directory has one.
 #[derive(Debug)]
-struct Stored(File);
+struct FileBackend(File);
 
-impl StorageBackend for Stored {
+impl StorageBackend for FileBackend {
     fn len(&self) -> io::Result<u64> {
         Ok(self.0.metadata()?.len())
     }
@@ -236,7 +237,7 @@ pub(crate) fn explain_io(dir: &Path, error: io::Error) -> StorageError {
     }
 }
 
-/// Whether the disk cannot give back what is stored in a sector. Another read of it may succeed.
+/// Whether the error is an unreadable sector. Another read of it may succeed.
 pub fn is_bad_sector(error: &io::Error) -> bool {
     error.raw_os_error() == Some(Errno::IO.raw_os_error())
 }

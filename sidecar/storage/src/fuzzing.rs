@@ -1,9 +1,9 @@
 //! Checks of the stored formats, for the fuzz targets and the test over their corpus.
 
 use crate::encoding::{
-    Format, ROW_HEAD, catalog, convert_row, joined, mark_checksum, number, pair, places, read_catalog,
-    read_joined, read_mark, read_number, read_pair, read_row, read_segments, seal, seal_snapshot, segments,
-    unseal, unseal_snapshot, write_row,
+    Format, ROW_HEAD, catalog, convert_row, encode_positions, extent_checksum, joined, number, pair,
+    read_catalog, read_extent, read_joined, read_number, read_pair, read_row, read_segments, seal,
+    seal_snapshot, segments, unseal, unseal_snapshot, write_row,
 };
 use crate::snapshot_parts;
 
@@ -51,8 +51,11 @@ pub fn check_stored(bytes: &[u8]) {
     if let Some(part) = snapshot_parts::decode(7, bytes) {
         assert_eq!(snapshot_parts::encode(&part), bytes);
     }
-    // The positions of a mark with the right checksum are returned unchanged.
-    let skipped = read_mark(1, (2, 3, mark_checksum(1, 2, 3, bytes)), Some(bytes));
-    assert_eq!(skipped.map(|skipped| places(&skipped)).ok().as_deref(), Some(&bytes[..bytes.len() / 4 * 4]));
-    assert!(read_mark(1, (2, 3, mark_checksum(1, 2, 3, bytes) ^ 1), Some(bytes)).is_err());
+    // The positions of an extent with the right checksum are returned unchanged.
+    let skipped = read_extent(1, (2, 3, extent_checksum(1, 2, 3, bytes)), Some(bytes));
+    assert_eq!(
+        skipped.map(|skipped| encode_positions(&skipped)).ok().as_deref(),
+        Some(&bytes[..bytes.len() / 4 * 4])
+    );
+    assert!(read_extent(1, (2, 3, extent_checksum(1, 2, 3, bytes) ^ 1), Some(bytes)).is_err());
 }

@@ -9,16 +9,16 @@
 //!  rows   slot        -> ballot, chosen, checksum, value     one row a slot, keys ascending
 //!  meta   name        -> identity, promise, watermarks, system state, genesis ... of the newest segment only
 //!  counters   member  -> the most that was seen of them      of the newest segment only
-//!  marks  first index -> slot, count                         which slots added entries to the log
-//!  skipped    slot    -> places of calls in the batch           whose entries were not added
-//!  snapshots  slot    -> system state                           at marks, from the trim on
+//!  marks  first index -> slot, count                         index extents: which slots added entries
+//!  skipped    slot    -> positions of calls in the batch        whose entries were not added
+//!  snapshots  slot    -> system state                        at snapshot points, from the trim on
 //!  fetched    offset  -> a part of a snapshot                   while it is fetched; of the newest segment only
 //! ```
 //! Each commit is one transaction with redb's two-phase commit (docs: decisions/0003). After a failed commit
 //! nothing is retried on the same handle: the process ends (docs: protocol.md, "Integrity"). Why the log is
 //! in segments: docs: decisions/0009; the layout in full: docs/storage.md.
 
-/// Whether a bug is planted, as in the core.
+/// Whether a mutant is enabled, as in the core.
 macro_rules! mutant {
     ($bug:ident) => {
         synod_paxos::mutant!($bug)
@@ -50,14 +50,14 @@ pub use fuzzing::check_stored;
 pub use load::Rows;
 pub use offline::create::{check_empty, create, create_on};
 pub use offline::replace::{
-    discard_draft, draft, finish_succession, former_logs, move_aside, settle, succeed,
+    discard_draft, draft, finish_replacement, former_logs, install_draft, move_aside, replace_with_draft,
 };
-pub use offline::{Checked, Offline, SegmentFile};
+pub use offline::{CheckReport, Offline, SegmentFile};
 pub use open::{Opened, open, open_member, open_on, open_with};
 pub use random::mint_member;
 pub use read::LogReader;
-pub use scrub::{Place, Scrubbed};
-pub use segment::contents::Mark;
+pub use scrub::{ScrubPosition, ScrubReport};
+pub use segment::contents::IndexExtent;
 pub use view::View;
 pub use wal::LogStorage;
 
@@ -66,20 +66,19 @@ use std::path::PathBuf;
 /// How the log is split into segment files.
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// Maximum size of a segment, in bytes. A larger one is succeeded by the next, however much the log
-    /// keeps.
-    pub most_bytes: u64,
+    /// Maximum size of a segment, in bytes. A larger one is rolled over, whatever the size of the log.
+    pub max_segment_bytes: u64,
     /// Minimum size of a segment, in bytes, before the next one begins. Between the two bounds, a segment
-    /// gets an eighth of the size that the log keeps.
-    pub least_bytes: u64,
+    /// gets an eighth of the size of the retained log.
+    pub min_segment_bytes: u64,
     /// Whether a background thread prepares, closes and removes files. Otherwise the caller does it with
-    /// [`LogStorage::keep_house`].
+    /// [`LogStorage::run_background_work`].
     pub background: bool,
 }
 
 impl Default for Options {
     fn default() -> Options {
-        Options { most_bytes: 60 << 20, least_bytes: 15 << 20, background: true }
+        Options { max_segment_bytes: 60 << 20, min_segment_bytes: 15 << 20, background: true }
     }
 }
 
@@ -219,7 +218,7 @@ impl StorageError {
     }
 
     fn file(files: &dyn Files, name: &str, why: impl ToString) -> StorageError {
-        let dir = files.place().to_owned();
+        let dir = files.path().to_owned();
         let file = if name == LEGACY { dir.join(name) } else { dir.join(DIRECTORY).join(name) };
         StorageError::File { dir, file, why: why.to_string() }
     }

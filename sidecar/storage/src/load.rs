@@ -4,7 +4,7 @@ use crate::StorageError;
 use crate::encoding::{self, PEERS, SNAPSHOTS, name};
 use crate::segment::contents::lists;
 use crate::segment::layout::Layout;
-use crate::segment::{Standing, file_name, in_file, standing};
+use crate::segment::{SegmentState, file_name, in_file, segment_state};
 use crate::snapshot_parts;
 use crate::view::View;
 use bytes::Bytes;
@@ -57,7 +57,7 @@ pub(crate) fn load(layout: &Layout, which: Rows) -> Result<Loaded, StorageError>
 /// Loads everything except the rows. Snapshots may be in any segment.
 pub(crate) fn load_newest(layout: &Layout, lists_only: bool) -> Result<Loaded, StorageError> {
     let transaction = layout.current.1.begin_read()?;
-    let Standing::Born(meta) = standing(&*layout.files, layout.current.0, &transaction)? else {
+    let SegmentState::Active(meta) = segment_state(&*layout.files, layout.current.0, &transaction)? else {
         return Err(StorageError::damaged("what the member is", "it is missing"));
     };
     let number = |name: &'static str| -> Result<u64, StorageError> {
@@ -109,7 +109,7 @@ pub(crate) fn load_newest(layout: &Layout, lists_only: bool) -> Result<Loaded, S
     Ok(Loaded { state, damaged })
 }
 
-/// Returns the encoded system state at a mark.
+/// Returns the encoded system state at a snapshot point.
 pub(crate) fn snapshot(layout: &Layout, slot: u64, segment: u64) -> Result<Bytes, StorageError> {
     let read = || {
         let db = layout.find(segment)?;

@@ -8,15 +8,15 @@ use crate::random::mint_member;
 use crate::read::LogReader;
 use crate::segment::checksums;
 use crate::segment::checksums::checksummed;
-use crate::segment::contents::{left_of, lists, trimmed_files};
+use crate::segment::contents::{lists, summarize_damaged, trimmed_files};
 use crate::segment::layout::Layout;
 use crate::segment::rows::stored_format;
-use crate::segment::worker::{Job, Keeper};
+use crate::segment::worker::{Job, SegmentWorker};
 use crate::segment::{
-    Db, Segment, Standing, Unchecksummed, begin, file_name, in_file, is_unfinished, open_read_only,
-    open_written, parse_name, prepare, standing, summarize, values,
+    Db, Segment, SegmentState, Unchecksummed, begin, file_name, in_file, is_unfinished, open_read_only,
+    open_writable, parse_name, prepare, segment_state, summarize, values,
 };
-use crate::transaction::{Draft, carry_member, put};
+use crate::transaction::{Manifest, copy_member_state, put};
 use crate::wal;
 use crate::wal::{LogStorage, OnCorruption, Recent};
 use crate::wal_position::{WalLayout, WalPosition};
@@ -91,7 +91,7 @@ fn open_for(
     Ok(Opened { state, storage, reader })
 }
 
-/// Opens the database behind the WAL, after bringing in everything that is durable only in the WAL.
+/// Opens the database behind the WAL, after replaying everything that is durable only in the WAL.
 pub(crate) fn open_store(
     files: Arc<dyn Files>,
     wanted: Option<ClusterId>,
@@ -101,10 +101,10 @@ pub(crate) fn open_store(
     let files = FailStop::wrap(files);
     let segment = match find(&files, wanted)? {
         Some(segment) => {
-            bring_in(&files, segment, OnCorruption::Fail).map_err(|error| explain(&*files, error))?
+            replay_wal(&files, segment, OnCorruption::Fail).map_err(|error| explain(&*files, error))?
         }
         None => {
-            wal::remove_orphans(&*files).map_err(|error| explain_io(files.place(), error))?;
+            wal::remove_orphans(&*files).map_err(|error| explain_io(files.path(), error))?;
             prepare(&files, 1)?
         }
     };
@@ -117,7 +117,7 @@ pub(crate) fn open_store(
 }
 
 /// Moves records that a killed process had made durable only in its WAL into the database.
-pub(crate) fn bring_in(
+pub(crate) fn replay_wal(
     files: &Arc<dyn Files>,
     segment: Segment,
     on_corruption: OnCorruption,
@@ -135,10 +135,10 @@ pub(crate) fn bring_in(
     Ok(store.current.clone())
 }
 
-/// Adds to an error of the disk what can be done about it.
+/// Converts an I/O error into one that says what the user can do.
 fn explain(files: &dyn Files, error: StorageError) -> StorageError {
     match error {
-        StorageError::Database(redb::Error::Io(error)) => explain_io(files.place(), error),
+        StorageError::Database(redb::Error::Io(error)) => explain_io(files.path(), error),
         other => other,
     }
 }
@@ -146,7 +146,7 @@ fn explain(files: &dyn Files, error: StorageError) -> StorageError {
 /// Returns the numbers of the existing segments, newest last, and removes files that a killed process left
 /// unfinished. In a directory of format 1, its one file becomes the first segment.
 fn numbers(files: &Arc<dyn Files>, wanted: Option<ClusterId>) -> Result<Vec<u64>, StorageError> {
-    let explain = |error| explain_io(files.place(), error);
+    let explain = |error| explain_io(files.path(), error);
     let names = files.list().map_err(explain)?;
     // Remove checksums whose file is gone.
     for name in names.iter().filter(|name| checksummed(name).is_some_and(|of| !names.iter().any(|n| n == of)))
@@ -162,12 +162,12 @@ fn numbers(files: &Arc<dyn Files>, wanted: Option<ClusterId>) -> Result<Vec<u64>
         return Ok(numbers);
     }
     if !numbers.is_empty() {
-        return Err(StorageError::TwoFormats { dir: files.place().to_owned() });
+        return Err(StorageError::TwoFormats { dir: files.path().to_owned() });
     }
     // The file is open while it is renamed, so another process that has it open would have been detected.
-    let (database, _) = open_written(files, LEGACY)?;
-    let standing = standing(&**files, 1, &database.begin_read()?)?;
-    if !matches!(standing, Standing::Old) {
+    let (database, _) = open_writable(files, LEGACY)?;
+    let segment_state = segment_state(&**files, 1, &database.begin_read()?)?;
+    if !matches!(segment_state, SegmentState::Legacy) {
         return Err(StorageError::file(&**files, LEGACY, "it is not of the format that has this file"));
     }
     check_cluster(&**files, values(&database.begin_read()?.open_table(META)?)?, wanted)?;
@@ -186,31 +186,31 @@ pub(crate) fn find(
     while let Some(number) = numbers.pop() {
         let file = file_name(number);
         let damaged =
-            checksums::damaged_blocks(files, &file).map_err(|error| explain_io(files.place(), error))?;
+            checksums::damaged_blocks(files, &file).map_err(|error| explain_io(files.path(), error))?;
         if !damaged.is_empty() {
-            return leave_damaged(shared, number, &damaged, wanted).map(Some);
+            return roll_past_damage(shared, number, &damaged, wanted).map(Some);
         }
-        let (database, watch) = open_written(shared, &file)?;
+        let (database, file_state) = open_writable(shared, &file)?;
         let transaction = in_file(files, number, database.begin_read().map_err(StorageError::from))?;
-        let meta = match in_file(files, number, standing(files, number, &transaction))? {
-            Standing::Unborn => {
+        let meta = match in_file(files, number, segment_state(files, number, &transaction))? {
+            SegmentState::Prepared => {
                 drop((transaction, database));
-                files.remove(&file).map_err(|error| explain_io(files.place(), error))?;
+                files.remove(&file).map_err(|error| explain_io(files.path(), error))?;
                 continue;
             }
-            Standing::Old if number == 1 && numbers.is_empty() => {
+            SegmentState::Legacy if number == 1 && numbers.is_empty() => {
                 let meta = values(&transaction.open_table(META)?)?;
                 drop(transaction);
                 check_cluster(files, meta, wanted)?;
-                let segment = Segment { number, database, watch };
+                let segment = Segment { number, database, file_state };
                 upgrade(&segment).map_err(|error| explain(files, error))?;
                 return Ok(Some(segment));
             }
-            Standing::Old => return Err(StorageError::file(files, &file, "it is of an older format")),
-            Standing::Born(meta) => meta,
+            SegmentState::Legacy => return Err(StorageError::file(files, &file, "it is of an older format")),
+            SegmentState::Active(meta) => meta,
         };
         check_cluster(files, meta, wanted)?;
-        return Ok(Some(Segment { number, database, watch }));
+        return Ok(Some(Segment { number, database, file_state }));
     }
     Ok(None)
 }
@@ -218,7 +218,7 @@ pub(crate) fn find(
 /// Continues the log in a new segment, because some blocks of the newest one changed since it was closed
 /// cleanly. The damaged one is only read from now on. The data about the member must be intact; lost rows are
 /// healed from peers.
-fn leave_damaged(
+fn roll_past_damage(
     shared: &Arc<dyn Files>,
     number: u64,
     blocks: &[usize],
@@ -227,25 +227,25 @@ fn leave_damaged(
     let files = &**shared;
     let file = file_name(number);
     tracing::error!(file, blocks = blocks.len(), "damaged on the disk: the log goes on in the next segment");
-    let db = open_read_only(files, &file, Unchecksummed::Take)?;
+    let db = open_read_only(files, &file, Unchecksummed::KeepInMemory)?;
     let before = in_file(files, number, db.begin_read().map_err(StorageError::from))?;
-    let Standing::Born(meta) = in_file(files, number, standing(files, number, &before))? else {
+    let SegmentState::Active(meta) = in_file(files, number, segment_state(files, number, &before))? else {
         return Err(StorageError::file(files, &file, "it is damaged, and says nothing of a member"));
     };
     let level = meta.get(name::GENESIS).and_then(|genesis| Genesis::decode(genesis.clone().into()).ok());
     let level = level.map_or(1, |genesis| genesis.settings.format_level);
     let (closed, mut older, snapshots) = in_file(files, number, lists(&meta))?;
     check_cluster(files, meta, wanted)?;
-    let left = in_file(files, number, left_of(number, &before, &older))?;
+    let left = in_file(files, number, summarize_damaged(number, &before, &older))?;
     older.push(left);
     let next = prepare(shared, number + 1)?;
     let transaction = begin(&next.database)?;
     let trim_through = crate::segment::trim_through(&before)?;
     let summary = Summary { number: next.number, ..Summary::default() };
     let format = Format::Second;
-    let mut draft = Draft { summary, format, snapshots, older, trim_through };
-    carry_member(&before, &transaction, &mut draft, level)?;
-    draft.list(&mut transaction.open_table(META)?, closed)?;
+    let mut manifest = Manifest { summary, format, snapshots, older, trim_through };
+    copy_member_state(&before, &transaction, &mut manifest, level)?;
+    manifest.list(&mut transaction.open_table(META)?, closed)?;
     transaction.commit()?;
     Ok(next)
 }
@@ -265,7 +265,7 @@ fn check_cluster(
     };
     match (found, wanted) {
         (Some(found), Some(wanted)) if found != wanted => {
-            Err(StorageError::OtherCluster { dir: files.place().to_owned(), found, wanted })
+            Err(StorageError::OtherCluster { dir: files.path().to_owned(), found, wanted })
         }
         _ => Ok(()),
     }
@@ -292,17 +292,17 @@ fn upgrade(segment: &Segment) -> Result<(), StorageError> {
             snapshots.insert(row?.0.value(), segment.number);
         }
         put(&mut meta, name::SNAPSHOTS, &encoding::catalog(&snapshots))?;
-        fill(&mut meta)?;
+        fill_required_meta(&mut meta)?;
     }
     transaction.delete_table(OLD_PEERS)?;
     Ok(transaction.commit()?)
 }
 
 /// Adds the values that every written segment must have, where they are missing.
-fn fill(meta: &mut redb::Table<'_, &'static str, &'static [u8]>) -> Result<(), StorageError> {
+fn fill_required_meta(meta: &mut redb::Table<'_, &'static str, &'static [u8]>) -> Result<(), StorageError> {
     meta.insert(name::FORMAT, encoding::number(Format::Second.number()).as_slice())?;
     let zero = encoding::number(0);
-    for name in name::ALWAYS {
+    for name in name::REQUIRED {
         if meta.get(name)?.is_some() {
             continue;
         }
@@ -323,9 +323,9 @@ fn boot(segment: &Segment) -> Result<(), StorageError> {
     let transaction = begin(&segment.database)?;
     {
         let mut meta = transaction.open_table(META)?;
-        if meta.remove(name::UNBORN)?.is_some() {
+        if meta.remove(name::PREPARED)?.is_some() {
             put(&mut meta, name::MEMBER, &encoding::number(mint_member()?.0))?;
-            fill(&mut meta)?;
+            fill_required_meta(&mut meta)?;
         }
         let counter = name::INCARNATION;
         let before = match meta.get(counter)? {
@@ -345,32 +345,33 @@ fn assemble(
 ) -> Result<(DurableState, RedbStorage), StorageError> {
     let number = segment.number;
     let transaction = segment.database.begin_read()?;
-    let Standing::Born(meta) = in_file(&*files, number, standing(&*files, number, &transaction))? else {
+    let SegmentState::Active(meta) = in_file(&*files, number, segment_state(&*files, number, &transaction))?
+    else {
         return Err(StorageError::file(&*files, &file_name(number), "it is of no member after its start"));
     };
     let (closed, older, snapshots) = in_file(&*files, number, lists(&meta))?;
     let format = in_file(&*files, number, transaction.open_table(META).map_err(Into::into))?;
     let format = in_file(&*files, number, stored_format(&format))?;
     for name in trimmed_files(&*files, &older, number)? {
-        files.remove(&name).map_err(|error| explain_io(files.place(), error))?;
+        files.remove(&name).map_err(|error| explain_io(files.path(), error))?;
     }
     let summary = in_file(&*files, number, summarize(number, &transaction))?;
     drop(transaction);
     if format >= Format::Third {
-        segment.watch.keep();
+        segment.file_state.store_checksums_on_close();
     }
-    let db = Db::Written(segment.database.clone(), segment.watch.clone());
+    let db = Db::Writable(segment.database.clone(), segment.file_state.clone());
     let layout = Layout::new(files.clone(), (number, db), &older, true);
     let Loaded { state, damaged } = load(&layout, rows)?;
     for error in damaged {
         tracing::warn!(%error, "a snapshot is not served any more; the log is trimmed past it as before");
     }
-    let mut keeper = Keeper::start(files, options.background)?;
+    let mut worker = SegmentWorker::start(files, options.background)?;
     for older in layout.older.iter().filter(|older| older.summary.number > closed) {
-        keeper.post(Job::Settle(older.clone()));
+        worker.submit(Job::Close(older.clone()));
     }
     let layout = Arc::new(RwLock::new(Arc::new(layout)));
-    let draft = Draft { summary, format, snapshots, older, trim_through: state.trim_through };
+    let manifest = Manifest { summary, format, snapshots, older, trim_through: state.trim_through };
     let level = state.genesis.as_ref().map_or(1, |genesis| genesis.settings.format_level);
     let wal = [WalLayout::Plain, WalLayout::Sectors].into_iter().find_map(|layout| {
         let name = layout.meta_name();
@@ -381,16 +382,16 @@ fn assemble(
         }))
     });
     let store = RedbStorage {
-        keeper,
+        worker,
         current: segment,
         layout,
         options,
-        draft,
-        marks: Vec::new(),
-        noted: state.applied,
-        marked: state.applied,
-        leave: false,
-        ask_at: 0,
+        manifest,
+        extents: Vec::new(),
+        known_through: state.applied,
+        indexed_through: state.applied,
+        roll_early: false,
+        request_at: 0,
         level,
         wal: wal.transpose()?,
         written: state.written,

@@ -8,11 +8,11 @@ use synod_paxos::MemberId;
 /// # Errors
 /// Returns an error if the system has no randomness.
 pub fn mint_member() -> Result<MemberId, StorageError> {
-    draw().map(MemberId)
+    random_u64().map(MemberId)
 }
 
 /// Returns a random number, never 0.
-pub(crate) fn draw() -> Result<u64, StorageError> {
+pub(crate) fn random_u64() -> Result<u64, StorageError> {
     loop {
         let mut bytes = [0_u8; 8];
         let filled = rustix::rand::getrandom(&mut bytes, rustix::rand::GetRandomFlags::empty())

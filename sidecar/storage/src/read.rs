@@ -1,9 +1,9 @@
 //! Reads entries by index, for clients, and views of rows, for the core.
 
 use crate::StorageError;
-use crate::encoding::{self, MARKS, META, SKIPPED, Summary, name};
+use crate::encoding::{self, EXTENTS, META, SKIPPED, Summary, name};
 use crate::load::load_newest;
-use crate::segment::layout::{Current, Layout, Older, layout};
+use crate::segment::layout::{CurrentLayout, Layout, OlderSegment, layout};
 use crate::segment::rows::RowTable;
 use crate::segment::{Db, in_file, trim_through};
 use crate::view::View;
@@ -15,12 +15,12 @@ use synod_paxos::value::{Logged, entries_added};
 use synod_paxos::{ClusterId, DurableState, Genesis, Index, Slot};
 
 type SkippedTable = ReadOnlyTable<u64, &'static [u8]>;
-type MarkTable = ReadOnlyTable<u64, (u64, u32, u64)>;
+type ExtentTable = ReadOnlyTable<u64, (u64, u32, u64)>;
 
 /// Reads durable data. Calls block, so they must not run on the async runtime's own threads.
 #[derive(Clone, Debug)]
 pub struct LogReader {
-    pub(crate) layout: Current,
+    pub(crate) layout: CurrentLayout,
     recent: Recent,
     /// Moves records from the WAL into the database; gone if the directory is only read.
     mover: Weak<Shared>,
@@ -30,7 +30,7 @@ pub struct LogReader {
 struct Tables {
     summary: Summary,
     rows: RowTable,
-    marks: MarkTable,
+    extents: ExtentTable,
     skipped: SkippedTable,
     /// Declared after the tables that are read from it, so that it is dropped last.
     db: Db,
@@ -38,28 +38,28 @@ struct Tables {
 
 /// The log at one moment, for reads by index. `open` begins with the newest segment; older ones are opened
 /// when needed.
-struct Moment {
+struct IndexReader {
     open: Vec<Tables>,
     layout: Arc<Layout>,
     cluster: Option<ClusterId>,
 }
 
-/// A mark: first index, slot, number of entries, and skipped calls.
-type Found = (Index, u64, u32, Vec<u32>);
+/// An extent: first index, slot, number of entries, and skipped calls.
+type StoredExtent = (Index, u64, u32, Vec<u32>);
 
-impl Moment {
-    fn new(layout: Arc<Layout>) -> Result<Moment, StorageError> {
+impl IndexReader {
+    fn new(layout: Arc<Layout>) -> Result<IndexReader, StorageError> {
         let (number, db) = layout.current.clone();
         let transaction = db.begin_read()?;
         let cluster = in_file(&*layout.files, number, cluster(&transaction))?;
         // The newest segment grows, so it may contain any slot.
-        let summary = Summary { number, slots: (0, u64::MAX), marks: (0, u64::MAX), ..Summary::default() };
+        let summary = Summary { number, slots: (0, u64::MAX), extents: (0, u64::MAX), ..Summary::default() };
         let newest = tables(summary, db, &transaction)?;
-        Ok(Moment { open: vec![newest], layout, cluster })
+        Ok(IndexReader { open: vec![newest], layout, cluster })
     }
 
     /// Returns the position of a segment in `open`.
-    fn find(&mut self, older: &Arc<Older>) -> Result<usize, StorageError> {
+    fn find(&mut self, older: &Arc<OlderSegment>) -> Result<usize, StorageError> {
         let number = older.summary.number;
         if let Some(at) = self.open.iter().position(|tables| tables.summary.number == number) {
             return Ok(at);
@@ -71,32 +71,34 @@ impl Moment {
         Ok(self.open.len() - 1)
     }
 
-    /// Searches the segments that may contain something, newest first, until `look` finds it. Also returns
+    /// Searches the segments that may contain something, newest first, until `lookup` finds it. Also returns
     /// the position in `open`.
     fn search<T>(
         &mut self,
-        may: impl Fn(&Summary) -> bool,
-        look: impl Fn(&Tables) -> Result<Option<T>, StorageError>,
+        may_contain: impl Fn(&Summary) -> bool,
+        lookup: impl Fn(&Tables) -> Result<Option<T>, StorageError>,
     ) -> Result<Option<(usize, T)>, StorageError> {
         let layout = self.layout.clone();
         let newest = std::iter::once(None);
-        for older in newest.chain(layout.older.iter().rev().filter(|older| may(&older.summary)).map(Some)) {
+        for older in
+            newest.chain(layout.older.iter().rev().filter(|older| may_contain(&older.summary)).map(Some))
+        {
             let at = older.map_or(Ok(0), |older| self.find(older))?;
             let number = self.open[at].summary.number;
-            if let Some(found) = in_file(&*layout.files, number, look(&self.open[at]))? {
+            if let Some(found) = in_file(&*layout.files, number, lookup(&self.open[at]))? {
                 return Ok(Some((at, found)));
             }
         }
         Ok(None)
     }
 
-    /// Returns the mark whose entries include index `wanted`.
-    fn mark(&mut self, wanted: Index) -> Result<Option<Found>, StorageError> {
+    /// Returns the extent whose entries include index `wanted`.
+    fn extent(&mut self, wanted: Index) -> Result<Option<StoredExtent>, StorageError> {
         let found = self.search(
-            |summary| summary.marks.0 <= wanted.0 && summary.marks.1 != 0,
-            |tables| match tables.marks.range(..=wanted.0)?.next_back().transpose()? {
-                Some((first, place)) => {
-                    let found = tables.mark(first.value(), place.value())?;
+            |summary| summary.extents.0 <= wanted.0 && summary.extents.1 != 0,
+            |tables| match tables.extents.range(..=wanted.0)?.next_back().transpose()? {
+                Some((first, stored)) => {
+                    let found = tables.extent(first.value(), stored.value())?;
                     Ok((found.0.plus(u64::from(found.2)) > wanted).then_some(found))
                 }
                 None => Ok(None),
@@ -105,21 +107,21 @@ impl Moment {
         Ok(found.map(|(_, found)| found))
     }
 
-    /// Returns the mark whose entries include index `wanted`, derived from its neighbours if it is lost.
-    fn locate(&mut self, wanted: Index) -> Result<Found, StorageError> {
-        let found = match self.mark(wanted) {
+    /// Returns the extent whose entries include index `wanted`, derived from its neighbours if it is lost.
+    fn locate(&mut self, wanted: Index) -> Result<StoredExtent, StorageError> {
+        let found = match self.extent(wanted) {
             Err(error) if error.is_damage() => None,
             found => found?,
         };
         let found = match found {
-            None => self.derived_mark(wanted)?,
+            None => self.derive_extent(wanted)?,
             found => found,
         };
         found.ok_or_else(|| StorageError::damaged("the log", format!("entry {wanted} has no slot")))
     }
 
-    /// Returns the entries that a mark's slot added.
-    fn added(&mut self, (_, slot, count, skipped): &Found) -> Result<Vec<Logged>, StorageError> {
+    /// Returns the entries that an extent's slot added.
+    fn added(&mut self, (_, slot, count, skipped): &StoredExtent) -> Result<Vec<Logged>, StorageError> {
         let slot = *slot;
         let cluster = self.cluster;
         let read = |tables: &Tables| {
@@ -152,11 +154,11 @@ impl Moment {
         }
     }
 
-    /// Derives the mark that includes index `wanted` from its neighbours, if it is lost: the slots between
+    /// Derives the extent that includes index `wanted` from its neighbours, if it is lost: the slots between
     /// them added the entries between them. This works only if none of those calls can have been rejected, and
     /// if no entry is in doubt.
-    fn derived_mark(&mut self, wanted: Index) -> Result<Option<Found>, StorageError> {
-        let (mut below, mut above): (Option<Found>, Option<Found>) = (None, None);
+    fn derive_extent(&mut self, wanted: Index) -> Result<Option<StoredExtent>, StorageError> {
+        let (mut below, mut above): (Option<StoredExtent>, Option<StoredExtent>) = (None, None);
         let layout = self.layout.clone();
         for older in std::iter::once(None).chain(layout.older.iter().map(Some)) {
             let at = match older.map_or(Ok(0), |older| self.find(older)) {
@@ -164,13 +166,13 @@ impl Moment {
                 at => at?,
             };
             let tables = &self.open[at];
-            for mark in tables.marks.range(..=wanted.0)?.rev().take(1) {
-                let (first, place) = mark?;
-                below = below.max_by_first(tables.mark(first.value(), place.value()).ok());
+            for extent in tables.extents.range(..=wanted.0)?.rev().take(1) {
+                let (first, stored) = extent?;
+                below = below.max_by_first(tables.extent(first.value(), stored.value()).ok());
             }
-            for mark in tables.marks.range(wanted.0 + 1..)?.take(1) {
-                let (first, place) = mark?;
-                above = above.min_by_first(tables.mark(first.value(), place.value()).ok());
+            for extent in tables.extents.range(wanted.0 + 1..)?.take(1) {
+                let (first, stored) = extent?;
+                above = above.min_by_first(tables.extent(first.value(), stored.value()).ok());
             }
         }
         if below.is_none() && trim_through(&self.layout.current.1.begin_read()?)? == Slot(0) {
@@ -210,27 +212,28 @@ impl Moment {
     }
 }
 
-/// Selects the nearer of two marks.
-trait Nearer: Sized {
+/// Selects the nearer of two extents.
+trait Nearest: Sized {
     fn max_by_first(self, other: Self) -> Self;
     fn min_by_first(self, other: Self) -> Self;
 }
 
-impl Nearer for Option<Found> {
+impl Nearest for Option<StoredExtent> {
     fn max_by_first(self, other: Self) -> Self {
-        self.into_iter().chain(other).max_by_key(|mark| mark.0)
+        self.into_iter().chain(other).max_by_key(|extent| extent.0)
     }
 
     fn min_by_first(self, other: Self) -> Self {
-        self.into_iter().chain(other).min_by_key(|mark| mark.0)
+        self.into_iter().chain(other).min_by_key(|extent| extent.0)
     }
 }
 
 impl Tables {
-    fn mark(&self, first: u64, place: (u64, u32, u64)) -> Result<Found, StorageError> {
-        let places = self.skipped.get(place.0)?;
-        let skipped = encoding::read_mark(first, place, places.as_ref().map(|places| places.value()))?;
-        Ok((Index(first), place.0, place.1, skipped))
+    fn extent(&self, first: u64, stored: (u64, u32, u64)) -> Result<StoredExtent, StorageError> {
+        let positions = self.skipped.get(stored.0)?;
+        let skipped =
+            encoding::read_extent(first, stored, positions.as_ref().map(|positions| positions.value()))?;
+        Ok((Index(first), stored.0, stored.1, skipped))
     }
 }
 
@@ -238,7 +241,7 @@ fn tables(summary: Summary, db: Db, transaction: &ReadTransaction) -> Result<Tab
     Ok(Tables {
         summary,
         rows: RowTable::open(transaction)?,
-        marks: transaction.open_table(MARKS)?,
+        extents: transaction.open_table(EXTENTS)?,
         skipped: transaction.open_table(SKIPPED)?,
         db,
     })
@@ -246,26 +249,26 @@ fn tables(summary: Summary, db: Db, transaction: &ReadTransaction) -> Result<Tab
 
 impl LogReader {
     /// Returns a reader for a directory that is opened read-only.
-    pub(crate) fn new(layout: Current) -> LogReader {
+    pub(crate) fn new(layout: CurrentLayout) -> LogReader {
         LogReader::of(layout, Recent::default(), Weak::new())
     }
 
-    pub(crate) fn of(layout: Current, recent: Recent, mover: Weak<Shared>) -> LogReader {
+    pub(crate) fn of(layout: CurrentLayout, recent: Recent, mover: Weak<Shared>) -> LogReader {
         LogReader { layout, recent, mover }
     }
 
-    /// Returns the first index of the next readable mark after `from`; `None` if there is none.
-    pub(crate) fn behind(&self, from: Index) -> Result<Option<Index>, StorageError> {
-        let mut moment = Moment::new(layout(&self.layout))?;
-        let layout = moment.layout.clone();
+    /// Returns the first index of the next readable extent after `from`; `None` if there is none.
+    pub(crate) fn next_extent_after(&self, from: Index) -> Result<Option<Index>, StorageError> {
+        let mut reader = IndexReader::new(layout(&self.layout))?;
+        let layout = reader.layout.clone();
         let mut nearest: Option<u64> = None;
         for older in std::iter::once(None).chain(layout.older.iter().map(Some)) {
-            let at = match older.map_or(Ok(0), |older| moment.find(older)) {
+            let at = match older.map_or(Ok(0), |older| reader.find(older)) {
                 Err(error) if error.is_damage() => continue,
                 at => at?,
             };
-            if let Some(mark) = moment.open[at].marks.range(from.0 + 1..)?.next() {
-                let first = mark?.0.value();
+            if let Some(extent) = reader.open[at].extents.range(from.0 + 1..)?.next() {
+                let first = extent?.0.value();
                 nearest = Some(nearest.map_or(first, |nearest| nearest.min(first)));
             }
         }
@@ -278,7 +281,7 @@ impl LogReader {
     /// Returns an error if the disk cannot be read.
     pub fn head(&self) -> Result<DurableState, StorageError> {
         if let Some(mover) = self.mover.upgrade() {
-            mover.settle()?;
+            mover.move_all()?;
         }
         let layout = layout(&self.layout);
         let mut state = in_file(&*layout.files, layout.current.0, load_newest(&layout, true))?.state;
@@ -295,13 +298,13 @@ impl LogReader {
     /// Returns an error if the disk cannot be read.
     pub fn view(&self) -> Result<View, StorageError> {
         // Hold the lock until the database view is open, so that every row is in one of the two.
-        let recent = self.recent.hold();
+        let recent = self.recent.lock();
         View::open_over(layout(&self.layout), recent.clone())
     }
 
     /// Returns the entries `from ..= through`, at most `entries` of them and about `bytes`, but at least one.
     ///
-    /// The caller must know that all slots up to that of `through` are chosen, and that their rows and marks
+    /// The caller must know that all slots up to that of `through` are chosen, and that their rows and extents
     /// are durable.
     ///
     /// # Errors
@@ -314,30 +317,30 @@ impl LogReader {
         bytes: usize,
     ) -> Result<Vec<Logged>, StorageError> {
         if let Some(mover) = self.mover.upgrade() {
-            mover.reach(through)?;
+            mover.move_through(through)?;
         }
-        let mut moment = Moment::new(layout(&self.layout))?;
-        let (mut found, mut taken) = (Vec::new(), 0);
+        let mut reader = IndexReader::new(layout(&self.layout))?;
+        let (mut found, mut total) = (Vec::new(), 0);
         let mut next = from;
         while next <= through {
-            let read = moment.locate(next).and_then(|mark| Ok((moment.added(&mark)?, mark)));
-            let (added, mark) = match read {
+            let read = reader.locate(next).and_then(|extent| Ok((reader.added(&extent)?, extent)));
+            let (added, extent) = match read {
                 // Return what can be read first; the next call reports the error.
                 Err(_) if !found.is_empty() => return Ok(found),
                 read => read?,
             };
             for (offset, entry) in (0..).zip(added) {
-                let index = mark.0.plus(offset);
+                let index = extent.0.plus(offset);
                 if index < from {
                     continue;
                 }
-                if index > through || found.len() >= entries || taken >= bytes {
+                if index > through || found.len() >= entries || total >= bytes {
                     return Ok(found);
                 }
-                taken += entry.entry.size();
+                total += entry.entry.size();
                 found.push(entry);
             }
-            next = mark.0.plus(u64::from(mark.2));
+            next = extent.0.plus(u64::from(extent.2));
         }
         Ok(found)
     }

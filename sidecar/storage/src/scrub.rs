@@ -2,7 +2,7 @@
 //! storage.md, "The scrubber").
 
 use crate::StorageError;
-use crate::encoding::{self, MARKS, META, ROW_HEAD, SKIPPED, name};
+use crate::encoding::{self, EXTENTS, META, ROW_HEAD, SKIPPED, name};
 use crate::load::snapshot;
 use crate::read::{LogReader, cluster};
 use crate::segment::layout::{Layout, layout};
@@ -13,29 +13,29 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use synod_paxos::{Slot, SystemState};
 
-/// Size of a mark on disk, including its key, in bytes.
-const MARK_BYTES: u64 = 28;
+/// Size of an extent on disk, including its key, in bytes.
+const EXTENT_BYTES: u64 = 28;
 
 /// The position of a scrub.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum ScrubPosition {
     /// The row of this slot.
     Row(Slot),
-    /// The marks of this segment, or of the next existing one.
-    Marks(u64),
+    /// The extents of this segment, or of the next existing one.
+    Extents(u64),
     /// The snapshot of this slot, or the next existing one.
     Snapshots(u64),
 }
 
-impl Default for Place {
-    fn default() -> Place {
-        Place::Row(Slot(0))
+impl Default for ScrubPosition {
+    fn default() -> ScrubPosition {
+        ScrubPosition::Row(Slot(0))
     }
 }
 
 /// The result of one piece of a scrub.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Scrubbed {
+pub struct ScrubReport {
     /// Number of rows read.
     pub rows: u64,
     /// Number of bytes read.
@@ -47,7 +47,7 @@ pub struct Scrubbed {
     /// Descriptions of damage that no peer can heal.
     pub broken: Vec<String>,
     /// Where the next piece begins; `None` if everything was read.
-    pub next: Option<Place>,
+    pub next: Option<ScrubPosition>,
 }
 
 impl LogReader {
@@ -63,23 +63,23 @@ impl LogReader {
         }
     }
 
-    /// Reads a piece: about `bytes` of the rows in use, the marks of one segment, or one snapshot.
+    /// Scrubs one piece: about `bytes` of the rows in use, the extents of one segment, or one snapshot.
     ///
     /// It skips rows that were written again later, since they are never served.
     ///
     /// # Errors
     /// Returns an error if the newest segment cannot be read. Other damage is part of the result.
-    pub fn scrub(&self, from: Place, bytes: u64) -> Result<Scrubbed, StorageError> {
-        let layout = Arc::new(layout(&self.layout).read_anew());
+    pub fn scrub(&self, from: ScrubPosition, bytes: u64) -> Result<ScrubReport, StorageError> {
+        let layout = Arc::new(layout(&self.layout).uncached());
         match from {
-            Place::Row(slot) => scrub_rows(layout, slot, bytes),
-            Place::Marks(segment) => scrub_marks(&layout, segment),
-            Place::Snapshots(slot) => scrub_snapshot(&layout, slot),
+            ScrubPosition::Row(slot) => scrub_rows(layout, slot, bytes),
+            ScrubPosition::Extents(segment) => scrub_extents(&layout, segment),
+            ScrubPosition::Snapshots(slot) => scrub_snapshot(&layout, slot),
         }
     }
 }
 
-fn scrub_rows(layout: Arc<Layout>, from: Slot, most: u64) -> Result<Scrubbed, StorageError> {
+fn scrub_rows(layout: Arc<Layout>, from: Slot, max_bytes: u64) -> Result<ScrubReport, StorageError> {
     let (number, db) = layout.current.clone();
     let read = || {
         let transaction = db.begin_read()?;
@@ -93,10 +93,10 @@ fn scrub_rows(layout: Arc<Layout>, from: Slot, most: u64) -> Result<Scrubbed, St
     let (cluster, trim, chosen) = in_file(&*layout.files, number, read())?;
     // Read the watermark before the view is opened, so that the view has the rows of all slots up to it.
     let view = View::open(layout.clone())?;
-    let mut found = Scrubbed::default();
+    let mut found = ScrubReport::default();
     let mut next = from.max(trim.next()).0;
     let walked = view.walk(Slot(next), |row| {
-        if found.bytes >= most {
+        if found.bytes >= max_bytes {
             return Ok(false);
         }
         let slot = row.slot.0;
@@ -112,45 +112,46 @@ fn scrub_rows(layout: Arc<Layout>, from: Slot, most: u64) -> Result<Scrubbed, St
     match walked {
         Ok(true) => {
             found.damaged.extend((next..=chosen).map(Slot));
-            found.next = Some(Place::Marks(0));
+            found.next = Some(ScrubPosition::Extents(0));
         }
-        Ok(false) => found.next = Some(Place::Row(Slot(next))),
+        Ok(false) => found.next = Some(ScrubPosition::Row(Slot(next))),
         Err(StorageError::File { file, why, .. }) => {
             found.broken.push(format!("{}: {why}", file.display()));
             // Continue after the unreadable file.
-            let behind = layout.older.iter().map(|older| older.summary.slots.1).find(|last| *last >= next);
-            found.next = Some(behind.map_or(Place::Marks(0), |last| Place::Row(Slot(last + 1))));
+            let after = layout.older.iter().map(|older| older.summary.slots.1).find(|last| *last >= next);
+            found.next =
+                Some(after.map_or(ScrubPosition::Extents(0), |last| ScrubPosition::Row(Slot(last + 1))));
         }
         Err(error) => return Err(error),
     }
     Ok(found)
 }
 
-fn scrub_marks(layout: &Layout, from: u64) -> Result<Scrubbed, StorageError> {
-    let mut found = Scrubbed::default();
+fn scrub_extents(layout: &Layout, from: u64) -> Result<ScrubReport, StorageError> {
+    let mut found = ScrubReport::default();
     let numbers = layout.older.iter().map(|older| older.summary.number).chain([layout.current.0]);
     let number = numbers.into_iter().find(|number| *number >= from).unwrap_or(layout.current.0);
     found.next = Some(match number {
-        newest if newest == layout.current.0 => Place::Snapshots(0),
-        older => Place::Marks(older + 1),
+        newest if newest == layout.current.0 => ScrubPosition::Snapshots(0),
+        older => ScrubPosition::Extents(older + 1),
     });
     let read = || {
         let transaction = layout.find(number)?.begin_read()?;
-        let (marks, skipped) = (transaction.open_table(MARKS)?, transaction.open_table(SKIPPED)?);
+        let (extents, skipped) = (transaction.open_table(EXTENTS)?, transaction.open_table(SKIPPED)?);
         let (mut damaged, mut bytes) = (Vec::new(), 0);
-        for mark in marks.range(0..)? {
-            let (first, place) = mark?;
-            bytes += MARK_BYTES;
-            let places = skipped.get(place.value().0)?;
-            let places = places.as_ref().map(|places| places.value());
-            if let Err(error) = encoding::read_mark(first.value(), place.value(), places) {
+        for extent in extents.range(0..)? {
+            let (first, location) = extent?;
+            bytes += EXTENT_BYTES;
+            let positions = skipped.get(location.value().0)?;
+            let positions = positions.as_ref().map(|positions| positions.value());
+            if let Err(error) = encoding::read_extent(first.value(), location.value(), positions) {
                 damaged.push(format!("{}: {error}", file_name(number)));
             }
         }
         Ok((damaged, bytes))
     };
     match in_file(&*layout.files, number, read()) {
-        // Lost marks can often be derived from their neighbours.
+        // Lost extents can often be derived from their neighbours.
         Ok((damaged, bytes)) => (found.broken, found.bytes) = (damaged, bytes),
         Err(StorageError::File { file, why, .. }) => {
             found.broken.push(format!("{}: {why}", file.display()));
@@ -173,12 +174,12 @@ fn listed(layout: &Layout) -> Result<BTreeMap<u64, u64>, StorageError> {
     in_file(&*layout.files, *number, read())
 }
 
-fn scrub_snapshot(layout: &Layout, from: u64) -> Result<Scrubbed, StorageError> {
-    let mut found = Scrubbed::default();
+fn scrub_snapshot(layout: &Layout, from: u64) -> Result<ScrubReport, StorageError> {
+    let mut found = ScrubReport::default();
     let listed = listed(layout)?;
     let mut listed = listed.range(from..);
     let Some((slot, segment)) = listed.next() else { return Ok(found) };
-    found.next = listed.next().map(|(next, _)| Place::Snapshots(*next));
+    found.next = listed.next().map(|(next, _)| ScrubPosition::Snapshots(*next));
     let intact = match snapshot(layout, *slot, *segment) {
         Ok(state) => {
             found.bytes = state.len() as u64;

@@ -2,9 +2,10 @@
 
 use crate::StorageError;
 use crate::encoding::{
-    self, Format, MARKS, META, PEERS, ROW_HEAD, ROWS, SKIPPED, SNAPSHOTS, Summary, name, peer_checksum, seal,
+    self, EXTENTS, Format, META, PEERS, ROW_HEAD, ROWS, SKIPPED, SNAPSHOTS, Summary, name, peer_checksum,
+    seal,
 };
-use crate::segment::contents::Mark;
+use crate::segment::contents::IndexExtent;
 use crate::segment::rows::format_of;
 use crate::segment::values;
 use crate::snapshot_parts;
@@ -13,9 +14,9 @@ use redb::{ReadTransaction, ReadableTable, ReadableTableMetadata, Table, WriteTr
 use std::collections::BTreeMap;
 use synod_paxos::{Ballot, Slot, Write, WriteCounter};
 
-/// The writer's bookkeeping, which a transaction changes.
+/// The writer's manifest of segments and snapshots, which each transaction updates.
 #[derive(Clone, Debug)]
-pub(crate) struct Draft {
+pub(crate) struct Manifest {
     pub(crate) summary: Summary,
     /// The format of the current segment.
     pub(crate) format: Format,
@@ -27,7 +28,7 @@ pub(crate) struct Draft {
 
 /// The last value in the batch for each overwritten record.
 #[derive(Default)]
-struct Last<'a> {
+struct LatestValues<'a> {
     promised: Option<Ballot>,
     chosen_through: Option<Slot>,
     system: Option<(Slot, &'a Bytes)>,
@@ -41,7 +42,7 @@ pub(crate) fn put(meta: &mut Meta<'_>, name: &str, value: &[u8]) -> Result<(), S
     Ok(())
 }
 
-impl Draft {
+impl Manifest {
     pub(crate) fn write(
         &mut self,
         transaction: &WriteTransaction,
@@ -49,7 +50,7 @@ impl Draft {
         writes: &mut dyn Iterator<Item = &Write>,
     ) -> Result<(), StorageError> {
         let mut meta = transaction.open_table(META)?;
-        let mut last = Last::default();
+        let mut last = LatestValues::default();
         let mut rows = None;
         for write in writes {
             match write {
@@ -93,7 +94,7 @@ impl Draft {
                 }
                 Write::Genesis(genesis) => {
                     put(&mut meta, name::GENESIS, &genesis.encode())?;
-                    self.raise(&mut meta, genesis.settings.format_level)?;
+                    self.raise_format(&mut meta, genesis.settings.format_level)?;
                 }
                 Write::Joined { cluster, digest } => {
                     put(&mut meta, name::JOINED, &encoding::joined(*cluster, *digest))?;
@@ -126,7 +127,7 @@ impl Draft {
     }
 
     /// Raises the format to that of the log's level, if the segment has no rows yet.
-    pub(crate) fn raise(&mut self, meta: &mut Meta<'_>, level: u32) -> Result<(), StorageError> {
+    pub(crate) fn raise_format(&mut self, meta: &mut Meta<'_>, level: u32) -> Result<(), StorageError> {
         let wanted = Format::at_level(level);
         if wanted <= self.format || self.summary.slots.1 > 0 {
             return Ok(());
@@ -150,29 +151,33 @@ impl Draft {
         Ok(())
     }
 
-    pub(crate) fn mark(&mut self, transaction: &WriteTransaction, new: &[Mark]) -> Result<(), StorageError> {
+    pub(crate) fn write_extents(
+        &mut self,
+        transaction: &WriteTransaction,
+        new: &[IndexExtent],
+    ) -> Result<(), StorageError> {
         if new.is_empty() {
             return Ok(());
         }
-        let mut marks = transaction.open_table(MARKS)?;
+        let mut extents = transaction.open_table(EXTENTS)?;
         let mut skipped = transaction.open_table(SKIPPED)?;
-        // Marks of trimmed slots are not needed.
-        for mark in new.iter().filter(|mark| mark.slot > self.trim_through) {
-            let (first, slot, count) = (mark.first.0, mark.slot.0, mark.count);
-            let places = encoding::places(&mark.skipped);
-            let checksum = encoding::mark_checksum(first, slot, count, &places);
-            marks.insert(first, (slot, count, checksum))?;
-            if !mark.skipped.is_empty() {
-                skipped.insert(mark.slot.0, places.as_slice())?;
+        // Extents of trimmed slots are not needed.
+        for extent in new.iter().filter(|extent| extent.slot > self.trim_through) {
+            let (first, slot, count) = (extent.first.0, extent.slot.0, extent.count);
+            let positions = encoding::encode_positions(&extent.skipped);
+            let checksum = encoding::extent_checksum(first, slot, count, &positions);
+            extents.insert(first, (slot, count, checksum))?;
+            if !extent.skipped.is_empty() {
+                skipped.insert(extent.slot.0, positions.as_slice())?;
             }
-            self.summary.add_mark(first, slot);
+            self.summary.add_extent(first, slot);
         }
         Ok(())
     }
 
     /// Removes the segments from the list that have nothing left that is needed.
     pub(crate) fn drop_trimmed(&mut self) {
-        let Draft { snapshots, trim_through, older, .. } = self;
+        let Manifest { snapshots, trim_through, older, .. } = self;
         older.retain(|summary| {
             !summary.is_trimmed(trim_through.0) || snapshots.values().any(|number| *number == summary.number)
         });
@@ -187,23 +192,23 @@ impl Draft {
 
 /// Starts a segment with everything that the previous one has about the member. All of these values must be
 /// intact.
-pub(crate) fn carry_member(
+pub(crate) fn copy_member_state(
     before: &ReadTransaction,
     transaction: &WriteTransaction,
-    draft: &mut Draft,
+    manifest: &mut Manifest,
     level: u32,
 ) -> Result<(), StorageError> {
     let mut meta = transaction.open_table(META)?;
-    meta.remove(name::UNBORN)?;
+    meta.remove(name::PREPARED)?;
     let found = values(&before.open_table(META)?)?;
-    if let Some(missing) = name::ALWAYS.iter().find(|name| !found.contains_key(**name)) {
+    if let Some(missing) = name::REQUIRED.iter().find(|name| !found.contains_key(**name)) {
         return Err(StorageError::damaged("what the member is", format!("`{missing}` is missing")));
     }
     for (name, value) in &found {
         meta.insert(name.as_str(), value.as_slice())?;
     }
-    draft.format = format_of(&found)?;
-    draft.raise(&mut meta, level)?;
+    manifest.format = format_of(&found)?;
+    manifest.raise_format(&mut meta, level)?;
     let mut peers = transaction.open_table(PEERS)?;
     let stored = before.open_table(PEERS)?;
     let mut carried = 0;

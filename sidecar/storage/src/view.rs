@@ -3,7 +3,7 @@
 
 use crate::StorageError;
 use crate::encoding::{self, Summary};
-use crate::segment::layout::{Layout, Older};
+use crate::segment::layout::{Layout, OlderSegment};
 use crate::segment::rows::{RowTable, RowsFrom};
 use crate::segment::{Db, in_file, trim_through};
 use crate::wal::Rows as Recent;
@@ -106,14 +106,14 @@ impl View {
     /// Returns an error if the disk cannot be read.
     pub fn read(&self, from: Slot, bytes: usize) -> Result<(Vec<Row>, bool), StorageError> {
         let mut rows = Vec::new();
-        let mut taken = 0;
+        let mut total = 0;
         let end = self.walk(from, |row| {
             // A row takes more than its value in a message, which has a maximum size.
             let size = row.value.len() + ITEM_BYTES;
-            if !rows.is_empty() && taken + size > bytes {
+            if !rows.is_empty() && total + size > bytes {
                 return Ok(false);
             }
-            taken += size;
+            total += size;
             rows.push(row);
             Ok(true)
         })?;
@@ -158,7 +158,7 @@ impl View {
     ) -> Result<bool, StorageError> {
         let from = from.max(self.trim_through.next()).0;
         let (layout, files) = (&*self.layout, &*self.layout.files);
-        let mut waiting: Vec<&Arc<Older>> =
+        let mut waiting: Vec<&Arc<OlderSegment>> =
             layout.older.iter().filter(|older| older.summary.slots.1 >= from).collect();
         // The lowest is at the end.
         waiting.sort_by_key(|older| std::cmp::Reverse(older.summary.slots.0));
@@ -223,7 +223,7 @@ impl View {
         Ok(slot + crate::segment::contents::window(&db.begin_read()?)? > before)
     }
 
-    fn source(&self, older: &Arc<Older>, from: u64) -> Result<Source, StorageError> {
+    fn source(&self, older: &Arc<OlderSegment>, from: u64) -> Result<Source, StorageError> {
         let db = self.layout.open(older)?;
         let table = RowTable::open(&db.begin_read()?)?;
         Source::new(&older.summary, db, &table, from)

@@ -210,7 +210,7 @@ impl Disk {
 }
 
 impl Files for Disk {
-    fn place(&self) -> &Path {
+    fn path(&self) -> &Path {
         Path::new("(a disk in memory)")
     }
 

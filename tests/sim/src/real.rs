@@ -14,10 +14,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use synod_paxos::messages::ViewId;
 use synod_paxos::{Applied, ClusterId, DurableState, MemberId, Row, Slot, Storage, Write, WriteCounter};
-use synod_storage::{Files, Mark, Opened, Options, Place, StorageError, View, create_on, open_on};
+use synod_storage::{
+    Files, IndexExtent, Opened, Options, ScrubPosition, StorageError, View, create_on, open_on,
+};
 
 /// Small segments, which are full after a few dozen commits.
-const OPTIONS: Options = Options { most_bytes: 48 << 10, least_bytes: 6 << 10, background: false };
+const OPTIONS: Options =
+    Options { max_segment_bytes: 48 << 10, min_segment_bytes: 6 << 10, background: false };
 /// Number of bytes in one piece of a scrub.
 const PIECE: u64 = 4 << 10;
 
@@ -145,7 +148,7 @@ impl RealDisk {
         let done = guarded(|| {
             opened.storage.commit(written, &mut writes.iter().copied())?;
             if tidy {
-                opened.storage.keep_house();
+                opened.storage.run_background_work();
             }
             Ok(())
         });
@@ -157,8 +160,9 @@ impl RealDisk {
     pub fn applied(&mut self, applied: &Applied, level: u32) {
         let Some(opened) = &mut self.opened else { return };
         let count = u32::try_from(applied.entries.len()).unwrap_or(u32::MAX);
-        let mark = Mark { first: applied.first, slot: applied.slot, count, skipped: applied.skipped.clone() };
-        opened.storage.add_marks((count > 0).then_some(mark), applied.slot);
+        let mark =
+            IndexExtent { first: applied.first, slot: applied.slot, count, skipped: applied.skipped.clone() };
+        opened.storage.add_extents((count > 0).then_some(mark), applied.slot);
         opened.storage.note_level(level);
     }
 
@@ -340,7 +344,7 @@ impl RealDisk {
     /// # Errors
     /// Returns an error if the newest segment cannot be read.
     pub fn scrub(&self) -> Result<Scrubbed, Unusable> {
-        let (mut rows, mut snapshots, mut place) = (Vec::new(), Vec::new(), Some(Place::default()));
+        let (mut rows, mut snapshots, mut place) = (Vec::new(), Vec::new(), Some(ScrubPosition::default()));
         while let (Some(from), Some(opened)) = (place, &self.opened) {
             let found = guarded(|| opened.reader.scrub(from, PIECE))?;
             rows.extend(found.damaged);

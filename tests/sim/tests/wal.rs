@@ -19,7 +19,8 @@ use synod_storage::{Files, Offline, Opened, Options, Rows, StorageError, open_on
 
 const CLUSTER: ClusterId = ClusterId([7; 16]);
 /// Options with files of four blocks, so that a new one begins every few commits.
-const SMALL: Options = Options { most_bytes: 64 << 10, least_bytes: 32 << 10, background: false };
+const SMALL: Options =
+    Options { max_segment_bytes: 64 << 10, min_segment_bytes: 32 << 10, background: false };
 const BLOCK: usize = 4 << 10;
 const SECTOR: usize = 512;
 
@@ -46,7 +47,7 @@ fn member_at(disk: &Disk, level: u32) -> (Opened, DurableState) {
     let mut opened = open_on(disk.files(), None, SMALL).unwrap();
     let mut state = opened.state.clone();
     commit(&mut opened, &mut state, &[genesis(level)]);
-    opened.storage.keep_house();
+    opened.storage.run_background_work();
     assert!(disk.list().unwrap().iter().any(|name| name == "journal-1"));
     (opened, state)
 }
@@ -99,7 +100,7 @@ proptest! {
         for (writes, tidies) in commits {
             commit(&mut opened, &mut state, &writes);
             if tidies {
-                opened.storage.keep_house();
+                opened.storage.run_background_work();
             }
             let mut expected = state.clone();
             expected.boot();
@@ -190,7 +191,7 @@ fn damage_to_unused_sectors_is_harmless() {
     assert_eq!(after_a_kill(damaged.clone()).unwrap(), states[3]);
     let disk = Disk::with(damaged);
     let mut opened = open_on(disk.files(), None, SMALL).unwrap();
-    opened.storage.keep_house();
+    opened.storage.run_background_work();
     let mut state = states[3].clone();
     // The last of these is in front of the block that was damaged.
     (4..=7).for_each(|slot| commit(&mut opened, &mut state, &[row(slot, 1, 700)]));
@@ -250,7 +251,7 @@ fn a_segment_that_is_older_than_the_wal_is_detected() {
     drop(opened);
     let mut older = image(&disk);
     let mut opened = open_on(disk.files(), None, SMALL).unwrap();
-    opened.storage.keep_house();
+    opened.storage.run_background_work();
     commit(&mut opened, &mut states[3].clone(), &[row(4, 1, 700)]);
     for name in ["journal-0", "journal-1", "journal-witness"] {
         older.named(name).clone_from(image(&disk).named(name));
@@ -297,7 +298,7 @@ fn a_running_member_changes_the_layout_when_the_level_is_raised() {
         expected.boot();
         assert_eq!(after_a_kill(image(&disk)).unwrap(), expected, "slot {slot}");
         opened.storage.note_level(6);
-        opened.storage.keep_house();
+        opened.storage.run_background_work();
     }
     let file = image(&disk).named("journal-0").clone();
     assert!(file.starts_with(b"synodwal") && file[BLOCK..].starts_with(b"synodjnl"));
@@ -347,7 +348,7 @@ fn a_kill_while_records_are_moved_loses_none() {
         commit(&mut opened, &mut state, &[row(slot, 1, 700)]);
         acknowledged.push((count(), slot));
         if slot % 12 == 0 {
-            opened.storage.keep_house();
+            opened.storage.run_background_work();
         }
     }
     let operations = disk.medium().recorded.take().unwrap();
@@ -366,7 +367,7 @@ fn records_of_an_earlier_life_are_not_taken_for_this_ones() {
     let (opened, states) = three_records(&disk);
     drop(opened);
     let mut opened = open_on(disk.files(), None, SMALL).unwrap();
-    opened.storage.keep_house();
+    opened.storage.run_background_work();
     let mut state = states[3].clone();
     // One record, followed by the two that are left from the earlier run.
     commit(&mut opened, &mut state, &[row(1, 5, 700)]);
@@ -382,7 +383,7 @@ fn killed_directory() -> (tempfile::TempDir, DurableState) {
     commit(&mut opened, &mut state, &[genesis(Settings::FORMAT_LEVEL)]);
     for slot in 1..=50 {
         if slot < 50 {
-            opened.storage.keep_house();
+            opened.storage.run_background_work();
         }
         commit(&mut opened, &mut state, &[row(slot, 1, 100)]);
     }

@@ -3,7 +3,7 @@
 //! While one transaction syncs, everything that arrives is queued and goes into the next one (docs:
 //! architecture.md, "synod-sidecar"). Views have their own thread, so that they never wait behind a sync.
 
-use crate::storage::{LogReader, LogStorage, Mark, StorageError, View};
+use crate::storage::{IndexExtent, LogReader, LogStorage, StorageError, View};
 use crate::telemetry::Metrics;
 use bytes::Bytes;
 use std::collections::BTreeMap;
@@ -24,9 +24,9 @@ const READ_RETRY_DELAY: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub(super) struct WriteJob {
     pub(super) batch: WriteBatch,
-    pub(super) marks: Vec<Mark>,
+    pub(super) extents: Vec<IndexExtent>,
     /// Every slot up to this one that added entries has its index extent in this job or an earlier one.
-    pub(super) noted: Slot,
+    pub(super) known_through: Slot,
     /// The log's format level.
     pub(super) level: u32,
 }
@@ -74,7 +74,7 @@ pub(super) fn start_writer(
             match storage::commit(batches, &mut storage) {
                 Ok(Some(completed)) => {
                     metrics.commit_seconds.observe(began.elapsed().as_secs_f64());
-                    notify(DiskEvent::Persisted(completed, storage.marked()));
+                    notify(DiskEvent::Persisted(completed, storage.indexed_through()));
                 }
                 Ok(None) => {}
                 Err(error) => {
@@ -93,8 +93,8 @@ fn next_group(jobs: &Receiver<WriteJob>, storage: &mut LogStorage) -> Option<Vec
     let mut batches = Vec::new();
     let mut bytes = 0;
     let mut next = jobs.recv().ok();
-    while let Some(WriteJob { batch, marks, noted, level }) = next {
-        storage.add_marks(marks, noted);
+    while let Some(WriteJob { batch, extents, known_through, level }) = next {
+        storage.add_extents(extents, known_through);
         storage.note_level(level);
         bytes += batch.value_bytes();
         batches.push(batch);

@@ -4,7 +4,7 @@ use super::disk::DiskEvent;
 use super::entry_cache::{EntryCache, Position};
 use super::peers::Link;
 use super::reports::{ApplicationState, History, StatusReport, StatusSummary};
-use crate::storage::{LogReader, Place, Scrubbed, StorageError};
+use crate::storage::{LogReader, ScrubPosition, ScrubReport, StorageError};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -378,7 +378,8 @@ impl Handle {
                 reading.await.map_err(|e| StorageError::Damaged { what: "the log", why: e.to_string() })?;
             let Err(StorageError::DamagedRow { slot }) = found else { return found };
             // The rows after a damaged one are often damaged as well: request all of them at once.
-            let more = self.scrub(Place::Row(slot), SCRUB_AHEAD_BYTES).await.map(|found| found.damaged);
+            let more =
+                self.scrub(ScrubPosition::Row(slot), SCRUB_AHEAD_BYTES).await.map(|found| found.damaged);
             self.damaged(slot);
             more.unwrap_or_default().into_iter().for_each(|slot| self.damaged(slot));
             match tokio::time::timeout_at(until, healed.changed()).await {
@@ -393,7 +394,7 @@ impl Handle {
     ///
     /// # Errors
     /// If the newest segment cannot be read.
-    pub(crate) async fn scrub(&self, from: Place, bytes: u64) -> Result<Scrubbed, StorageError> {
+    pub(crate) async fn scrub(&self, from: ScrubPosition, bytes: u64) -> Result<ScrubReport, StorageError> {
         let reader = self.0.reader.clone();
         let reading = tokio::task::spawn_blocking(move || reader.scrub(from, bytes));
         reading.await.map_err(|e| StorageError::Damaged { what: "the log", why: e.to_string() })?

@@ -25,7 +25,7 @@ pub(crate) use peers::Link;
 pub use reports::{ApplicationState, History, StatusReport, StatusSummary};
 
 use crate::clock;
-use crate::storage::{LogReader, Mark, Opened, StorageError};
+use crate::storage::{IndexExtent, LogReader, Opened, StorageError};
 use crate::telemetry::Metrics;
 use disk::{DiskEvent, ViewJob, WriteJob};
 use responses::{Pending, Reply};
@@ -77,9 +77,9 @@ pub enum Fatal {
 /// Index extents of the slots that added entries: recorded when a slot is applied, written with the next write.
 #[derive(Default)]
 struct PendingExtents {
-    new: Vec<Mark>,
+    new: Vec<IndexExtent>,
     /// The slot up to which extents are recorded.
-    noted: Slot,
+    known_through: Slot,
     /// The slot up to which extents are durable.
     durable: Slot,
 }
@@ -88,14 +88,14 @@ impl PendingExtents {
     /// A snapshot replaced the log up to `slot`, which invalidates the extents recorded below it.
     fn install(&mut self, slot: Slot) {
         self.new.clear();
-        self.noted = slot;
+        self.known_through = slot;
     }
 
     fn record(&mut self, applied: &Applied) {
-        self.noted = applied.slot;
+        self.known_through = applied.slot;
         if let Ok(count @ 1..) = u32::try_from(applied.entries.len()) {
             let skipped = applied.skipped.clone();
-            self.new.push(Mark { first: applied.first, slot: applied.slot, count, skipped });
+            self.new.push(IndexExtent { first: applied.first, slot: applied.slot, count, skipped });
         }
     }
 }
@@ -114,7 +114,7 @@ pub struct Driver {
     cache: Arc<EntryCache>,
     checkpoints: watch::Sender<Vec<Checkpoint>>,
     summary: watch::Sender<StatusSummary>,
-    marks: PendingExtents,
+    extents: PendingExtents,
     identity: watch::Sender<Identity>,
     metrics: Arc<Metrics>,
     /// Raised when healed rows have reached the disk.
@@ -197,8 +197,8 @@ impl Driver {
             cache,
             checkpoints,
             summary,
-            marks: PendingExtents {
-                noted: position.slot,
+            extents: PendingExtents {
+                known_through: position.slot,
                 durable: position.slot,
                 ..PendingExtents::default()
             },
@@ -367,8 +367,8 @@ impl Driver {
                 self.take_messages();
                 self.handle(Input::PeerGone { member, incarnation });
             }
-            Command::Disk(DiskEvent::Persisted(completed, marked)) => {
-                self.marks.durable = self.marks.durable.max(marked);
+            Command::Disk(DiskEvent::Persisted(completed, indexed_through)) => {
+                self.extents.durable = self.extents.durable.max(indexed_through);
                 if self.healing > 0 {
                     self.healing -= 1;
                     self.healed.send_modify(|times| *times += 1);
@@ -423,14 +423,14 @@ impl Driver {
                     self.view(ViewJob::Snapshot { slot, reader: self.reader.clone() });
                 }
                 Output::Applied(slot) => {
-                    self.marks.record(&slot);
+                    self.extents.record(&slot);
                     applied.push(slot);
                 }
                 Output::CallReply { request, outcome } => replies.push((request, Reply::Call(outcome))),
                 Output::Installed { slot, index } => {
                     // The snapshot contains what was applied before; the log continues after it.
                     applied.clear();
-                    self.marks.install(slot);
+                    self.extents.install(slot);
                     self.cache.install(Position { slot, index });
                 }
                 Output::Trimmed { index, .. } => self.cache.trim(index),
@@ -470,7 +470,7 @@ impl Driver {
         }
         if self.cache.is_over_limit() {
             // Both the rows and the index extents must be on disk before an entry can be read from there.
-            self.cache.evict(self.node.durable_through().min(self.marks.durable));
+            self.cache.evict(self.node.durable_through().min(self.extents.durable));
         }
         Ok(())
     }
@@ -491,9 +491,14 @@ impl Driver {
                     self.identity.send_modify(|identity| identity.cluster = Some(cluster));
                 }
             }
-            let marks = std::mem::take(&mut self.marks.new);
+            let extents = std::mem::take(&mut self.extents.new);
             // This fails only after the writer has ended, and its reason is already in the queue.
-            drop(self.writer.send(WriteJob { batch, marks, noted: self.marks.noted, level }));
+            drop(self.writer.send(WriteJob {
+                batch,
+                extents,
+                known_through: self.extents.known_through,
+                level,
+            }));
         }
     }
 

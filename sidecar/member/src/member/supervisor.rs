@@ -98,7 +98,7 @@ impl Supervisor {
     async fn replace_log(&self) -> Result<(Driver, MemberId), StartError> {
         let old = self.shared.identity().borrow().member;
         let dir = self.config.data_dir.clone();
-        blocking(move || storage::succeed(&dir, old)).await?;
+        blocking(move || storage::replace_with_draft(&dir, old)).await?;
         let (driver, member) = self.restart_core().await?;
         tracing::warn!(%old, new = %member, "the recovered log is in use");
         Ok((driver, member))

@@ -4,7 +4,7 @@
 use super::phases;
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
-use synod_member::storage::{LogReader, LogStorage, Mark, Opened, Options, create, open_with};
+use synod_member::storage::{IndexExtent, LogReader, LogStorage, Opened, Options, create, open_with};
 use synod_paxos::settings::Settings;
 use synod_paxos::{
     Applied, ClusterId, DurableState, Genesis, Incoming, Input, Instant, MemberId, Message, Node, Outgoing,
@@ -22,7 +22,7 @@ pub(crate) struct Member {
     node: Node,
     pub(crate) storage: LogStorage,
     reader: LogReader,
-    marks: Vec<Mark>,
+    marks: Vec<IndexExtent>,
     noted: Slot,
     writes: Vec<WriteBatch>,
     sent: Vec<Outgoing>,
@@ -44,7 +44,7 @@ impl Member {
         let options = Options { background: false, ..Options::default() };
         let Opened { state, mut storage, reader } = open_with(dir.path(), None, options).unwrap();
         storage.note_level(Settings::FORMAT_LEVEL);
-        storage.keep_house();
+        storage.run_background_work();
         assert!(dir.path().join("log/journal-0").is_file(), "there is no WAL to measure");
         Member {
             node: Node::new(state, Instant(0), member.0).unwrap(),
@@ -90,7 +90,7 @@ impl Member {
         self.noted = slot;
         self.applied += entries.len() as u64;
         if let Ok(count @ 1..) = u32::try_from(entries.len()) {
-            self.marks.push(Mark { first, slot, count, skipped });
+            self.marks.push(IndexExtent { first, slot, count, skipped });
         }
     }
 
@@ -100,7 +100,7 @@ impl Member {
         if writes.is_empty() {
             return;
         }
-        self.storage.add_marks(std::mem::take(&mut self.marks), self.noted);
+        self.storage.add_extents(std::mem::take(&mut self.marks), self.noted);
         if let Some(completed) = phases::record(self, writes) {
             phases::vote(self, completed);
         }

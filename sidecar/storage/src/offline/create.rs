@@ -24,13 +24,13 @@ const CREATE_BYTES: usize = 8 << 20;
 /// # Errors
 /// Returns an error if the directory has a member or cannot be read.
 pub fn check_empty(dir: &Path) -> Result<(), StorageError> {
-    reject_member(&Directory::look(dir)?)
+    reject_member(&Directory::open_read_only(dir)?)
 }
 
 fn reject_member(files: &dyn Files) -> Result<(), StorageError> {
-    let names = files.list().map_err(|error| explain_io(files.place(), error))?;
+    let names = files.list().map_err(|error| explain_io(files.path(), error))?;
     match names.iter().any(|name| name == LEGACY || parse_name(name).is_some()) {
-        true => Err(StorageError::NotEmpty { dir: files.place().to_owned() }),
+        true => Err(StorageError::NotEmpty { dir: files.path().to_owned() }),
         false => Ok(()),
     }
 }

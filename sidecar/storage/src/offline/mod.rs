@@ -3,17 +3,18 @@
 pub(crate) mod create;
 pub(crate) mod replace;
 
-use crate::encoding::{self, MARKS, ROW_HEAD, ROWS, SKIPPED, Summary, name};
+use crate::encoding::{self, EXTENTS, ROW_HEAD, ROWS, SKIPPED, Summary, name};
 use crate::files::{DIRECTORY, Directory, Files, LEGACY, explain_io};
 use crate::load::{Loaded, Rows, load};
-use crate::open::{bring_in, find, open_on};
+use crate::open::{find, open_on, replay_wal};
 use crate::read::LogReader;
 use crate::segment::checksums::checksummed;
 use crate::segment::contents::{lists, trimmed_files};
 use crate::segment::layout::Layout;
 use crate::segment::rows::RowTable;
 use crate::segment::{
-    Db, Standing, Unchecksummed, file_name, in_file, open_read_only, parse_name, repair, standing, summarize,
+    Db, SegmentState, Unchecksummed, file_name, in_file, open_read_only, parse_name, repair, segment_state,
+    summarize,
 };
 use crate::view::View;
 use crate::wal;
@@ -21,7 +22,7 @@ use crate::{Options, StorageError};
 use bytes::Bytes;
 use create::check_empty;
 use redb::{ReadTransaction, ReadableTable, ReadableTableMetadata};
-use replace::{DRAFT, discard_draft, settle};
+use replace::{DRAFT, discard_draft, install_draft};
 use std::path::Path;
 use std::sync::{Arc, RwLock};
 use synod_paxos::system::SystemState;
@@ -36,7 +37,7 @@ pub struct Offline {
 
 /// The result of a full check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Checked {
+pub struct CheckReport {
     /// Number of rows read.
     pub rows: u64,
     /// Number of entries that the rows added to the log.
@@ -67,26 +68,26 @@ impl Offline {
     /// # Errors
     /// See [`StorageError`]: in use, missing, not closed cleanly, or of another format.
     pub fn open(dir: &Path, copy_to: Option<&Path>) -> Result<Offline, StorageError> {
-        let source = Directory::look(dir)?;
+        let source = Directory::open_read_only(dir)?;
         let names = source.list().map_err(|error| explain_io(dir, error))?;
         if !names.iter().any(|name| name == LEGACY || parse_name(name).is_some()) {
             return Err(StorageError::Missing { dir: dir.to_owned() });
         }
-        let Some(to) = copy_to else { return look(Arc::new(source), names) };
-        // Written beside its place: a copy that is cut off half-way must not pass for a shorter log.
+        let Some(to) = copy_to else { return open_segments(Arc::new(source), names) };
+        // Copy to a temporary directory first: an interrupted copy must not be mistaken for a shorter log.
         check_empty(to)?;
         discard_draft(to)?;
         let draft = to.join(DRAFT);
         copy(&source, &names, &draft)?;
-        if let Err(StorageError::Unclean { .. }) = look_at(&draft) {
+        if let Err(StorageError::Unclean { .. }) = open_dir(&draft) {
             // The database is intact, but lacks the records that are only in its WAL.
             let files: Arc<dyn Files> = Arc::new(Directory::open(&draft)?);
             if let Some(newest) = find(&files, None)? {
-                drop(bring_in(&files, newest, wal::OnCorruption::Salvage)?);
+                drop(replay_wal(&files, newest, wal::OnCorruption::Salvage)?);
             }
         }
-        settle(to)?;
-        look_at(to)
+        install_draft(to)?;
+        open_dir(to)
     }
 
     /// Returns the contents of the disk without damaged snapshots: of those that are left, a log needs only the one that it
@@ -110,11 +111,11 @@ impl Offline {
         let undecided = "the last WAL record of this volume is unreadable and may have been acknowledged; start the \
                          member, which settles it with the other voters";
         let corrupt = state.fenced.clone().filter(|why| why.starts_with(wal::GAP));
-        let behind = || match wal::check_segment(&*self.layout.files, self.layout.current.0, state.written) {
+        let lagging = || match wal::check_segment(&*self.layout.files, self.layout.current.0, state.written) {
             Err(StorageError::File { file, why, .. }) => Some(format!("{}: {why}", file.display())),
             _ => None,
         };
-        corrupt.or_else(behind).or_else(|| state.undecided.then(|| undecided.to_owned()))
+        corrupt.or_else(lagging).or_else(|| state.undecided.then(|| undecided.to_owned()))
     }
 
     /// Returns the files of the log, oldest first.
@@ -130,7 +131,7 @@ impl Offline {
             .map(|Summary { number, slots, .. }| {
                 let file = file_name(number);
                 let length = files.open(&file, false).and_then(|file| file.len());
-                let bytes = length.map_err(|error| explain_io(files.place(), error))?;
+                let bytes = length.map_err(|error| explain_io(files.path(), error))?;
                 let slots = (slots.1 > 0).then_some((Slot(slots.0), Slot(slots.1)));
                 Ok(SegmentFile { file, slots, bytes })
             })
@@ -179,7 +180,7 @@ impl Offline {
         LogReader::new(Arc::new(RwLock::new(self.layout.clone())))
     }
 
-    /// Returns the first and last index whose entries are on this disk with their marks.
+    /// Returns the first and last index whose entries are on this disk with their extents.
     ///
     /// # Errors
     /// Returns an error if the disk cannot be read.
@@ -187,81 +188,85 @@ impl Offline {
         let trim_through = self.state(Rows::None)?.trim_through;
         let mut span: Option<(u64, u64)> = None;
         self.each_segment(|_, transaction| {
-            let marks = transaction.open_table(MARKS)?;
-            for mark in marks.iter()? {
-                let (first, place) = mark?;
-                if place.value().0 > trim_through.0 {
+            let extents = transaction.open_table(EXTENTS)?;
+            for extent in extents.iter()? {
+                let (first, stored) = extent?;
+                if stored.value().0 > trim_through.0 {
                     let first = first.value();
                     span = Some(span.map_or((first, 0), |(before, last)| (before.min(first), last)));
                     break;
                 }
             }
             // Do not use redb's last row: a lost page is read as an empty one.
-            if let (Some(last), Some(span)) = (marks.iter()?.next_back(), &mut span) {
-                let (first, place) = last?;
-                span.1 = span.1.max(first.value() + u64::from(place.value().1) - 1);
+            if let (Some(last), Some(span)) = (extents.iter()?.next_back(), &mut span) {
+                let (first, stored) = last?;
+                span.1 = span.1.max(first.value() + u64::from(stored.value().1) - 1);
             }
             Ok(())
         })?;
         Ok(span.map(|(first, last)| (Index(first), Index(last))))
     }
 
-    /// Reads every row, mark and snapshot. Calls `step` for each row.
+    /// Reads every row, extent and snapshot. Calls `step` for each row.
     ///
     /// # Errors
     /// Returns an error if the newest segment cannot be read. Other damage is part of the result.
-    pub fn check(&self, mut step: impl FnMut()) -> Result<Checked, StorageError> {
-        let mut checked = Checked::default();
+    pub fn check(&self, mut step: impl FnMut()) -> Result<CheckReport, StorageError> {
+        let mut report = CheckReport::default();
         let state = match load(&self.layout, Rows::None) {
             Ok(Loaded { state, damaged }) => {
-                damaged.into_iter().try_for_each(|error| note(Err(error), &mut checked))?;
+                damaged.into_iter().try_for_each(|error| note_damage(Err(error), &mut report))?;
                 state
             }
             Err(StorageError::File { file, why, .. }) => {
-                checked.damaged.push(format!("{}: {why}", file.display()));
-                return Ok(checked);
+                report.damaged.push(format!("{}: {why}", file.display()));
+                return Ok(report);
             }
             Err(error) => return Err(error),
         };
-        checked.damaged.extend(self.gap_in(&state));
+        report.damaged.extend(self.gap_in(&state));
         if !state.system.is_empty()
             && let Err(error) = SystemState::decode(state.system.clone())
         {
-            checked.damaged.push(format!("the system state: {error}"));
+            report.damaged.push(format!("the system state: {error}"));
         }
         let cluster = state.genesis.as_ref().map(|genesis| genesis.cluster);
         for (slot, state) in &state.snapshots {
-            checked.snapshots += 1;
-            check_snapshot(*slot, state, &mut checked);
+            report.snapshots += 1;
+            check_snapshot(*slot, state, &mut report);
         }
         for number in self.numbers() {
             let read = self.in_segment(number, |transaction| {
-                let damaged = check_rows(cluster, transaction, state.trim_through, &mut step, &mut checked)?;
+                let damaged = check_rows(cluster, transaction, state.trim_through, &mut step, &mut report)?;
                 for (slot, why) in damaged {
                     // A healed row is in a newer segment, and this one is no longer used.
                     if !self.is_replaced(slot, number)? {
-                        checked.damaged.push(format!("slot {slot} in {}: {why}", file_name(number)));
+                        report.damaged.push(format!("slot {slot} in {}: {why}", file_name(number)));
                     }
                 }
-                check_marks(transaction, state.trim_through, &file_name(number), &mut checked)
+                check_extents(transaction, state.trim_through, &file_name(number), &mut report)
             });
-            note(read, &mut checked)?;
+            note_damage(read, &mut report)?;
         }
-        let rows = self.check_shown(cluster, &mut checked);
-        note(rows, &mut checked)?;
-        let entries = self.check_entries(&mut checked);
-        note(entries, &mut checked)?;
-        Ok(checked)
+        let rows = self.check_visible_rows(cluster, &mut report);
+        note_damage(rows, &mut report)?;
+        let entries = self.check_entries(&mut report);
+        note_damage(entries, &mut report)?;
+        Ok(report)
     }
 
     /// Checks the rows as readers get them. This reports a row that is lost with a damaged block, unless a
     /// newer segment has it.
-    fn check_shown(&self, cluster: Option<ClusterId>, checked: &mut Checked) -> Result<(), StorageError> {
-        let named = !checked.damaged.is_empty();
+    fn check_visible_rows(
+        &self,
+        cluster: Option<ClusterId>,
+        report: &mut CheckReport,
+    ) -> Result<(), StorageError> {
+        let is_reported = !report.damaged.is_empty();
         self.view()?.walk(Slot(0), |row| {
             let intact = cluster.is_some_and(|cluster| row.is_intact(cluster));
-            if !intact && !named {
-                checked.damaged.push(format!("slot {}: its row is lost", row.slot));
+            if !intact && !is_reported {
+                report.damaged.push(format!("slot {}: its row is lost", row.slot));
             }
             Ok(true)
         })?;
@@ -279,22 +284,22 @@ impl Offline {
     }
 
     /// Checks that every index that is not trimmed has its entry.
-    fn check_entries(&self, checked: &mut Checked) -> Result<(), StorageError> {
+    fn check_entries(&self, report: &mut CheckReport) -> Result<(), StorageError> {
         let Some((first, last)) = self.span()? else { return Ok(()) };
         let reader = self.reader();
         let mut next = first;
         while next <= last {
             match reader.entries((next, last), 4_096, 4 << 20) {
                 Ok(found) => {
-                    checked.entries += found.len() as u64;
+                    report.entries += found.len() as u64;
                     next = next.plus(found.len() as u64);
                 }
                 Err(error) if error.is_damage() => {
                     // If the entry's row is damaged, it was already reported.
-                    if checked.damaged.is_empty() {
-                        checked.damaged.push(error.to_string());
+                    if report.damaged.is_empty() {
+                        report.damaged.push(error.to_string());
                     }
-                    next = reader.behind(next)?.unwrap_or(last.next());
+                    next = reader.next_extent_after(next)?.unwrap_or(last.next());
                 }
                 Err(error) => return Err(error),
             }
@@ -312,41 +317,41 @@ impl Offline {
 }
 
 /// Opens all segments of a directory for reading.
-fn look(files: Arc<dyn Files>, names: Vec<String>) -> Result<Offline, StorageError> {
-    let place = || files.place().to_owned();
+fn open_segments(files: Arc<dyn Files>, names: Vec<String>) -> Result<Offline, StorageError> {
+    let dir = || files.path().to_owned();
     let mut numbers: Vec<u64> = names.iter().filter_map(|name| parse_name(name)).collect();
     if names.iter().any(|name| name == LEGACY) {
         return Err(match numbers.is_empty() {
-            true => StorageError::OldFormat { dir: place() },
-            false => StorageError::TwoFormats { dir: place() },
+            true => StorageError::OldFormat { dir: dir() },
+            false => StorageError::TwoFormats { dir: dir() },
         });
     }
     numbers.sort_unstable();
     while let Some(number) = numbers.pop() {
-        let db: Db = open_read_only(&*files, &file_name(number), Unchecksummed::Take)?;
+        let db: Db = open_read_only(&*files, &file_name(number), Unchecksummed::KeepInMemory)?;
         let transaction = in_file(&*files, number, db.begin_read().map_err(Into::into))?;
-        let meta = match in_file(&*files, number, standing(&*files, number, &transaction))? {
-            Standing::Unborn => continue,
-            Standing::Old => return Err(StorageError::OldFormat { dir: place() }),
-            Standing::Born(meta) => meta,
+        let meta = match in_file(&*files, number, segment_state(&*files, number, &transaction))? {
+            SegmentState::Prepared => continue,
+            SegmentState::Legacy => return Err(StorageError::OldFormat { dir: dir() }),
+            SegmentState::Active(meta) => meta,
         };
         if meta.contains_key(name::PLAIN_WAL) || meta.contains_key(name::WAL) {
-            return Err(StorageError::Unclean { dir: place() });
+            return Err(StorageError::Unclean { dir: dir() });
         }
         let (_, older, _) = in_file(&*files, number, lists(&meta))?;
         trimmed_files(&*files, &older, number)?;
         drop(transaction);
         return Ok(Offline { layout: Arc::new(Layout::new(files.clone(), (number, db), &older, false)) });
     }
-    Err(StorageError::Missing { dir: place() })
+    Err(StorageError::Missing { dir: dir() })
 }
 
 /// Reports an unreadable file once.
-fn note(read: Result<(), StorageError>, checked: &mut Checked) -> Result<(), StorageError> {
+fn note_damage(read: Result<(), StorageError>, report: &mut CheckReport) -> Result<(), StorageError> {
     let Err(StorageError::File { file, why, .. }) = read else { return read };
-    let told = format!("{}: {why}", file.display());
-    if !checked.damaged.contains(&told) {
-        checked.damaged.push(told);
+    let description = format!("{}: {why}", file.display());
+    if !report.damaged.contains(&description) {
+        report.damaged.push(description);
     }
     Ok(())
 }
@@ -356,14 +361,14 @@ fn check_rows(
     transaction: &ReadTransaction,
     trim_through: Slot,
     step: &mut impl FnMut(),
-    checked: &mut Checked,
+    report: &mut CheckReport,
 ) -> Result<Vec<(u64, String)>, StorageError> {
     let mut damaged = Vec::new();
     for row in RowTable::open(transaction)?.from(trim_through.0 + 1)? {
         let row = row?;
         step();
-        checked.rows += 1;
-        checked.bytes += (ROW_HEAD + row.value.len()) as u64;
+        report.rows += 1;
+        report.bytes += (ROW_HEAD + row.value.len()) as u64;
         let slot = row.slot.0;
         if let Err(why) = check_row(cluster, row) {
             damaged.push((slot, why));
@@ -372,41 +377,42 @@ fn check_rows(
     Ok(damaged)
 }
 
-fn check_snapshot(slot: Slot, state: &Bytes, checked: &mut Checked) {
+fn check_snapshot(slot: Slot, state: &Bytes, report: &mut CheckReport) {
     match SystemState::decode(state.clone()) {
         Ok(decoded) if decoded.applied == slot => {}
-        Ok(_) => checked.damaged.push(format!("snapshot {slot}: of another slot")),
-        Err(error) => checked.damaged.push(format!("snapshot {slot}: {error}")),
+        Ok(_) => report.damaged.push(format!("snapshot {slot}: of another slot")),
+        Err(error) => report.damaged.push(format!("snapshot {slot}: {error}")),
     }
 }
 
-/// Checks the checksum of each mark, and compares it with its row if that is in the same segment.
-fn check_marks(
+/// Checks the checksum of each extent, and compares it with its row if that is in the same segment.
+fn check_extents(
     transaction: &ReadTransaction,
     trim_through: Slot,
     file: &str,
-    checked: &mut Checked,
+    report: &mut CheckReport,
 ) -> Result<(), StorageError> {
-    let (marks, rows) = (transaction.open_table(MARKS)?, RowTable::open(transaction)?);
+    let (extents, rows) = (transaction.open_table(EXTENTS)?, RowTable::open(transaction)?);
     let skipped = transaction.open_table(SKIPPED)?;
-    for mark in marks.iter()? {
-        let (first, place) = mark?;
-        let (first, (slot, count, _)) = (first.value(), place.value());
+    for extent in extents.iter()? {
+        let (first, stored) = extent?;
+        let (first, (slot, count, _)) = (first.value(), stored.value());
         if slot <= trim_through.0 {
             continue;
         }
-        let places = skipped.get(slot)?;
-        let places = match encoding::read_mark(first, place.value(), places.as_ref().map(|p| p.value())) {
-            Ok(places) => places,
-            Err(error) => {
-                checked.damaged.push(format!("index {first} in {file}: {error}"));
-                continue;
-            }
-        };
+        let positions = skipped.get(slot)?;
+        let positions =
+            match encoding::read_extent(first, stored.value(), positions.as_ref().map(|p| p.value())) {
+                Ok(positions) => positions,
+                Err(error) => {
+                    report.damaged.push(format!("index {first} in {file}: {error}"));
+                    continue;
+                }
+            };
         let Some(row) = rows.get(slot)? else { continue };
-        let added = entries_added(row.value, &places).ok();
+        let added = entries_added(row.value, &positions).ok();
         if added.is_some_and(|added| added.len() as u64 != u64::from(count)) {
-            checked
+            report
                 .damaged
                 .push(format!("index {first} in {file}: slot {slot} does not hold its {count} entries"));
         }
@@ -421,10 +427,10 @@ fn check_row(cluster: Option<ClusterId>, row: Row) -> Result<(), String> {
     Value::decode(row.value).map(|_| ()).map_err(|error| error.to_string())
 }
 
-fn look_at(dir: &Path) -> Result<Offline, StorageError> {
-    let found = Directory::look(dir)?;
+fn open_dir(dir: &Path) -> Result<Offline, StorageError> {
+    let found = Directory::open_read_only(dir)?;
     let names = found.list().map_err(|error| explain_io(dir, error))?;
-    look(Arc::new(found), names)
+    open_segments(Arc::new(found), names)
 }
 
 /// Copies a log into an empty directory and lets redb repair the copy. A log of format 1 is upgraded there.
@@ -436,11 +442,11 @@ fn copy(source: &Directory, names: &[String], to: &Path) -> Result<(), StorageEr
         name == LEGACY || parse_name(name).is_some() || checksummed || wal::is_name(name)
     };
     for name in names.iter().filter(|name| is_ours(name)) {
-        let place = |dir: &Path| match name == LEGACY {
+        let path_in = |dir: &Path| match name == LEGACY {
             true => dir.join(name),
             false => dir.join(DIRECTORY).join(name),
         };
-        std::fs::copy(place(source.place()), place(to)).map_err(unwritable)?;
+        std::fs::copy(path_in(source.path()), path_in(to)).map_err(unwritable)?;
     }
     let target: Arc<dyn Files> = Arc::new(target);
     for number in names.iter().filter_map(|name| parse_name(name)) {

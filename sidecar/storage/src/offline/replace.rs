@@ -1,5 +1,5 @@
-//! Replacing a member's log by another one that was written beside it: a recovery puts the beginning of a new
-//! cluster in the place of a survivor's log (docs: decisions/0090).
+//! Replacing a member's log by another one that was written beside it: a recovery replaces a survivor's log with the
+//! initial log of a new cluster (docs: decisions/0090).
 //!
 //! ```text
 //!  successor/log      the new log while it is written; removed if the process ends
@@ -7,7 +7,7 @@
 //!  log.MEMBER         the old log, kept until the disk needs the space
 //!  log                the log that is in use
 //! ```
-//! Each arrow between these names is one rename, and every start finishes what the last process began: a
+//! Each step between these names is one rename, and every start finishes what the last process began: a
 //! kill at any point leaves the old log in use, or the new one.
 
 use crate::StorageError;
@@ -52,7 +52,7 @@ pub fn discard_draft(dir: &Path) -> Result<(), StorageError> {
 ///
 /// # Errors
 /// Returns an error if the directory has a member, or a file cannot be renamed.
-pub fn settle(dir: &Path) -> Result<(), StorageError> {
+pub fn install_draft(dir: &Path) -> Result<(), StorageError> {
     check_empty(dir)?;
     let log = dir.join(DIRECTORY);
     let rename = || {
@@ -69,25 +69,25 @@ pub fn settle(dir: &Path) -> Result<(), StorageError> {
     discard_draft(dir)
 }
 
-/// Puts the log that [`draft`] wrote in the place of `member`'s, which is kept under another name. The caller has
-/// the directory open and writes to the old log no more.
+/// Replaces the log of `member` with the one that [`draft`] wrote. The old log is kept under another name. The caller has
+/// the directory open and no longer writes to the old log.
 ///
 /// # Errors
 /// Returns an error if a file cannot be renamed. The next start finishes what was decided.
-pub fn succeed(dir: &Path, member: MemberId) -> Result<(), StorageError> {
-    let next = decide(dir, member).map_err(|error| explain_io(dir, error))?;
+pub fn replace_with_draft(dir: &Path, member: MemberId) -> Result<(), StorageError> {
+    let next = commit_replacement(dir, member).map_err(|error| explain_io(dir, error))?;
     replace(dir, &next, member)
 }
 
-/// The point of no return: before this rename the old log counts, and after it the new one.
-fn decide(dir: &Path, member: MemberId) -> io::Result<PathBuf> {
+/// The commit point: the old log is valid before this rename, and the new one after it.
+fn commit_replacement(dir: &Path, member: MemberId) -> io::Result<PathBuf> {
     let next = dir.join(format!("{NEXT}{member}"));
     fs::rename(dir.join(DRAFT).join(DIRECTORY), &next)?;
     sync(dir)?;
     Ok(next)
 }
 
-/// Renames the logs, or what is left to be renamed.
+/// Performs the renames that are still outstanding.
 fn replace(dir: &Path, next: &Path, member: MemberId) -> Result<(), StorageError> {
     let rename = || {
         let log = dir.join(DIRECTORY);
@@ -109,23 +109,23 @@ fn replace(dir: &Path, next: &Path, member: MemberId) -> Result<(), StorageError
 ///
 /// # Errors
 /// Returns an error if the directory is in use or a file cannot be renamed.
-pub fn finish_succession(dir: &Path) -> Result<(), StorageError> {
-    match decided(dir).map_err(|error| explain_io(dir, error))? {
+pub fn finish_replacement(dir: &Path) -> Result<(), StorageError> {
+    match pending_replacement(dir).map_err(|error| explain_io(dir, error))? {
         Some((next, member)) => {
             // The lock of the old log: another process may still use it.
-            let _old = Directory::look(dir)?;
+            let _old = Directory::open_read_only(dir)?;
             replace(dir, &next, member)
         }
         None => {
             // Another process may be writing it.
-            let _lock = Directory::look(dir)?;
+            let _lock = Directory::open_read_only(dir)?;
             discard_draft(dir)
         }
     }
 }
 
 /// The complete log that waits to be used, and the member that it replaces.
-fn decided(dir: &Path) -> io::Result<Option<(PathBuf, MemberId)>> {
+fn pending_replacement(dir: &Path) -> io::Result<Option<(PathBuf, MemberId)>> {
     let entries = match fs::read_dir(dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
         entries => entries?,
@@ -167,7 +167,7 @@ pub fn former_logs(dir: &Path) -> io::Result<Vec<PathBuf>> {
         let name = entry.file_name();
         let of = name.to_str().and_then(|name| name.strip_prefix(DIRECTORY)?.strip_prefix('.'));
         if of.is_some_and(|of| of.parse::<MemberId>().is_ok()) {
-            // Renaming a directory changes the time of its last change of status, and nothing after it does.
+            // The rename was the last change of the directory's ctime.
             let since = std::os::unix::fs::MetadataExt::ctime(&entry.metadata()?);
             found.push((since, entry.path()));
         }
@@ -198,7 +198,7 @@ mod tests {
     }
 
     fn member_of(dir: &Path) -> MemberId {
-        finish_succession(dir).unwrap();
+        finish_replacement(dir).unwrap();
         open_member(dir, None).unwrap().state.member
     }
 
@@ -219,12 +219,12 @@ mod tests {
 
         // Killed after the decision.
         let dir = drafted();
-        decide(dir.path(), OLD).unwrap();
+        commit_replacement(dir.path(), OLD).unwrap();
         assert_eq!(member_of(dir.path()), NEW);
 
         // Killed between the two renames.
         let dir = drafted();
-        decide(dir.path(), OLD).unwrap();
+        commit_replacement(dir.path(), OLD).unwrap();
         fs::rename(dir.path().join(DIRECTORY), aside(dir.path(), OLD)).unwrap();
         assert_eq!(member_of(dir.path()), NEW);
         assert_eq!(member_of(dir.path()), NEW, "it stays");
@@ -233,21 +233,21 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_without_a_log_gets_the_draft_as_a_whole() {
+    fn draft_is_installed_atomically_in_an_empty_directory() {
         let dir = tempfile::tempdir().unwrap();
         draft(dir.path(), &state(NEW)).unwrap();
         check_empty(dir.path()).unwrap();
-        settle(dir.path()).unwrap();
+        install_draft(dir.path()).unwrap();
         assert_eq!(member_of(dir.path()), NEW);
         draft(dir.path(), &state(OLD)).unwrap();
-        assert!(matches!(settle(dir.path()), Err(StorageError::NotEmpty { .. })));
+        assert!(matches!(install_draft(dir.path()), Err(StorageError::NotEmpty { .. })));
         assert_eq!(member_of(dir.path()), NEW);
     }
 
     #[test]
     fn the_old_log_is_kept_and_can_be_read() {
         let dir = drafted();
-        succeed(dir.path(), OLD).unwrap();
+        replace_with_draft(dir.path(), OLD).unwrap();
         assert_eq!(member_of(dir.path()), NEW);
         let other = tempfile::tempdir().unwrap();
         fs::rename(aside(dir.path(), OLD), other.path().join(DIRECTORY)).unwrap();
@@ -262,7 +262,7 @@ mod tests {
         let dir = drafted();
         let crate::Opened { storage, reader, .. } = crate::open(dir.path(), None).unwrap();
         drop(storage);
-        succeed(dir.path(), OLD).unwrap();
+        replace_with_draft(dir.path(), OLD).unwrap();
         let new = open_member(dir.path(), None).unwrap();
         drop(reader);
         let checksums = "segment-0000000001.redb.sums";
@@ -273,13 +273,13 @@ mod tests {
         drop(new);
     }
 
-    /// A second process finds no draft of the first one to remove.
+    /// A second process must not remove the draft of the first one.
     #[test]
-    fn a_draft_that_another_process_writes_stays() {
+    fn draft_of_another_process_is_not_removed() {
         let dir = drafted();
         let open = crate::open(dir.path(), None).unwrap();
-        assert!(matches!(finish_succession(dir.path()), Err(StorageError::InUse { .. })));
-        decide(dir.path(), OLD).unwrap();
+        assert!(matches!(finish_replacement(dir.path()), Err(StorageError::InUse { .. })));
+        commit_replacement(dir.path(), OLD).unwrap();
         drop(open);
     }
 
@@ -287,8 +287,8 @@ mod tests {
     fn a_log_that_another_process_uses_is_not_replaced() {
         let dir = drafted();
         let open = crate::open(dir.path(), None).unwrap();
-        decide(dir.path(), OLD).unwrap();
-        assert!(matches!(finish_succession(dir.path()), Err(StorageError::InUse { .. })));
+        commit_replacement(dir.path(), OLD).unwrap();
+        assert!(matches!(finish_replacement(dir.path()), Err(StorageError::InUse { .. })));
         drop(open);
         assert_eq!(member_of(dir.path()), NEW);
     }

@@ -2,7 +2,7 @@
 //!
 //! redb checks its pages when it repairs a file, but not when it reads one, and an invalid page ends the
 //! process. So redb gets an empty page in place of a block with a wrong checksum. Readers must check
-//! [`Watch::is_damaged`] before they conclude that a row does not exist (docs: decisions/0016).
+//! [`FileState::is_damaged`] before they conclude that a row does not exist (docs: decisions/0016).
 //!
 //! While a file is written its checksums are in memory; when it is closed they are stored in a file next to
 //! it. A file without them comes from an earlier version or a killed process. redb's own checks verify it
@@ -20,7 +20,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 const BLOCK: usize = 4_096;
 /// Number of bytes per read when a whole file is read.
-const PIECE: usize = 1 << 20;
+const READ_BYTES: usize = 1 << 20;
 /// First bytes of a file with checksums.
 const MAGIC: &[u8; 8] = b"synodsum";
 /// First byte of a leaf page in redb; the rest of an empty one is zeros.
@@ -39,14 +39,14 @@ pub(crate) fn checksummed(name: &str) -> Option<&str> {
 }
 
 /// Returns the checksum of a block at this position; never 0.
-fn sum(number: usize, block: &[u8]) -> u64 {
+fn block_checksum(number: usize, block: &[u8]) -> u64 {
     xxh3_64_with_seed(block, number as u64).max(1)
 }
 
 /// Encodes the checksums of all blocks; 0 means unknown.
 fn encode(checksums: &[u64]) -> Vec<u8> {
     let mut bytes = MAGIC.to_vec();
-    checksums.iter().for_each(|sum| bytes.extend_from_slice(&sum.to_le_bytes()));
+    checksums.iter().for_each(|checksum| bytes.extend_from_slice(&checksum.to_le_bytes()));
     let all = xxh3_64(&bytes);
     bytes.extend_from_slice(&all.to_le_bytes());
     bytes
@@ -56,7 +56,7 @@ fn decode(bytes: &[u8]) -> Option<Vec<u64>> {
     let (body, all) = bytes.split_last_chunk::<8>()?;
     let checksums = body.strip_prefix(MAGIC)?.as_chunks::<8>();
     let whole = u64::from_le_bytes(*all) == xxh3_64(body) && checksums.1.is_empty();
-    whole.then(|| checksums.0.iter().map(|sum| u64::from_le_bytes(*sum)).collect())
+    whole.then(|| checksums.0.iter().map(|checksum| u64::from_le_bytes(*checksum)).collect())
 }
 
 /// Returns the stored checksums of a file; `None` if they are missing or damaged.
@@ -77,7 +77,7 @@ fn store(files: &dyn Files, name: &str, checksums: &[u64]) -> io::Result<()> {
 }
 
 /// Removes the checksums of a file that is about to be written, so that no crash leaves outdated ones.
-pub(crate) fn forget(files: &dyn Files, name: &str) -> io::Result<()> {
+pub(crate) fn remove_stored(files: &dyn Files, name: &str) -> io::Result<()> {
     match files.remove(&checksums_name(name)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(error),
@@ -88,10 +88,10 @@ pub(crate) fn forget(files: &dyn Files, name: &str) -> io::Result<()> {
 /// Reads a whole file and passes each block to `each`; `None` for one that the disk cannot read.
 fn each_block(file: &dyn StorageBackend, mut each: impl FnMut(usize, Option<&[u8]>)) -> io::Result<()> {
     let length = file.len()?;
-    let mut piece = vec![0; PIECE];
+    let mut piece = vec![0; READ_BYTES];
     let mut offset = 0;
     while offset < length {
-        let size = usize::try_from(length - offset).unwrap_or(PIECE).min(PIECE);
+        let size = usize::try_from(length - offset).unwrap_or(READ_BYTES).min(READ_BYTES);
         let first = usize::try_from(offset).unwrap_or(usize::MAX) / BLOCK;
         let read = file.read(offset, &mut piece[..size]);
         let blocks = piece[..size].chunks_mut(BLOCK).enumerate();
@@ -130,26 +130,26 @@ pub(crate) fn damaged_blocks(files: &dyn Files, name: &str) -> io::Result<Vec<us
 
 fn matches(checksums: &[u64], number: usize, block: &[u8]) -> bool {
     let known = checksums.get(number).copied().unwrap_or(0);
-    known == 0 || known == sum(number, block)
+    known == 0 || known == block_checksum(number, block)
 }
 
 /// The state of an open file: how far it is written, its checksums, and whether it is damaged.
 #[derive(Debug, Default)]
-pub(crate) struct Watch {
+pub(crate) struct FileState {
     used: AtomicU64,
     checksums: RwLock<Vec<u64>>,
     damaged: AtomicBool,
     /// Whether to store the checksums when the file is closed.
-    keeps: AtomicBool,
+    stores_checksums: AtomicBool,
     /// Whether a write failed, so that the file's contents are unknown.
-    failed: AtomicBool,
+    write_failed: AtomicBool,
     /// Whether a read failed, so that the file has to be opened again.
-    unread: AtomicBool,
-    /// Whether redb was told of a failed read. It does not close the file cleanly then.
-    rejected: AtomicBool,
+    read_failed: AtomicBool,
+    /// Whether a failed read was reported to redb. It does not close the file cleanly then.
+    read_error_reported: AtomicBool,
 }
 
-impl Watch {
+impl FileState {
     /// How far the database has written into the file, in bytes. redb doubles the file when it is full, and
     /// the unused rest takes no space.
     pub(crate) fn bytes(&self) -> u64 {
@@ -161,16 +161,16 @@ impl Watch {
         self.damaged.load(Ordering::Acquire)
     }
 
-    /// Makes the checksums be stored when the file is closed. From then on, no version that does not know
+    /// Stores the checksums when the file is closed. From then on, no version that does not know
     /// them writes to the file.
-    pub(crate) fn keep(&self) {
-        self.keeps.store(true, Ordering::Release);
+    pub(crate) fn store_checksums_on_close(&self) {
+        self.stores_checksums.store(true, Ordering::Release);
     }
 
     /// Whether a read failed. redb then rejects all further reads until the file is reopened, although they
     /// might succeed.
     pub(crate) fn has_failed_to_read(&self) -> bool {
-        self.unread.load(Ordering::Acquire)
+        self.read_failed.load(Ordering::Acquire)
     }
 
     /// Records that a block is damaged.
@@ -183,7 +183,7 @@ impl Watch {
         !self.checksums.read().unwrap_or_else(PoisonError::into_inner).is_empty()
     }
 
-    /// Takes the checksums of all blocks that have none yet. redb has just verified the file, and nothing writes to it.
+    /// Computes the checksums of all blocks that have none yet. redb has just verified the file, and nothing writes to it.
     ///
     /// # Errors
     /// Returns an error if the file cannot be read.
@@ -194,7 +194,7 @@ impl Watch {
                 checksums.resize(number + 1, 0);
             }
             if let (0, Some(block)) = (checksums[number], block) {
-                checksums[number] = sum(number, block);
+                checksums[number] = block_checksum(number, block);
             }
         })
     }
@@ -202,52 +202,53 @@ impl Watch {
 
 /// The file of a database, with verified reads.
 #[derive(Debug)]
-pub(crate) struct Watched {
+pub(crate) struct ChecksummedFile {
     inner: Box<dyn StorageBackend>,
-    watch: Arc<Watch>,
+    file_state: Arc<FileState>,
     /// The directory and name of the file, if it is written.
-    place: Option<(Arc<dyn Files>, String)>,
+    location: Option<(Arc<dyn Files>, String)>,
 }
 
-impl Watched {
+impl ChecksummedFile {
     /// Returns a file for reading, with its known checksums.
     pub(crate) fn read_only(
         inner: Box<dyn StorageBackend>,
         checksums: Vec<u64>,
-    ) -> io::Result<(Watched, Arc<Watch>)> {
-        Watched::new(inner, checksums, None)
+    ) -> io::Result<(ChecksummedFile, Arc<FileState>)> {
+        ChecksummedFile::new(inner, checksums, None)
     }
 
     /// Returns a file for writing, and removes its stored checksums.
-    pub(crate) fn written(
+    pub(crate) fn writable(
         files: &Arc<dyn Files>,
         name: &str,
         inner: Box<dyn StorageBackend>,
-    ) -> io::Result<(Watched, Arc<Watch>)> {
+    ) -> io::Result<(ChecksummedFile, Arc<FileState>)> {
         let checksums = stored(&**files, name).unwrap_or_default();
-        forget(&**files, name)?;
-        Watched::new(inner, checksums, Some((files.clone(), name.to_owned())))
+        remove_stored(&**files, name)?;
+        ChecksummedFile::new(inner, checksums, Some((files.clone(), name.to_owned())))
     }
 
     fn new(
         inner: Box<dyn StorageBackend>,
         checksums: Vec<u64>,
-        place: Option<(Arc<dyn Files>, String)>,
-    ) -> io::Result<(Watched, Arc<Watch>)> {
+        location: Option<(Arc<dyn Files>, String)>,
+    ) -> io::Result<(ChecksummedFile, Arc<FileState>)> {
         // The file is doubled whenever it is full, so more than half of it was written.
         let used = AtomicU64::new(inner.len()? / 2);
-        let watch = Arc::new(Watch { used, checksums: RwLock::new(checksums), ..Watch::default() });
-        Ok((Watched { inner, watch: watch.clone(), place }, watch))
+        let file_state =
+            Arc::new(FileState { used, checksums: RwLock::new(checksums), ..FileState::default() });
+        Ok((ChecksummedFile { inner, file_state: file_state.clone(), location }, file_state))
     }
 
     fn checksums(&self) -> std::sync::RwLockReadGuard<'_, Vec<u64>> {
         // Each change under the lock is a single assignment.
-        self.watch.checksums.read().unwrap_or_else(PoisonError::into_inner)
+        self.file_state.checksums.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn changed(&self, done: io::Result<()>) -> io::Result<()> {
+    fn track_failure(&self, done: io::Result<()>) -> io::Result<()> {
         if done.is_err() {
-            self.watch.failed.store(true, Ordering::Release);
+            self.file_state.write_failed.store(true, Ordering::Release);
         }
         done
     }
@@ -274,7 +275,7 @@ impl Watched {
     }
 }
 
-impl StorageBackend for Watched {
+impl StorageBackend for ChecksummedFile {
     fn len(&self) -> io::Result<u64> {
         self.inner.len()
     }
@@ -292,18 +293,18 @@ impl StorageBackend for Watched {
             Ok(false) => {}
             Err(error) => {
                 // The file is opened again before it is read again: the next read may succeed.
-                self.watch.unread.store(true, Ordering::Release);
+                self.file_state.read_failed.store(true, Ordering::Release);
                 // redb would reject the whole file from now on, though one sector is lost.
                 if !is_bad_sector(&error) {
-                    self.watch.rejected.store(true, Ordering::Release);
+                    self.file_state.read_error_reported.store(true, Ordering::Release);
                     return Err(error);
                 }
             }
         }
-        self.watch.note_damaged();
+        self.file_state.note_damaged();
         if offset == 0 {
             // Nothing can be found in the file without its header.
-            self.watch.rejected.store(true, Ordering::Release);
+            self.file_state.read_error_reported.store(true, Ordering::Release);
             return Err(io::Error::new(io::ErrorKind::InvalidData, "the first block is damaged"));
         }
         out.fill(0);
@@ -314,37 +315,37 @@ impl StorageBackend for Watched {
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        self.changed(self.inner.set_len(len))?;
+        self.track_failure(self.inner.set_len(len))?;
         let blocks = usize::try_from(len).unwrap_or(usize::MAX).div_ceil(BLOCK);
-        self.watch.checksums.write().unwrap_or_else(PoisonError::into_inner).truncate(blocks);
+        self.file_state.checksums.write().unwrap_or_else(PoisonError::into_inner).truncate(blocks);
         Ok(())
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.changed(self.inner.sync_data())
+        self.track_failure(self.inner.sync_data())
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.watch.used.fetch_max(offset + data.len() as u64, Ordering::Relaxed);
-        self.changed(self.inner.write(offset, data))?;
+        self.file_state.used.fetch_max(offset + data.len() as u64, Ordering::Relaxed);
+        self.track_failure(self.inner.write(offset, data))?;
         let mut changed = Vec::new();
-        self.each(offset, data, |number, block| changed.push((number, sum(number, block))))?;
-        let mut checksums = self.watch.checksums.write().unwrap_or_else(PoisonError::into_inner);
-        for (number, sum) in changed {
+        self.each(offset, data, |number, block| changed.push((number, block_checksum(number, block))))?;
+        let mut checksums = self.file_state.checksums.write().unwrap_or_else(PoisonError::into_inner);
+        for (number, checksum) in changed {
             if checksums.len() <= number {
                 checksums.resize(number + 1, 0);
             }
-            checksums[number] = sum;
+            checksums[number] = checksum;
         }
         Ok(())
     }
 
     fn close(&self) -> io::Result<()> {
         // Checksums would make a file that redb has not closed cleanly look damaged.
-        let has_failed =
-            self.watch.failed.load(Ordering::Acquire) || self.watch.rejected.load(Ordering::Acquire);
-        let kept = self.watch.keeps.load(Ordering::Acquire) && !has_failed;
-        if let (Some((files, name)), true) = (&self.place, kept) {
+        let has_failed = self.file_state.write_failed.load(Ordering::Acquire)
+            || self.file_state.read_error_reported.load(Ordering::Acquire);
+        let should_store = self.file_state.stores_checksums.load(Ordering::Acquire) && !has_failed;
+        if let (Some((files, name)), true) = (&self.location, should_store) {
             // Make the data durable before its checksums.
             self.inner.sync_data()?;
             match store(&**files, name, &self.checksums()) {
@@ -375,15 +376,15 @@ impl StorageBackend for Overlay {
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        self.below(offset, out)?;
+        self.read_base(offset, out)?;
         let end = offset + out.len() as u64;
         let written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
         for (number, block) in written.range(offset / BLOCK as u64..end.div_ceil(BLOCK as u64)) {
             let at = number * BLOCK as u64;
             let (from, to) = (at.max(offset), (at + BLOCK as u64).min(end));
-            let place = |from: u64, base: u64| usize::try_from(from - base).unwrap_or(usize::MAX);
-            out[place(from, offset)..place(to, offset)]
-                .copy_from_slice(&block[place(from, at)..place(to, at)]);
+            let relative = |from: u64, base: u64| usize::try_from(from - base).unwrap_or(usize::MAX);
+            out[relative(from, offset)..relative(to, offset)]
+                .copy_from_slice(&block[relative(from, at)..relative(to, at)]);
         }
         Ok(())
     }
@@ -404,10 +405,10 @@ impl StorageBackend for Overlay {
             let (number, from) = (at / BLOCK as u64, usize::try_from(at).unwrap_or(usize::MAX) % BLOCK);
             let (piece, rest) = data.split_at(data.len().min(BLOCK - from));
             let block = match written.entry(number) {
-                Entry::Occupied(held) => held.into_mut(),
+                Entry::Occupied(occupied) => occupied.into_mut(),
                 Entry::Vacant(none) => {
                     let mut block = vec![0; BLOCK];
-                    self.below(number * BLOCK as u64, &mut block)?;
+                    self.read_base(number * BLOCK as u64, &mut block)?;
                     none.insert(block)
                 }
             };
@@ -420,11 +421,11 @@ impl StorageBackend for Overlay {
 
 impl Overlay {
     /// Reads from the file itself; returns zeros after its end.
-    fn below(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
-        let there = usize::try_from(self.inner.len()?.saturating_sub(offset)).unwrap_or(out.len());
-        let there = there.min(out.len());
-        self.inner.read(offset, &mut out[..there])?;
-        out[there..].fill(0);
+    fn read_base(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        let available = usize::try_from(self.inner.len()?.saturating_sub(offset)).unwrap_or(out.len());
+        let available = available.min(out.len());
+        self.inner.read(offset, &mut out[..available])?;
+        out[available..].fill(0);
         Ok(())
     }
 }
@@ -434,12 +435,15 @@ impl Overlay {
 ///
 /// # Errors
 /// Returns an error if the file cannot be read.
-pub(crate) fn adopt(files: &dyn Files, name: &str) -> Result<Option<Vec<u64>>, StorageError> {
-    let unusable = |error| explain_io(files.place(), error);
+pub(crate) fn verify_and_compute(files: &dyn Files, name: &str) -> Result<Option<Vec<u64>>, StorageError> {
+    let unusable = |error| explain_io(files.path(), error);
     let inner = files.open(name, false).map_err(unusable)?;
     let length = AtomicU64::new(inner.len().map_err(unusable)?);
     let overlay = Overlay { inner, length, written: Mutex::default() };
-    match Builder::new().set_cache_size(PIECE).set_check_integrity_on_open(true).create_with_backend(overlay)
+    match Builder::new()
+        .set_cache_size(READ_BYTES)
+        .set_check_integrity_on_open(true)
+        .create_with_backend(overlay)
     {
         Ok(database) => drop(database),
         Err(DatabaseError::Storage(redb::StorageError::Io(error)))
@@ -451,18 +455,18 @@ pub(crate) fn adopt(files: &dyn Files, name: &str) -> Result<Option<Vec<u64>>, S
     }
     let mut checksums = Vec::new();
     let file = files.open(name, false).map_err(unusable)?;
-    each_block(&*file, |number, block| checksums.push(block.map(|block| sum(number, block))))
+    each_block(&*file, |number, block| checksums.push(block.map(|block| block_checksum(number, block))))
         .map_err(unusable)?;
     // With a sector that cannot be read, it is damaged too.
     Ok(checksums.into_iter().collect())
 }
 
-/// Like [`adopt`], and stores the checksums.
+/// Like [`verify_and_compute`], and stores the checksums.
 ///
 /// # Errors
 /// Returns an error if the file cannot be read.
-pub(crate) fn adopt_and_store(files: &dyn Files, name: &str) -> Result<Option<Vec<u64>>, StorageError> {
-    let checksums = adopt(files, name)?;
+pub(crate) fn verify_and_store(files: &dyn Files, name: &str) -> Result<Option<Vec<u64>>, StorageError> {
+    let checksums = verify_and_compute(files, name)?;
     if let Some(checksums) = &checksums
         && let Err(error) = store(files, name, checksums)
     {

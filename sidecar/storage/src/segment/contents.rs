@@ -8,10 +8,10 @@ use redb::{ReadTransaction, ReadableTable, ReadableTableMetadata};
 use std::collections::BTreeMap;
 use synod_paxos::{Genesis, Index, Slot};
 
-/// The entries that a slot added to the log, which never change once the slot is applied. A slot without a
-/// mark added none, whatever its value.
+/// An index extent: the range of log indexes that one slot added. It never changes once the slot is applied. A slot
+/// without an extent added no entries, whatever its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Mark {
+pub struct IndexExtent {
     /// The index of the slot's first entry.
     pub first: Index,
     /// The slot.
@@ -39,7 +39,7 @@ pub(crate) fn trimmed_files(
     older: &[Summary],
     newest: u64,
 ) -> Result<Vec<String>, StorageError> {
-    let names = files.list().map_err(|error| explain_io(files.place(), error))?;
+    let names = files.list().map_err(|error| explain_io(files.path(), error))?;
     for summary in older {
         let name = file_name(summary.number);
         if !names.contains(&name) {
@@ -68,7 +68,7 @@ pub(crate) fn window(transaction: &ReadTransaction) -> Result<u64, StorageError>
 
 /// Returns the contents of a segment with damaged blocks, as far as they can be determined. Every slot in its
 /// span whose row is not found may have had one (docs: decisions/0016).
-pub(crate) fn left_of(
+pub(crate) fn summarize_damaged(
     number: u64,
     transaction: &ReadTransaction,
     older: &[Summary],

@@ -8,19 +8,19 @@ use crate::segment::{Db, Unchecksummed, close, file_name, open_read_only, repair
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
 
 /// Maximum number of older segments that are kept open, in addition to those that are being read.
-const OPEN: usize = 4;
+const MAX_OPEN: usize = 4;
 
 /// An older segment, open or not.
 #[derive(Debug)]
-pub(crate) struct Older {
+pub(crate) struct OlderSegment {
     pub(crate) summary: Summary,
     files: Arc<dyn Files>,
     open: Mutex<Option<Db>>,
 }
 
-impl Older {
-    pub(crate) fn new(files: Arc<dyn Files>, summary: Summary, open: Option<Db>) -> Older {
-        Older { summary, files, open: Mutex::new(open) }
+impl OlderSegment {
+    pub(crate) fn new(files: Arc<dyn Files>, summary: Summary, open: Option<Db>) -> OlderSegment {
+        OlderSegment { summary, files, open: Mutex::new(open) }
     }
 
     fn state(&self) -> MutexGuard<'_, Option<Db>> {
@@ -31,7 +31,7 @@ impl Older {
     /// Returns the database, opened if necessary. It stays readable as long as the caller holds it.
     fn database(&self, may_repair: bool) -> Result<Db, StorageError> {
         let mut open = self.state();
-        if open.as_ref().is_some_and(Db::has_to_be_opened_anew) {
+        if open.as_ref().is_some_and(Db::needs_reopen) {
             *open = None;
         }
         if let Some(db) = &*open {
@@ -39,7 +39,7 @@ impl Older {
         }
         let files = &*self.files;
         let file = file_name(self.summary.number);
-        let unchecksummed = if may_repair { Unchecksummed::Store } else { Unchecksummed::Take };
+        let unchecksummed = if may_repair { Unchecksummed::Store } else { Unchecksummed::KeepInMemory };
         let db = match open_read_only(files, &file, unchecksummed) {
             // Its process was killed before it closed the segment.
             Err(StorageError::Unclean { .. }) if may_repair => {
@@ -53,7 +53,7 @@ impl Older {
     }
 
     /// Drops a database that was opened for reading. Current readers keep it open.
-    fn let_go(&self) {
+    fn release(&self) {
         let mut open = self.state();
         if matches!(*open, Some(Db::ReadOnly(..))) {
             *open = None;
@@ -62,16 +62,16 @@ impl Older {
 
     /// Closes the segment cleanly if this process wrote it, or repairs it if a killed process did. Returns
     /// false if it cannot be closed yet because of a reader.
-    pub(crate) fn settle(&self) -> Result<bool, StorageError> {
+    pub(crate) fn close_or_repair(&self) -> Result<bool, StorageError> {
         let mut open = self.state();
         match open.take() {
-            Some(Db::Written(database, watch)) if Arc::strong_count(&database) > 1 => {
-                *open = Some(Db::Written(database, watch));
+            Some(Db::Writable(database, file_state)) if Arc::strong_count(&database) > 1 => {
+                *open = Some(Db::Writable(database, file_state));
                 Ok(false)
             }
             // New readers wait for the lock meanwhile.
-            Some(Db::Written(database, watch)) => {
-                close(&*self.files, self.summary.number, database, &watch).map(|()| true)
+            Some(Db::Writable(database, file_state)) => {
+                close(&*self.files, self.summary.number, database, &file_state).map(|()| true)
             }
             read_only @ Some(Db::ReadOnly(..)) => {
                 *open = read_only;
@@ -89,17 +89,17 @@ impl Older {
 
 /// Recently read older segments, the latest at the end.
 #[derive(Debug, Default)]
-struct Recent(Mutex<Vec<Weak<Older>>>);
+struct Recent(Mutex<Vec<Weak<OlderSegment>>>);
 
 impl Recent {
-    fn touch(&self, older: &Arc<Older>) {
+    fn touch(&self, older: &Arc<OlderSegment>) {
         let mut recent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         recent.retain(|other| other.strong_count() > 0 && !std::ptr::eq(other.as_ptr(), Arc::as_ptr(older)));
         recent.push(Arc::downgrade(older));
-        if recent.len() > OPEN {
+        if recent.len() > MAX_OPEN {
             let oldest = recent.remove(0);
             if let Some(oldest) = oldest.upgrade() {
-                oldest.let_go();
+                oldest.release();
             }
         }
     }
@@ -112,18 +112,18 @@ pub(crate) struct Layout {
     /// Declared before `files`, so that the database is closed before the directory's lock is released.
     pub(crate) current: (u64, Db),
     /// Older segments, oldest first.
-    pub(crate) older: Vec<Arc<Older>>,
+    pub(crate) older: Vec<Arc<OlderSegment>>,
     pub(crate) files: Arc<dyn Files>,
     /// Whether unclean segments may be repaired; false for offline readers.
     pub(crate) may_repair: bool,
     /// Whether to reopen older segments, so that they are read from disk and not from pages that other
     /// readers left in memory.
-    reads_anew: bool,
+    reopens: bool,
     recent: Arc<Recent>,
 }
 
 /// The current layout, which the writer replaces.
-pub(crate) type Current = Arc<RwLock<Arc<Layout>>>;
+pub(crate) type CurrentLayout = Arc<RwLock<Arc<Layout>>>;
 
 impl Layout {
     pub(crate) fn new(
@@ -132,21 +132,22 @@ impl Layout {
         older: &[Summary],
         may_repair: bool,
     ) -> Layout {
-        let older = older.iter().map(|summary| Arc::new(Older::new(files.clone(), *summary, None))).collect();
-        Layout { current, older, files, may_repair, reads_anew: false, recent: Arc::default() }
+        let older =
+            older.iter().map(|summary| Arc::new(OlderSegment::new(files.clone(), *summary, None))).collect();
+        Layout { current, older, files, may_repair, reopens: false, recent: Arc::default() }
     }
 
     /// Returns a layout that reopens each older segment, for readers that check what is on the disk.
-    pub(crate) fn read_anew(&self) -> Layout {
-        Layout { reads_anew: true, ..self.clone() }
+    pub(crate) fn uncached(&self) -> Layout {
+        Layout { reopens: true, ..self.clone() }
     }
 
     /// Returns the database of an older segment.
-    pub(crate) fn open(&self, older: &Arc<Older>) -> Result<Db, StorageError> {
+    pub(crate) fn open(&self, older: &Arc<OlderSegment>) -> Result<Db, StorageError> {
         let db = older.database(self.may_repair)?;
         self.recent.touch(older);
         match db {
-            Db::ReadOnly(..) if self.reads_anew => {
+            Db::ReadOnly(..) if self.reopens => {
                 open_read_only(&*self.files, &file_name(older.summary.number), Unchecksummed::Store)
             }
             db => Ok(db),
@@ -165,7 +166,7 @@ impl Layout {
     }
 }
 
-pub(crate) fn layout(current: &Current) -> Arc<Layout> {
+pub(crate) fn layout(current: &CurrentLayout) -> Arc<Layout> {
     // The writer only replaces the pointer under this lock.
     current.read().unwrap_or_else(PoisonError::into_inner).clone()
 }

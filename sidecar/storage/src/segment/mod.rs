@@ -10,7 +10,7 @@ pub(crate) mod worker;
 use crate::StorageError;
 use crate::encoding::{self, Format, META, PEERS, ROWS, Summary, name};
 use crate::files::{Files, LEGACY, explain_io, is_shortage};
-use checksums::{Watch, Watched};
+use checksums::{ChecksummedFile, FileState};
 use redb::{
     Builder, Database, DatabaseError, ReadOnlyDatabase, ReadTransaction, ReadableDatabase, ReadableTable,
     StorageBackend, TransactionError, WriteTransaction,
@@ -47,14 +47,14 @@ pub(crate) fn is_unfinished(name: &str) -> bool {
 /// A database that is open for writing or for reading.
 #[derive(Clone)]
 pub(crate) enum Db {
-    Written(Arc<Database>, Arc<Watch>),
-    ReadOnly(Arc<ReadOnlyDatabase>, Arc<Watch>),
+    Writable(Arc<Database>, Arc<FileState>),
+    ReadOnly(Arc<ReadOnlyDatabase>, Arc<FileState>),
 }
 
 impl std::fmt::Debug for Db {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
-            Db::Written(..) => "Written",
+            Db::Writable(..) => "Writable",
             Db::ReadOnly(..) => "ReadOnly",
         })
     }
@@ -63,29 +63,29 @@ impl std::fmt::Debug for Db {
 impl Db {
     pub(crate) fn begin_read(&self) -> Result<ReadTransaction, TransactionError> {
         match self {
-            Db::Written(database, _) => database.begin_read(),
+            Db::Writable(database, _) => database.begin_read(),
             Db::ReadOnly(database, _) => database.begin_read(),
         }
     }
 
-    fn watch(&self) -> &Watch {
-        let (Db::Written(_, watch) | Db::ReadOnly(_, watch)) = self;
-        watch
+    fn file_state(&self) -> &FileState {
+        let (Db::Writable(_, file_state) | Db::ReadOnly(_, file_state)) = self;
+        file_state
     }
 
     /// Whether blocks of the file are damaged, so that data read from it may be incomplete.
     pub(crate) fn is_damaged(&self) -> bool {
-        self.watch().is_damaged()
+        self.file_state().is_damaged()
     }
 
     /// Whether the file must be reopened after a failed read, and can be.
-    pub(crate) fn has_to_be_opened_anew(&self) -> bool {
+    pub(crate) fn needs_reopen(&self) -> bool {
         let is_free = match self {
             // Reopening repairs the file, so there must be no readers.
-            Db::Written(database, _) => Arc::strong_count(database) == 1,
+            Db::Writable(database, _) => Arc::strong_count(database) == 1,
             Db::ReadOnly(..) => true,
         };
-        self.watch().has_failed_to_read() && is_free
+        self.file_state().has_failed_to_read() && is_free
     }
 }
 
@@ -95,10 +95,10 @@ fn explain_open(files: &dyn Files, name: &str, error: DatabaseError) -> StorageE
         DatabaseError::Storage(redb::StorageError::Io(error))
             if error.kind() != std::io::ErrorKind::InvalidData =>
         {
-            explain_io(files.place(), error)
+            explain_io(files.path(), error)
         }
-        DatabaseError::DatabaseAlreadyOpen => StorageError::InUse { dir: files.place().to_owned() },
-        DatabaseError::RepairAborted => StorageError::Unclean { dir: files.place().to_owned() },
+        DatabaseError::DatabaseAlreadyOpen => StorageError::InUse { dir: files.path().to_owned() },
+        DatabaseError::RepairAborted => StorageError::Unclean { dir: files.path().to_owned() },
         other => StorageError::file(files, name, other),
     }
 }
@@ -114,7 +114,7 @@ pub(crate) fn in_file<T>(
             StorageError::file(files, &file_name(number), format!("{what}: {why}"))
         }
         StorageError::Database(redb::Error::Io(error)) if is_shortage(&error) => {
-            explain_io(files.place(), error)
+            explain_io(files.path(), error)
         }
         StorageError::Database(error) => StorageError::file(files, &file_name(number), error),
         other => other,
@@ -124,7 +124,7 @@ pub(crate) fn in_file<T>(
 fn open_file(files: &dyn Files, name: &str, write: bool) -> Result<Box<dyn StorageBackend>, StorageError> {
     let explain = |error: std::io::Error| match error.kind() {
         std::io::ErrorKind::NotFound => StorageError::file(files, name, "it is missing"),
-        _ => explain_io(files.place(), error),
+        _ => explain_io(files.path(), error),
     };
     let backend = files.open(name, write).map_err(explain)?;
     // redb would turn an empty file into a new database.
@@ -135,16 +135,16 @@ fn open_file(files: &dyn Files, name: &str, write: bool) -> Result<Box<dyn Stora
 }
 
 /// Opens a file for writing, and repairs it if its last process was killed.
-pub(crate) fn open_written(
+pub(crate) fn open_writable(
     files: &Arc<dyn Files>,
     name: &str,
-) -> Result<(Arc<Database>, Arc<Watch>), StorageError> {
+) -> Result<(Arc<Database>, Arc<FileState>), StorageError> {
     let file = open_file(&**files, name, true)?;
-    let unusable = |error| explain_io(files.place(), error);
-    let (file, watch) = Watched::written(files, name, file).map_err(unusable)?;
+    let unusable = |error| explain_io(files.path(), error);
+    let (file, file_state) = ChecksummedFile::writable(files, name, file).map_err(unusable)?;
     // A file without checksums was written by a killed process or an earlier version: redb verifies all of it, and then it
     // gets them.
-    let is_checksummed = watch.has_checksums();
+    let is_checksummed = file_state.has_checksums();
     let database = Builder::new()
         .set_cache_size(CACHE_BYTES)
         .set_check_integrity_on_open(!is_checksummed)
@@ -152,9 +152,9 @@ pub(crate) fn open_written(
         .map_err(|error| explain_open(&**files, name, error))?;
     // The file of format 1 is locked as long as it is open. It is opened again under its new name.
     if !is_checksummed && name != LEGACY {
-        files.open(name, false).and_then(|file| watch.fill(&*file)).map_err(unusable)?;
+        files.open(name, false).and_then(|file| file_state.fill(&*file)).map_err(unusable)?;
     }
-    Ok((Arc::new(database), watch))
+    Ok((Arc::new(database), file_state))
 }
 
 /// What to do with a file that has no block checksums.
@@ -163,7 +163,7 @@ pub(crate) enum Unchecksummed {
     /// Compute them and store them next to the file.
     Store,
     /// Compute them and keep them in memory, because the directory must not change.
-    Take,
+    KeepInMemory,
 }
 
 /// Opens a file for reading.
@@ -178,7 +178,7 @@ pub(crate) fn open_read_only(
     let stored = checksums::stored(files, name);
     let known = stored.is_some();
     let opened = open_with(files, name, stored.unwrap_or_default());
-    let (database, watch) = match opened {
+    let (database, file_state) = match opened {
         // A file with checksums was closed cleanly, so only damage makes it appear unclean.
         Err(StorageError::Unclean { .. }) if known => {
             return Err(StorageError::file(files, name, "what says how it was closed is damaged"));
@@ -186,76 +186,75 @@ pub(crate) fn open_read_only(
         opened => opened?,
     };
     if known {
-        return Ok(Db::ReadOnly(database, watch));
+        return Ok(Db::ReadOnly(database, file_state));
     }
-    let taken = match unchecksummed {
-        Unchecksummed::Store => checksums::adopt_and_store(files, name)?,
-        Unchecksummed::Take => checksums::adopt(files, name)?,
+    let computed = match unchecksummed {
+        Unchecksummed::Store => checksums::verify_and_store(files, name)?,
+        Unchecksummed::KeepInMemory => checksums::verify_and_compute(files, name)?,
     };
-    let Some(taken) = taken else {
+    let Some(computed) = computed else {
         // Only reading the pages shows which of them are invalid.
         tracing::error!(name, "a segment without checksums is damaged: replace this member");
-        watch.note_damaged();
-        return Ok(Db::ReadOnly(database, watch));
+        file_state.note_damaged();
+        return Ok(Db::ReadOnly(database, file_state));
     };
-    open_with(files, name, taken).map(|(database, watch)| Db::ReadOnly(database, watch))
+    open_with(files, name, computed).map(|(database, file_state)| Db::ReadOnly(database, file_state))
 }
 
 fn open_with(
     files: &dyn Files,
     name: &str,
     checksums: Vec<u64>,
-) -> Result<(Arc<ReadOnlyDatabase>, Arc<Watch>), StorageError> {
-    let watched = Watched::read_only(open_file(files, name, false)?, checksums);
-    let (file, watch) = watched.map_err(|error| explain_io(files.place(), error))?;
+) -> Result<(Arc<ReadOnlyDatabase>, Arc<FileState>), StorageError> {
+    let opened_file = ChecksummedFile::read_only(open_file(files, name, false)?, checksums);
+    let (file, file_state) = opened_file.map_err(|error| explain_io(files.path(), error))?;
     let database = Builder::new()
         .set_cache_size(OLDER_CACHE_BYTES)
         .open_read_only_with_backend(file)
         .map_err(|error| explain_open(files, name, error))?;
-    Ok((Arc::new(database), watch))
+    Ok((Arc::new(database), file_state))
 }
 
 /// Opens and closes a file that a killed process may have left, which repairs it.
 pub(crate) fn repair(files: &Arc<dyn Files>, number: u64) -> Result<(), StorageError> {
     let name = file_name(number);
-    let (database, watch) = open_written(files, &name)?;
-    close(&**files, number, database, &watch)
+    let (database, file_state) = open_writable(files, &name)?;
+    close(&**files, number, database, &file_state)
 }
 
 pub(crate) fn close(
     files: &dyn Files,
     number: u64,
     database: Arc<Database>,
-    watch: &Watch,
+    file_state: &FileState,
 ) -> Result<(), StorageError> {
     // The file is no longer written.
-    watch.keep();
+    file_state.store_checksums_on_close();
     // If a reader still has the database, the last one to drop it closes it.
     let Some(database) = Arc::into_inner(database) else { return Ok(()) };
     database.close().map_err(|error| explain_open(files, &file_name(number), error))
 }
 
-/// Creates the next segment. It is complete and durable under its name, and marked as unborn (not written
-/// yet).
+/// Creates the next segment. It is complete and durable under its name, and flagged as prepared (not written yet).
 pub(crate) fn prepare(files: &Arc<dyn Files>, number: u64) -> Result<Segment, StorageError> {
-    let error = match make(files, number) {
-        Err(StorageError::Database(redb::Error::Io(error))) => explain_io(files.place(), error),
+    let error = match create_segment(files, number) {
+        Err(StorageError::Database(redb::Error::Io(error))) => explain_io(files.path(), error),
         other => return other,
     };
     Err(error)
 }
 
 /// Removes an unfinished segment for which there was no space, so that it takes none.
-pub(crate) fn give_up(files: &dyn Files, number: u64) {
+pub(crate) fn remove_unfinished(files: &dyn Files, number: u64) {
     // A file that cannot be removed now is removed at the next start, or overwritten.
     drop(files.remove(&format!("{}{NEW}", file_name(number))));
 }
 
-fn make(files: &Arc<dyn Files>, number: u64) -> Result<Segment, StorageError> {
-    let explain = |error| explain_io(files.place(), error);
+fn create_segment(files: &Arc<dyn Files>, number: u64) -> Result<Segment, StorageError> {
+    let explain = |error| explain_io(files.path(), error);
     let (name, new) = (file_name(number), format!("{}{NEW}", file_name(number)));
     let created = files.create(&new).map_err(explain)?;
-    let (file, watch) = Watched::written(files, &name, created).map_err(explain)?;
+    let (file, file_state) = ChecksummedFile::writable(files, &name, created).map_err(explain)?;
     let database = Builder::new()
         .set_cache_size(CACHE_BYTES)
         .create_with_backend(file)
@@ -265,20 +264,20 @@ fn make(files: &Arc<dyn Files>, number: u64) -> Result<Segment, StorageError> {
         // Create all tables, so that later code may rely on them.
         transaction.open_table(ROWS)?;
         transaction.open_table(PEERS)?;
-        transaction.open_table(encoding::MARKS)?;
+        transaction.open_table(encoding::EXTENTS)?;
         transaction.open_table(encoding::SKIPPED)?;
         transaction.open_table(encoding::SNAPSHOTS)?;
         transaction.open_table(encoding::FETCHED)?;
         let mut meta = transaction.open_table(META)?;
         // The first write to the segment raises the format if the log's level allows it.
         meta.insert(name::FORMAT, encoding::number(Format::Second.number()).as_slice())?;
-        let unborn = encoding::seal(name::UNBORN, &encoding::number(number));
-        meta.insert(name::UNBORN, unborn.as_slice())?;
+        let prepared = encoding::seal(name::PREPARED, &encoding::number(number));
+        meta.insert(name::PREPARED, prepared.as_slice())?;
     }
     transaction.commit()?;
     files.rename(&new, &name).map_err(explain)?;
     files.sync().map_err(explain)?;
-    Ok(Segment { number, database: Arc::new(database), watch })
+    Ok(Segment { number, database: Arc::new(database), file_state })
 }
 
 /// Begins a transaction with two-phase commit (docs: decisions/0003).
@@ -293,7 +292,7 @@ pub(crate) fn begin(database: &Database) -> Result<WriteTransaction, StorageErro
 pub(crate) struct Segment {
     pub(crate) number: u64,
     pub(crate) database: Arc<Database>,
-    pub(crate) watch: Arc<Watch>,
+    pub(crate) file_state: Arc<FileState>,
 }
 
 impl std::fmt::Debug for Segment {
@@ -302,30 +301,30 @@ impl std::fmt::Debug for Segment {
     }
 }
 
-/// Returns the spans of slots and marks in an open database.
+/// Returns the spans of slots and extents in an open database.
 pub(crate) fn summarize(number: u64, transaction: &ReadTransaction) -> Result<Summary, StorageError> {
     let rows = transaction.open_table(ROWS)?;
-    let marks = transaction.open_table(encoding::MARKS)?;
+    let extents = transaction.open_table(encoding::EXTENTS)?;
     let mut summary = Summary { number, ..Summary::default() };
     // Iterate from both ends instead of using redb's first and last: a lost page is read as an empty one.
     for row in [rows.iter()?.next(), rows.iter()?.next_back()].into_iter().flatten() {
         summary.add_row(row?.0.value());
     }
-    for mark in [marks.iter()?.next(), marks.iter()?.next_back()].into_iter().flatten() {
-        let (first, place) = mark?;
-        summary.add_mark(first.value(), place.value().0);
+    for extent in [extents.iter()?.next(), extents.iter()?.next_back()].into_iter().flatten() {
+        let (first, location) = extent?;
+        summary.add_extent(first.value(), location.value().0);
     }
     Ok(summary)
 }
 
 /// The kind of a segment.
-pub(crate) enum Standing {
+pub(crate) enum SegmentState {
     /// It was prepared, but never written.
-    Unborn,
+    Prepared,
     /// A file of format 1.
-    Old,
+    Legacy,
     /// A member's segment, with its meta values by name.
-    Born(BTreeMap<String, Vec<u8>>),
+    Active(BTreeMap<String, Vec<u8>>),
 }
 
 /// Returns the meta values by name, as they are stored.
@@ -341,46 +340,48 @@ pub(crate) fn values(
 }
 
 /// Determines the kind of a segment. One that is none of them is damaged.
-pub(crate) fn standing(
+pub(crate) fn segment_state(
     files: &dyn Files,
     number: u64,
     transaction: &ReadTransaction,
-) -> Result<Standing, StorageError> {
+) -> Result<SegmentState, StorageError> {
     let mut found = values(&transaction.open_table(META)?)?;
     let format =
         found.get(name::FORMAT).ok_or_else(|| StorageError::damaged("the format", "it is missing"))?;
     match encoding::read_number("the format version", format)? {
         // Segments of later formats always have one of these lists.
-        encoding::OLD_FORMAT if !found.contains_key(name::SEGMENTS) && !found.contains_key(name::UNBORN) => {
-            return Ok(Standing::Old);
+        encoding::OLD_FORMAT
+            if !found.contains_key(name::SEGMENTS) && !found.contains_key(name::PREPARED) =>
+        {
+            return Ok(SegmentState::Legacy);
         }
         number if Format::from_number(number).is_some() || number == encoding::OLD_FORMAT => {
             format_of(&found)?;
         }
         number => {
-            let (dir, known) = (files.place().to_owned(), Format::NEWEST.number());
+            let (dir, known) = (files.path().to_owned(), Format::NEWEST.number());
             return Err(StorageError::UnknownFormat { dir, found: number, known });
         }
     }
-    if let Some(unborn) = found.get(name::UNBORN) {
-        let own = encoding::read_number(name::UNBORN, encoding::unseal(name::UNBORN, unborn)?)?;
+    if let Some(prepared) = found.get(name::PREPARED) {
+        let own = encoding::read_number(name::PREPARED, encoding::unseal(name::PREPARED, prepared)?)?;
         if own != number || found.len() != 2 {
             return Err(StorageError::damaged("the mark of a new segment", "it does not fit"));
         }
-        return Ok(Standing::Unborn);
+        return Ok(SegmentState::Prepared);
     }
-    if let Some(missing) = name::ALWAYS.iter().find(|name| !found.contains_key(**name)) {
+    if let Some(missing) = name::REQUIRED.iter().find(|name| !found.contains_key(**name)) {
         return Err(StorageError::damaged("what the member is", format!("`{missing}` is missing")));
     }
     for (name, value) in &mut found {
-        if !name::ALWAYS.contains(&name.as_str()) && !name::SOMETIMES.contains(&name.as_str()) {
+        if !name::REQUIRED.contains(&name.as_str()) && !name::OPTIONAL.contains(&name.as_str()) {
             return Err(StorageError::damaged("what the member is", format!("`{name}` is no known name")));
         }
         if name != name::FORMAT {
             *value = encoding::unseal(name, value)?.to_vec();
         }
     }
-    Ok(Standing::Born(found))
+    Ok(SegmentState::Active(found))
 }
 
 /// The trim point in this transaction.

@@ -3,8 +3,8 @@
 use crate::StorageError;
 use crate::files::Files;
 use crate::segment::checksums::checksums_name;
-use crate::segment::layout::Older;
-use crate::segment::{Segment, file_name, give_up, prepare};
+use crate::segment::layout::OlderSegment;
+use crate::segment::{Segment, file_name, prepare, remove_unfinished};
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -12,89 +12,90 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-/// Interval between attempts at files that are still being read.
-const RETRY: Duration = Duration::from_millis(200);
+/// Retry interval for files that are still being read.
+const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// Interval between checks of a segment that is being prepared.
-const LOOK: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// A file operation.
 #[derive(Debug)]
 pub(crate) enum Job {
     Prepare(u64),
     /// Close the segment, or repair it if a killed process left it open.
-    Settle(Arc<Older>),
+    Close(Arc<OlderSegment>),
     /// Remove the segment when it has no readers left. The newest segment no longer lists it.
-    Remove(Arc<Older>),
+    Remove(Arc<OlderSegment>),
 }
 
 /// State shared by the writer and the worker.
 #[derive(Debug, Default)]
-struct House {
+struct WorkerState {
     next: Option<Segment>,
     /// Whether the next segment was requested.
-    asked: bool,
+    requested: bool,
     /// Segments that may not be closed cleanly.
-    unsettled: BTreeSet<u64>,
+    unclosed: BTreeSet<u64>,
     failed: Option<StorageError>,
 }
 
-type Shared = Arc<Mutex<House>>;
+type Shared = Arc<Mutex<WorkerState>>;
 
-fn locked(house: &Shared) -> MutexGuard<'_, House> {
+fn locked(state: &Shared) -> MutexGuard<'_, WorkerState> {
     // Each change under the lock is a single assignment.
-    house.lock().unwrap_or_else(PoisonError::into_inner)
+    state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Runs the jobs in a thread, or in [`Keeper::work`].
+/// Runs the jobs in a thread, or in [`SegmentWorker::work`].
 #[derive(Debug)]
-pub(crate) struct Keeper {
-    house: Shared,
-    worker: Worker,
+pub(crate) struct SegmentWorker {
+    state: Shared,
+    runner: JobRunner,
     jobs: Option<Sender<Job>>,
     thread: Option<thread::JoinHandle<()>>,
 }
 
 /// The waiting jobs, in order.
 #[derive(Debug)]
-struct Worker {
+struct JobRunner {
     files: Arc<dyn Files>,
-    house: Shared,
+    state: Shared,
     waiting: Vec<Job>,
 }
 
-impl Keeper {
-    /// Starts a thread if `background` is set; it ends with the keeper.
-    pub(crate) fn start(files: Arc<dyn Files>, background: bool) -> Result<Keeper, StorageError> {
-        let house = Shared::default();
-        let worker = || Worker { files: files.clone(), house: house.clone(), waiting: Vec::new() };
+impl SegmentWorker {
+    /// Starts a thread if `background` is set; it ends when this is dropped.
+    pub(crate) fn start(files: Arc<dyn Files>, background: bool) -> Result<SegmentWorker, StorageError> {
+        let state = Shared::default();
+        let runner = || JobRunner { files: files.clone(), state: state.clone(), waiting: Vec::new() };
         let (mut jobs, mut thread) = (None, None);
         if background {
             let (sender, receiver) = channel();
-            let keeping = worker();
-            let started =
-                thread::Builder::new().name("synod-keeper".to_owned()).spawn(move || keeping.run(&receiver));
+            let background_runner = runner();
+            let started = thread::Builder::new()
+                .name("synod-keeper".to_owned())
+                .spawn(move || background_runner.run(&receiver));
             thread = Some(started.map_err(|error| StorageError::Database(redb::Error::Io(error)))?);
             jobs = Some(sender);
         }
-        Ok(Keeper { house: house.clone(), worker: worker(), jobs, thread })
+        Ok(SegmentWorker { state: state.clone(), runner: runner(), jobs, thread })
     }
 
-    pub(crate) fn post(&mut self, job: Job) {
+    pub(crate) fn submit(&mut self, job: Job) {
         match &job {
-            Job::Prepare(_) => locked(&self.house).asked = true,
-            Job::Settle(older) => drop(locked(&self.house).unsettled.insert(older.summary.number)),
-            Job::Remove(older) => drop(locked(&self.house).unsettled.remove(&older.summary.number)),
+            Job::Prepare(_) => locked(&self.state).requested = true,
+            Job::Close(older) => drop(locked(&self.state).unclosed.insert(older.summary.number)),
+            Job::Remove(older) => drop(locked(&self.state).unclosed.remove(&older.summary.number)),
         }
         match &self.jobs {
             // The thread ends before this sender only after it has failed and recorded the error.
             Some(jobs) => drop(jobs.send(job)),
-            None => self.worker.add(job),
+            None => self.runner.add(job),
         }
     }
 
     /// Runs the waiting jobs, if there is no thread for them.
     pub(crate) fn work(&mut self) {
-        self.worker.turn();
+        self.runner.run_ready();
     }
 
     /// Returns the error that ended the jobs, once.
@@ -102,14 +103,14 @@ impl Keeper {
     /// # Errors
     /// Returns that error.
     pub(crate) fn check(&self) -> Result<(), StorageError> {
-        locked(&self.house).failed.take().map_or(Ok(()), Err)
+        locked(&self.state).failed.take().map_or(Ok(()), Err)
     }
 
     /// Returns the next segment, if it is ready.
     pub(crate) fn take_next(&self) -> Option<Segment> {
-        let mut house = locked(&self.house);
-        let next = house.next.take()?;
-        house.asked = false;
+        let mut state = locked(&self.state);
+        let next = state.next.take()?;
+        state.requested = false;
         Some(next)
     }
 
@@ -124,28 +125,28 @@ impl Keeper {
                 return Ok(next);
             }
             self.check()?;
-            if !self.is_asked() {
-                return prepare(&self.worker.files, number);
+            if !self.is_requested() {
+                return prepare(&self.runner.files, number);
             }
             match self.thread {
-                Some(_) => thread::sleep(LOOK),
+                Some(_) => thread::sleep(POLL_INTERVAL),
                 None => self.work(),
             }
         }
     }
 
     /// Whether the next segment was requested and not taken yet.
-    pub(crate) fn is_asked(&self) -> bool {
-        locked(&self.house).asked
+    pub(crate) fn is_requested(&self) -> bool {
+        locked(&self.state).requested
     }
 
     /// The number up to which all segments below `current` are closed cleanly.
     pub(crate) fn closed_through(&self, current: u64) -> u64 {
-        locked(&self.house).unsettled.first().copied().unwrap_or(current).min(current) - 1
+        locked(&self.state).unclosed.first().copied().unwrap_or(current).min(current) - 1
     }
 }
 
-impl Drop for Keeper {
+impl Drop for SegmentWorker {
     fn drop(&mut self) {
         self.jobs = None;
         if let Some(thread) = self.thread.take() {
@@ -155,23 +156,23 @@ impl Drop for Keeper {
     }
 }
 
-impl Worker {
+impl JobRunner {
     fn run(mut self, jobs: &Receiver<Job>) {
         loop {
             let next = match self.waiting.is_empty() {
                 true => jobs.recv().map_err(|_| RecvTimeoutError::Disconnected),
-                false => jobs.recv_timeout(RETRY),
+                false => jobs.recv_timeout(RETRY_INTERVAL),
             };
             match next {
                 Ok(job) => self.add(job),
                 Err(RecvTimeoutError::Timeout) => {}
                 Err(RecvTimeoutError::Disconnected) => {
-                    self.turn();
+                    self.run_ready();
                     return;
                 }
             }
-            self.turn();
-            if locked(&self.house).failed.is_some() {
+            self.run_ready();
+            if locked(&self.state).failed.is_some() {
                 return;
             }
         }
@@ -181,20 +182,20 @@ impl Worker {
         if let Job::Remove(gone) = &job {
             let number = gone.summary.number;
             // A segment that is removed need not be closed.
-            self.waiting.retain(|job| !matches!(job, Job::Settle(older) if older.summary.number == number));
+            self.waiting.retain(|job| !matches!(job, Job::Close(older) if older.summary.number == number));
         }
         self.waiting.push(job);
     }
 
     /// Runs every job that is possible now.
-    fn turn(&mut self) {
+    fn run_ready(&mut self) {
         for job in std::mem::take(&mut self.waiting) {
             match self.attempt(job) {
                 Ok(later) => self.waiting.extend(later),
                 Err(error) => {
                     // Retry nothing on a disk that failed.
                     self.waiting.clear();
-                    locked(&self.house).failed = Some(error);
+                    locked(&self.state).failed = Some(error);
                     return;
                 }
             }
@@ -205,21 +206,21 @@ impl Worker {
     fn attempt(&self, job: Job) -> Result<Option<Job>, StorageError> {
         match job {
             Job::Prepare(number) => match prepare(&self.files, number) {
-                Ok(next) => locked(&self.house).next = Some(next),
+                Ok(next) => locked(&self.state).next = Some(next),
                 Err(StorageError::Full { .. }) => {
-                    give_up(&*self.files, number);
+                    remove_unfinished(&*self.files, number);
                     tracing::warn!(
                         "no space for the next segment of the log: the one that is written grows on"
                     );
-                    locked(&self.house).asked = false;
+                    locked(&self.state).requested = false;
                 }
                 Err(error) => return Err(error),
             },
-            Job::Settle(older) => {
-                match older.settle() {
-                    Ok(true) => drop(locked(&self.house).unsettled.remove(&older.summary.number)),
-                    Ok(false) => return Ok(Some(Job::Settle(older))),
-                    // The segment stays unsettled, and only its readers get the error: nothing new depends on
+            Job::Close(older) => {
+                match older.close_or_repair() {
+                    Ok(true) => drop(locked(&self.state).unclosed.remove(&older.summary.number)),
+                    Ok(false) => return Ok(Some(Job::Close(older))),
+                    // The segment stays unclosed, and only its readers get the error: nothing new depends on
                     // it.
                     Err(error) if error.is_damage() => {
                         tracing::error!(%error, "an older segment is damaged");
@@ -246,7 +247,7 @@ impl Worker {
         for name in [checksums_name(&file), file] {
             match self.files.remove(&name) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    return Err(StorageError::Unusable { dir: self.files.place().to_owned(), error });
+                    return Err(StorageError::Unusable { dir: self.files.path().to_owned(), error });
                 }
                 _ => {}
             }

@@ -50,7 +50,7 @@ pub(crate) struct Wal {
     /// The number of the last record.
     sequence: u64,
     /// Buffers for a record, and for its sectors.
-    space: Vec<u8>,
+    record_buffer: Vec<u8>,
     sectors: Vec<u8>,
 }
 
@@ -62,9 +62,9 @@ impl Wal {
         length: u64,
         WalPosition { key, layout, .. }: WalPosition,
     ) -> Result<Wal, StorageError> {
-        let explain = |error| explain_io(files.place(), error);
-        let there = files.list().map_err(explain)?;
-        let exists = |name: &str| there.iter().any(|found| found == name);
+        let explain = |error| explain_io(files.path(), error);
+        let names = files.list().map_err(explain)?;
+        let exists = |name: &str| names.iter().any(|found| found == name);
         let mut made = false;
         let mut open = |number: usize| -> std::io::Result<File> {
             let found = exists(NAMES[number]).then(|| files.open(NAMES[number], true)).transpose()?;
@@ -95,20 +95,20 @@ impl Wal {
             at: layout.start(),
             key,
             sequence: 0,
-            space: Vec::new(),
+            record_buffer: Vec::new(),
             sectors: Vec::new(),
         })
     }
 
     /// Whether both files already exist in full length.
-    pub(crate) fn is_there(files: &dyn Files, length: u64) -> bool {
+    pub(crate) fn exists(files: &dyn Files, length: u64) -> bool {
         let is_whole =
             |name| files.open(name, false).and_then(|file| file.len()).is_ok_and(|found| found == length);
         NAMES.into_iter().all(is_whole)
     }
 
     /// Removes the files, if there was no space for both.
-    pub(crate) fn give_up(files: &dyn Files) {
+    pub(crate) fn remove_files(files: &dyn Files) {
         // A file that cannot be removed now is used or replaced at the next start.
         NAMES.iter().for_each(|name| drop(files.remove(name)));
     }
@@ -135,7 +135,7 @@ impl Wal {
     }
 
     /// Maximum size of an entry that goes to the WAL, in bytes, because it is written twice.
-    pub(crate) fn largest(&self) -> usize {
+    pub(crate) fn max_entry_bytes(&self) -> usize {
         (self.length / 8) as usize
     }
 
@@ -143,8 +143,8 @@ impl Wal {
     /// its records are in the database; `moved` is the last one that is.
     pub(crate) fn append(&mut self, entry: &Entry, moved: u64) -> std::io::Result<bool> {
         let block_content = self.layout.block_content();
-        record::write(entry, (self.key, self.sequence + 1), block_content, &mut self.space);
-        let size = (self.space.len() / block_content * BLOCK) as u64;
+        record::write(entry, (self.key, self.sequence + 1), block_content, &mut self.record_buffer);
+        let size = (self.record_buffer.len() / block_content * BLOCK) as u64;
         if self.at + size > self.length {
             let next = 1 - self.current;
             if self.files[next].last > moved && !mutant!(WalReusedEarly) {
@@ -153,8 +153,10 @@ impl Wal {
             (self.current, self.at) = (next, self.layout.start());
         }
         let file = &mut self.files[self.current];
-        file.file
-            .write(self.at, self.layout.encode(&self.space, (self.current, self.at), &mut self.sectors))?;
+        file.file.write(
+            self.at,
+            self.layout.encode(&self.record_buffer, (self.current, self.at), &mut self.sectors),
+        )?;
         file.file.sync_data()?;
         self.sequence += 1;
         file.last = self.sequence;

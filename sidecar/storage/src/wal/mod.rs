@@ -1,7 +1,7 @@
 //! The WAL in front of the database: a commit needs one write of a few blocks and one sync.
 //!
 //! ```text
-//!  commit --> record in journal-0 or -1, synced --> answers leave
+//!  commit --> record in journal-0 or -1, synced --> responses are sent
 //!                  |                                          readers see `recent` over the database
 //!                  +--> queue --> mover: one transaction of the database for all that waits
 //! ```
@@ -19,7 +19,7 @@ mod sector;
 mod witness;
 
 use crate::files::{Files, explain_io};
-use crate::segment::contents::Mark;
+use crate::segment::contents::IndexExtent;
 use crate::segment::layout::layout;
 use crate::wal_position::{WalLayout, WalPosition};
 use crate::write::RedbStorage;
@@ -37,25 +37,25 @@ pub(crate) use record::Entry;
 pub(crate) use replay::{GAP, OnCorruption, replay};
 pub(crate) use witness::check_segment;
 
-/// How long a record waits for others before it is moved.
-const GATHER: Duration = Duration::from_millis(200);
+/// Batching delay: how long a record waits for others before it is moved.
+const BATCH_DELAY: Duration = Duration::from_millis(200);
 /// Minimum and maximum length of each file, in bytes. Every length is a multiple of the minimum.
 const LENGTHS: (u64, u64) = (16 << 10, 4 << 20);
 /// Divisor of the free space that gives the maximum size of the WAL, since the log needs the space on a
 /// small volume.
-const PARTS: u64 = 8;
+const FREE_SPACE_DIVISOR: u64 = 8;
 
 /// The length of each of the WAL's two files, in bytes.
 pub(crate) fn length(options: &Options) -> u64 {
-    (options.least_bytes / 3).next_multiple_of(LENGTHS.0).clamp(LENGTHS.0, LENGTHS.1)
+    (options.min_segment_bytes / 3).next_multiple_of(LENGTHS.0).clamp(LENGTHS.0, LENGTHS.1)
 }
 
-/// Returns a random key, so that bytes written by a client cannot pass for a record.
-fn draw_key() -> Result<u64, StorageError> {
+/// Returns a random key, so that bytes written by a client cannot be mistaken for a record.
+fn random_key() -> Result<u64, StorageError> {
     if mutant!(OldRecordsTaken) {
         return Ok(1);
     }
-    crate::random::draw()
+    crate::random::random_u64()
 }
 
 /// The records that wait for the mover.
@@ -71,8 +71,8 @@ struct Queue {
     sequence: u64,
     /// The last record that is in the database.
     moved: u64,
-    /// Marks up to this slot are in the database.
-    marked: Slot,
+    /// Extents up to this slot are in the database.
+    indexed_through: Slot,
     /// The log's format level.
     level: u32,
     /// The layout for a WAL at the last transaction of the database.
@@ -82,9 +82,9 @@ struct Queue {
     /// A WAL that was created and is not used yet.
     wal: Option<Wal>,
     /// Whether the writer was dropped.
-    ending: bool,
+    closing: bool,
     /// Whether something failed, after which nothing is written.
-    dead: bool,
+    has_failed: bool,
     /// The error, until it is returned once.
     failed: Option<StorageError>,
 }
@@ -99,7 +99,7 @@ pub(crate) struct Shared {
     recent: Recent,
     files: Arc<dyn Files>,
     /// Number of waiting bytes that are moved without waiting for more.
-    most: usize,
+    batch_bytes: usize,
     options: Options,
 }
 
@@ -110,7 +110,7 @@ impl Shared {
 
     /// Returns the database, unless something failed before.
     fn store(&self) -> Result<MutexGuard<'_, RedbStorage>, StorageError> {
-        let store = self.store.lock().map_err(|_| dead())?;
+        let store = self.store.lock().map_err(|_| previous_failure())?;
         self.check()?;
         Ok(store)
     }
@@ -119,21 +119,21 @@ impl Shared {
         let mut queue = self.queue();
         match queue.failed.take() {
             Some(error) => Err(error),
-            None if queue.dead => Err(dead()),
+            None if queue.has_failed => Err(previous_failure()),
             None => Ok(()),
         }
     }
 
     /// Records a failure, after which nothing is retried on the disk.
-    fn note<T>(&self, done: Result<T, StorageError>) -> Result<T, StorageError> {
+    fn record_failure<T>(&self, done: Result<T, StorageError>) -> Result<T, StorageError> {
         if done.is_err() {
-            self.queue().dead = true;
+            self.queue().has_failed = true;
         }
         done
     }
 
     /// Moves the waiting records into the database, followed by `last`.
-    fn bring_in(&self, store: &mut RedbStorage, last: Option<Entry>) -> Result<(), StorageError> {
+    fn move_pending(&self, store: &mut RedbStorage, last: Option<Entry>) -> Result<(), StorageError> {
         let (mut entries, through) = {
             let mut queue = self.queue();
             (queue.bytes, queue.since, queue.first) = (0, None, None);
@@ -143,7 +143,7 @@ impl Shared {
         if let Some(last) = last {
             // Readers prefer recent rows to those of the database, so the database must not get newer ones
             // first.
-            if !entries.is_empty() && self.recent.meets(&last) {
+            if !entries.is_empty() && self.recent.overlaps(&last) {
                 // The sequence number `through` is that of `last`.
                 self.commit(store, std::mem::take(&mut entries), through - 1)?;
             }
@@ -161,7 +161,7 @@ impl Shared {
     ) -> Result<(), StorageError> {
         let mut written = WriteCounter(0);
         for entry in &mut entries {
-            store.add_marks(std::mem::take(&mut entry.marks), entry.noted);
+            store.add_extents(std::mem::take(&mut entry.extents), entry.known_through);
             written = entry.written;
         }
         store.moved_through(through);
@@ -169,22 +169,22 @@ impl Shared {
             store.commit(store.written, &mut std::iter::empty())?;
         }
         store.commit(written, &mut entries.iter().flat_map(|entry| &entry.writes))?;
-        self.recent.forget(through);
+        self.recent.remove_through(through);
         let mut queue = self.queue();
-        (queue.moved, queue.marked) = (through, store.marked());
+        (queue.moved, queue.indexed_through) = (through, store.indexed_through());
         queue.layout = Some(store.wal_layout());
         Ok(())
     }
 
     /// Moves the waiting records if they add entries up to `through`.
-    pub(crate) fn reach(&self, through: Index) -> Result<(), StorageError> {
+    pub(crate) fn move_through(&self, through: Index) -> Result<(), StorageError> {
         let waits = self.queue().first.is_some_and(|first| first <= through);
-        if waits && !self.turn() { Err(dead()) } else { Ok(()) }
+        if waits && !self.step() { Err(previous_failure()) } else { Ok(()) }
     }
 
     /// Moves all waiting records.
-    pub(crate) fn settle(&self) -> Result<(), StorageError> {
-        if self.turn() { Ok(()) } else { Err(dead()) }
+    pub(crate) fn move_all(&self) -> Result<(), StorageError> {
+        if self.step() { Ok(()) } else { Err(previous_failure()) }
     }
 
     /// Creates a WAL if one is wanted; the next commit uses it.
@@ -194,14 +194,16 @@ impl Shared {
         }
         let length = length(&self.options);
         let layout = self.store()?.wal_layout();
-        let position = WalPosition { key: draw_key()?, moved: 0, layout };
-        let made = match self.files.room() / PARTS < 2 * length && !Wal::is_there(&*self.files, length) {
-            true => Err(StorageError::Full { dir: self.files.place().to_owned() }),
+        let position = WalPosition { key: random_key()?, moved: 0, layout };
+        let made = match self.files.free_bytes() / FREE_SPACE_DIVISOR < 2 * length
+            && !Wal::exists(&*self.files, length)
+        {
+            true => Err(StorageError::Full { dir: self.files.path().to_owned() }),
             false => Wal::open(&*self.files, length, position),
         };
         let wal = match made {
             Err(StorageError::Full { .. }) => {
-                Wal::give_up(&*self.files);
+                Wal::remove_files(&*self.files);
                 tracing::warn!(
                     "too little space for a WAL: until the next start each commit waits for the database"
                 );
@@ -220,8 +222,11 @@ impl Shared {
         loop {
             let mut queue = self.queue();
             loop {
-                let rest = queue.since.map(|since| GATHER.saturating_sub(since.elapsed()));
-                if queue.ending || queue.wants_wal || queue.bytes >= self.most || rest == Some(Duration::ZERO)
+                let rest = queue.since.map(|since| BATCH_DELAY.saturating_sub(since.elapsed()));
+                if queue.closing
+                    || queue.wants_wal
+                    || queue.bytes >= self.batch_bytes
+                    || rest == Some(Duration::ZERO)
                 {
                     break;
                 }
@@ -232,12 +237,12 @@ impl Shared {
                     None => self.wake.wait(queue).unwrap_or_else(PoisonError::into_inner),
                 };
             }
-            let ending = queue.ending;
+            let closing = queue.closing;
             drop(queue);
-            if ending {
+            if closing {
                 return;
             }
-            if !self.turn() {
+            if !self.step() {
                 return;
             }
         }
@@ -245,22 +250,22 @@ impl Shared {
 
     /// Creates a WAL if one is wanted, and moves the waiting records. Returns false on failure; the next
     /// commit returns the error.
-    fn turn(&self) -> bool {
-        let turn = || {
+    fn step(&self) -> bool {
+        let step = || {
             self.make_wal()?;
             let mut store = self.store()?;
-            self.bring_in(&mut store, None)
+            self.move_pending(&mut store, None)
         };
-        let Err(error) = turn() else { return true };
+        let Err(error) = step() else { return true };
         let mut queue = self.queue();
-        if !queue.dead {
-            (queue.failed, queue.dead) = (Some(error), true);
+        if !queue.has_failed {
+            (queue.failed, queue.has_failed) = (Some(error), true);
         }
         false
     }
 }
 
-fn dead() -> StorageError {
+fn previous_failure() -> StorageError {
     StorageError::Database(redb::Error::PreviousIo)
 }
 
@@ -271,9 +276,9 @@ pub struct LogStorage {
     wal: Option<Wal>,
     witness: Option<WitnessFile>,
     /// Whether a WAL was requested.
-    asked: bool,
-    marks: Vec<Mark>,
-    noted: Slot,
+    requested: bool,
+    extents: Vec<IndexExtent>,
+    known_through: Slot,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -281,21 +286,29 @@ impl LogStorage {
     /// Puts a WAL in front of a newly opened database.
     pub(crate) fn start(store: RedbStorage, recent: Recent) -> Result<LogStorage, StorageError> {
         let options = store.options;
-        let most = (length(&options) / 2) as usize;
-        let noted = store.marked();
-        let queue = Queue { level: store.level, marked: noted, ..Queue::default() };
+        let batch_bytes = (length(&options) / 2) as usize;
+        let known_through = store.indexed_through();
+        let queue = Queue { level: store.level, indexed_through: known_through, ..Queue::default() };
         let files = layout(&store.layout).files.clone();
         let (store, queue) = (Mutex::new(store), Mutex::new(queue));
-        let shared = Arc::new(Shared { store, queue, wake: Condvar::new(), recent, files, most, options });
+        let shared =
+            Arc::new(Shared { store, queue, wake: Condvar::new(), recent, files, batch_bytes, options });
         let mut thread = None;
         if options.background {
             let mover = shared.clone();
             let started = thread::Builder::new().name("synod-mover".to_owned()).spawn(move || mover.run());
             thread = Some(started.map_err(|error| StorageError::Database(redb::Error::Io(error)))?);
         }
-        let mut storage =
-            LogStorage { shared, wal: None, witness: None, asked: false, marks: Vec::new(), noted, thread };
-        storage.ask()?;
+        let mut storage = LogStorage {
+            shared,
+            wal: None,
+            witness: None,
+            requested: false,
+            extents: Vec::new(),
+            known_through,
+            thread,
+        };
+        storage.request_wal()?;
         Ok(storage)
     }
 
@@ -304,16 +317,16 @@ impl LogStorage {
         &self.shared
     }
 
-    /// Adds marks to the next commit, after which all marks up to `noted` are known.
-    pub fn add_marks(&mut self, marks: impl IntoIterator<Item = Mark>, noted: Slot) {
-        self.marks.extend(marks);
-        self.noted = noted;
+    /// Adds extents to the next commit, after which all extents up to `known_through` are known.
+    pub fn add_extents(&mut self, extents: impl IntoIterator<Item = IndexExtent>, known_through: Slot) {
+        self.extents.extend(extents);
+        self.known_through = known_through;
     }
 
-    /// Every slot up to this one that added entries has its mark in the database, so its entries can be read
+    /// Every slot up to this one that added entries has its extent in the database, so its entries can be read
     /// by index.
-    pub fn marked(&self) -> Slot {
-        self.shared.queue().marked
+    pub fn indexed_through(&self) -> Slot {
+        self.shared.queue().indexed_through
     }
 
     /// Sets the log's format level, which determines the format of new segments.
@@ -324,17 +337,17 @@ impl LogStorage {
 
     /// Does the work of the background threads, if [`Options::background`] is off. The next commit returns
     /// the error of a failure.
-    pub fn keep_house(&mut self) {
-        self.shared.turn();
+    pub fn run_background_work(&mut self) {
+        self.shared.step();
         if let Ok(mut store) = self.shared.store.lock() {
-            store.keep_house();
+            store.run_background_work();
         }
     }
 
     /// Requests a WAL if the log's format has one.
-    fn ask(&mut self) -> Result<(), StorageError> {
-        if !self.asked && self.wal.is_none() && self.shared.store()?.has_wal() {
-            self.asked = true;
+    fn request_wal(&mut self) -> Result<(), StorageError> {
+        if !self.requested && self.wal.is_none() && self.shared.store()?.has_wal() {
+            self.requested = true;
             self.witness = WitnessFile::open(&*self.shared.files)?;
             self.shared.queue().wants_wal = true;
             self.shared.wake.notify_all();
@@ -350,15 +363,15 @@ impl LogStorage {
     }
 
     /// Ends a WAL of an older layout once the format level allows the newer one. The next commit goes to the
-    /// database, and requests another journal.
+    /// database, and requests another WAL.
     fn end_outdated_wal(&mut self) -> Result<(), StorageError> {
         let wanted = self.shared.queue().layout;
         if self.wal.take_if(|wal| wanted.is_some_and(|wanted| wanted != wal.layout())).is_some() {
             let mut store = self.shared.store()?;
-            self.shared.bring_in(&mut store, None)?;
+            self.shared.move_pending(&mut store, None)?;
             store.begin_wal(None)?;
             let mut queue = self.shared.queue();
-            (queue.sequence, queue.moved, self.asked) = (0, 0, false);
+            (queue.sequence, queue.moved, self.requested) = (0, 0, false);
         }
         Ok(())
     }
@@ -372,9 +385,9 @@ impl LogStorage {
         if let Some(wal) = &mut self.wal {
             shared.queue().sequence = wal.skip();
         }
-        shared.bring_in(&mut store, Some(entry))?;
+        shared.move_pending(&mut store, Some(entry))?;
         drop(store);
-        self.ask()?;
+        self.request_wal()?;
         self.update_witness(written, false)
     }
 
@@ -383,7 +396,7 @@ impl LogStorage {
         let Some(file) = &self.witness else { return Ok(()) };
         let (key, sequence) = self.wal.as_ref().map_or((0, 0), |wal| (wal.key(), wal.sequence()));
         let witness = Witness { key, sequence, written, is_record };
-        file.write(witness).map_err(|error| explain_io(self.shared.files.place(), error))
+        file.write(witness).map_err(|error| explain_io(self.shared.files.path(), error))
     }
 
     /// Makes an entry durable in the WAL. Returns false if the entry must go to the database.
@@ -392,19 +405,19 @@ impl LogStorage {
         self.end_outdated_wal()?;
         let Some(wal) = &mut self.wal else { return Ok(false) };
         // A healed row is next read from the database.
-        let heals = |write: &Write| matches!(write, Write::Row(row) if row.slot <= new.noted);
-        if !new.is_recordable() || new.size() > wal.largest() || new.writes.iter().any(heals) {
+        let heals = |write: &Write| matches!(write, Write::Row(row) if row.slot <= new.known_through);
+        if !new.is_recordable() || new.size() > wal.max_entry_bytes() || new.writes.iter().any(heals) {
             return Ok(false);
         }
         loop {
             let moved = self.shared.queue().moved;
             let appended = wal.append(new, moved);
-            if appended.map_err(|error| explain_io(self.shared.files.place(), error))? {
+            if appended.map_err(|error| explain_io(self.shared.files.path(), error))? {
                 return Ok(true);
             }
             // The mover is behind. Move the records here instead of waiting for it.
             let mut store = self.shared.store()?;
-            self.shared.bring_in(&mut store, None)?;
+            self.shared.move_pending(&mut store, None)?;
         }
     }
 
@@ -415,16 +428,16 @@ impl LogStorage {
         let mut queue = self.shared.queue();
         queue.sequence = sequence;
         queue.bytes += entry.size();
-        queue.first = queue.first.or_else(|| entry.marks.first().map(|mark| mark.first));
+        queue.first = queue.first.or_else(|| entry.extents.first().map(|extent| extent.first));
         queue.entries.push(entry);
-        let is_much = queue.bytes >= self.shared.most;
+        let is_full_batch = queue.bytes >= self.shared.batch_bytes;
         if self.thread.is_none() {
             drop(queue);
-            if is_much {
+            if is_full_batch {
                 let mut store = self.shared.store()?;
-                return self.shared.bring_in(&mut store, None);
+                return self.shared.move_pending(&mut store, None);
             }
-        } else if queue.since.is_none() || is_much {
+        } else if queue.since.is_none() || is_full_batch {
             queue.since.get_or_insert_with(Instant::now);
             self.shared.wake.notify_all();
         }
@@ -440,8 +453,9 @@ impl Storage for LogStorage {
         written: WriteCounter,
         writes: &mut dyn Iterator<Item = &Write>,
     ) -> Result<(), StorageError> {
-        let marks = std::mem::take(&mut self.marks);
-        let entry = Entry { written, noted: self.noted, marks, writes: writes.cloned().collect() };
+        let extents = std::mem::take(&mut self.extents);
+        let entry =
+            Entry { written, known_through: self.known_through, extents, writes: writes.cloned().collect() };
         let done = (|| {
             self.shared.check()?;
             if !self.record(&entry)? {
@@ -450,14 +464,14 @@ impl Storage for LogStorage {
             self.update_witness(written, true)?;
             self.enqueue(entry)
         })();
-        self.shared.note(done)
+        self.shared.record_failure(done)
     }
 }
 
 impl Drop for LogStorage {
     /// Moves everything into the database, so that the next start has nothing to recover.
     fn drop(&mut self) {
-        self.shared.queue().ending = true;
+        self.shared.queue().closing = true;
         self.shared.wake.notify_all();
         if let Some(thread) = self.thread.take() {
             // The panic hook has already reported a panic of the thread.
@@ -465,10 +479,10 @@ impl Drop for LogStorage {
         }
         let close = || {
             let mut store = self.shared.store()?;
-            self.shared.bring_in(&mut store, None)?;
+            self.shared.move_pending(&mut store, None)?;
             store.begin_wal(None)
         };
-        if !self.shared.queue().dead
+        if !self.shared.queue().has_failed
             && let Err(error) = close()
         {
             tracing::warn!(%error, "the log was not closed: the next start goes on from its WAL");

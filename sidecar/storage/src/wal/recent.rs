@@ -16,15 +16,15 @@ pub(crate) struct Recent(Arc<Mutex<Arc<Rows>>>);
 impl Recent {
     /// Locks the rows. None is removed meanwhile, so a view of the database that is opened under the lock has
     /// every row that is not among them.
-    pub(crate) fn hold(&self) -> MutexGuard<'_, Arc<Rows>> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Arc<Rows>> {
         // Every change under the lock leaves a valid map.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Adds the rows of a record.
     pub(super) fn add(&self, entry: &Entry, sequence: u64) {
-        let mut held = self.hold();
-        let rows = Arc::make_mut(&mut held);
+        let mut guard = self.lock();
+        let rows = Arc::make_mut(&mut guard);
         for write in &entry.writes {
             if let Write::Row(row) = write {
                 rows.insert(row.slot.0, (sequence, row.clone()));
@@ -33,16 +33,16 @@ impl Recent {
     }
 
     /// Removes the rows of all records up to this one, because they are in the database.
-    pub(super) fn forget(&self, through: u64) {
-        let mut held = self.hold();
-        if !held.is_empty() {
-            Arc::make_mut(&mut held).retain(|_, (sequence, _)| *sequence > through);
+    pub(super) fn remove_through(&self, through: u64) {
+        let mut guard = self.lock();
+        if !guard.is_empty() {
+            Arc::make_mut(&mut guard).retain(|_, (sequence, _)| *sequence > through);
         }
     }
 
     /// Whether an entry for the database changes one of these rows, or trims them.
-    pub(super) fn meets(&self, entry: &Entry) -> bool {
-        let rows = self.hold();
+    pub(super) fn overlaps(&self, entry: &Entry) -> bool {
+        let rows = self.lock();
         entry.writes.iter().any(|write| match write {
             Write::Row(row) => rows.contains_key(&row.slot.0),
             Write::Trim { .. } | Write::Install { .. } => !rows.is_empty(),

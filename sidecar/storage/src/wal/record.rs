@@ -3,16 +3,16 @@
 //! ```text
 //!  0   "synodjnl"
 //!  8   checksum (16): xxh3 over all that follows, without the padding
-//!  24  log (4): 0, for the day when several logs share a WAL
+//!  24  log (4): 0, reserved for several logs that share a WAL
 //!  28  length (4) of the content
-//!  32  key (8): drawn at each start, so that nothing older is taken for this life's
-//!  40  sequence number (8): from 1, one more each
+//!  32  key (8): random at each start, so that no older record is mistaken for one of this run
+//!  40  sequence number (8): consecutive from 1
 //!  48  content, then zeros up to the next block
 //! ```
 //! Numbers are little-endian. A record begins at a block boundary, so that a torn write cannot damage an
 //! earlier record.
 
-use crate::segment::contents::Mark;
+use crate::segment::contents::IndexExtent;
 use bytes::Bytes;
 use synod_paxos::codec::{DecodeError, Reader, Writer};
 use synod_paxos::messages::Counters;
@@ -28,9 +28,9 @@ const HEAD: usize = 48;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) written: WriteCounter,
-    /// Marks up to this slot are in this entry or in earlier ones.
-    pub(crate) noted: Slot,
-    pub(crate) marks: Vec<Mark>,
+    /// Extents up to this slot are in this entry or in earlier ones.
+    pub(crate) known_through: Slot,
+    pub(crate) extents: Vec<IndexExtent>,
     pub(crate) writes: Vec<Write>,
 }
 
@@ -64,20 +64,20 @@ impl Entry {
             Write::System { state, .. } => 32 + state.len(),
             _ => 32,
         });
-        let marks = self.marks.iter().map(|mark| 32 + 4 * mark.skipped.len());
-        HEAD + writes.chain(marks).sum::<usize>()
+        let extents = self.extents.iter().map(|extent| 32 + 4 * extent.skipped.len());
+        HEAD + writes.chain(extents).sum::<usize>()
     }
 
     fn encode(&self, w: &mut Writer) {
         w.u64(self.written.0);
-        w.u64(self.noted.0);
-        w.length(self.marks.len());
-        for mark in &self.marks {
-            w.u64(mark.first.0);
-            w.u64(mark.slot.0);
-            w.u32(mark.count);
-            w.length(mark.skipped.len());
-            mark.skipped.iter().for_each(|place| w.u32(*place));
+        w.u64(self.known_through.0);
+        w.length(self.extents.len());
+        for extent in &self.extents {
+            w.u64(extent.first.0);
+            w.u64(extent.slot.0);
+            w.u32(extent.count);
+            w.length(extent.skipped.len());
+            extent.skipped.iter().for_each(|position| w.u32(*position));
         }
         w.length(self.writes.len());
         for write in &self.writes {
@@ -88,20 +88,20 @@ impl Entry {
     fn decode(bytes: Bytes) -> Result<Entry, DecodeError> {
         let bound = bytes.len();
         let mut r = Reader::new(bytes);
-        let (written, noted) = (WriteCounter(r.u64()?), Slot(r.u64()?));
-        let mut marks = Vec::new();
+        let (written, known_through) = (WriteCounter(r.u64()?), Slot(r.u64()?));
+        let mut extents = Vec::new();
         for _ in 0..r.length("marks", bound, 24)? {
             let (first, slot, count) = (Index(r.u64()?), Slot(r.u64()?), r.u32()?);
             let skipped = r.length("skipped calls", bound, 4)?;
             let skipped = (0..skipped).map(|_| r.u32()).collect::<Result<_, _>>()?;
-            marks.push(Mark { first, slot, count, skipped });
+            extents.push(IndexExtent { first, slot, count, skipped });
         }
         let mut writes = Vec::new();
         for _ in 0..r.length("writes", bound, 9)? {
             writes.push(decode_write(&mut r, bound)?);
         }
         r.end()?;
-        Ok(Entry { written, noted, marks, writes })
+        Ok(Entry { written, known_through, extents, writes })
     }
 }
 
@@ -172,26 +172,26 @@ fn checksum(covered: &[u8]) -> u128 {
 }
 
 /// Encodes a record into `space`, padded to a multiple of `block` bytes. Earlier contents are replaced.
-pub(super) fn write(entry: &Entry, (key, sequence): (u64, u64), block: usize, space: &mut Vec<u8>) {
+pub(super) fn write(entry: &Entry, (key, sequence): (u64, u64), block: usize, buffer: &mut Vec<u8>) {
     let mut w = Writer::with_capacity(entry.size());
     entry.encode(&mut w);
     let content = w.finish();
-    space.clear();
-    space.extend_from_slice(MAGIC);
-    space.extend_from_slice(&[0; 16]);
-    space.extend_from_slice(&0_u32.to_le_bytes());
+    buffer.clear();
+    buffer.extend_from_slice(MAGIC);
+    buffer.extend_from_slice(&[0; 16]);
+    buffer.extend_from_slice(&0_u32.to_le_bytes());
     // A record is smaller than its file, which has a few MiB.
-    space.extend_from_slice(&(content.len() as u32).to_le_bytes());
-    space.extend_from_slice(&key.to_le_bytes());
-    space.extend_from_slice(&sequence.to_le_bytes());
-    space.extend_from_slice(&content);
-    let checksum = checksum(&space[COVERED..]);
-    space[MAGIC.len()..COVERED].copy_from_slice(&checksum.to_le_bytes());
-    space.resize(space.len().next_multiple_of(block), 0);
+    buffer.extend_from_slice(&(content.len() as u32).to_le_bytes());
+    buffer.extend_from_slice(&key.to_le_bytes());
+    buffer.extend_from_slice(&sequence.to_le_bytes());
+    buffer.extend_from_slice(&content);
+    let checksum = checksum(&buffer[COVERED..]);
+    buffer[MAGIC.len()..COVERED].copy_from_slice(&checksum.to_le_bytes());
+    buffer.resize(buffer.len().next_multiple_of(block), 0);
 }
 
 /// A record that was found in a file.
-pub(super) struct Found {
+pub(super) struct RawRecord {
     pub(super) sequence: u64,
     pub(super) content: Bytes,
     /// Its length in bytes, without the padding.
@@ -211,17 +211,17 @@ pub(super) fn read_head(bytes: &[u8], key: u64) -> Option<(u64, usize)> {
 }
 
 /// Decodes the record at the beginning of `bytes`, if it is intact and has this key.
-pub(super) fn read(bytes: &Bytes, key: u64) -> Option<Found> {
+pub(super) fn read(bytes: &Bytes, key: u64) -> Option<RawRecord> {
     let (sequence, length) = read_head(bytes, key)?;
     let covered = bytes.get(COVERED..length)?;
-    let is_whole = u128::from_le_bytes(*bytes[MAGIC.len()..].first_chunk()?) == checksum(covered);
-    if !is_whole && !mutant!(TornRecordTaken) {
+    let is_intact = u128::from_le_bytes(*bytes[MAGIC.len()..].first_chunk()?) == checksum(covered);
+    if !is_intact && !mutant!(TornRecordTaken) {
         return None;
     }
-    Some(Found { sequence, content: bytes.slice(HEAD..length), length })
+    Some(RawRecord { sequence, content: bytes.slice(HEAD..length), length })
 }
 
-impl Found {
+impl RawRecord {
     /// Decodes the data that the record makes durable.
     pub(super) fn entry(&self) -> Result<Entry, DecodeError> {
         Entry::decode(self.content.clone())

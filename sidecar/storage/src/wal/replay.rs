@@ -4,7 +4,7 @@
 
 use super::LENGTHS;
 use super::file::{NAMES, read_all};
-use super::record::{self, Entry, Found};
+use super::record::{self, Entry, RawRecord};
 use super::sector::{self, BLOCK};
 use super::witness::Witness;
 use crate::StorageError;
@@ -38,7 +38,7 @@ struct Content {
 
 /// An intact record, its file, and the number of the block after it.
 struct Located {
-    record: Found,
+    record: RawRecord,
     file: usize,
     next_block: usize,
 }
@@ -63,8 +63,7 @@ impl Scan {
 }
 
 /// Moves everything that is only in the WAL into the database, in one transaction: the records that were
-/// durable when the process ended. If the last one is unreadable, the same transaction marks the disk as
-/// undecided.
+/// durable when the process ended. If the last one is unreadable, the same transaction flags the disk as undecided.
 ///
 /// # Errors
 /// Returns an error if a file cannot be read or the database cannot be written. With [`OnCorruption::Fail`],
@@ -87,7 +86,7 @@ pub(crate) fn replay(store: &mut RedbStorage, on_corruption: OnCorruption) -> Re
     };
     let mut written = store.written;
     for entry in &mut scan.entries {
-        store.add_marks(std::mem::take(&mut entry.marks), entry.noted);
+        store.add_extents(std::mem::take(&mut entry.extents), entry.known_through);
         written = entry.written;
     }
     // Peers may remember the counter of the unreadable record. That must not fence a disk that can heal.
@@ -165,7 +164,7 @@ fn load(
             scan.corrupt(file, "it is missing");
             return Ok(Content::default());
         }
-        Err(error) => return Err(explain_io(files.place(), error)),
+        Err(error) => return Err(explain_io(files.path(), error)),
     };
     let length = bytes.len() as u64;
     let (content, invalid) = position.layout.decode(bytes, file);

@@ -43,7 +43,7 @@ impl WitnessFile {
             file.sync_data()?;
             files.sync().map(|()| file)
         };
-        match open().map_err(|error| explain_io(files.place(), error)) {
+        match open().map_err(|error| explain_io(files.path(), error)) {
             Ok(file) => Ok(Some(WitnessFile(file))),
             Err(StorageError::Full { .. }) => Ok(None),
             Err(error) => Err(error),

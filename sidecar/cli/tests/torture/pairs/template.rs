@@ -29,11 +29,11 @@ fn configure(member: &mut Member) {
 
 /// Begins a second segment, for which a running member would need 15 MiB of entries.
 fn begin_segment(dir: &Path) {
-    let options = Options { most_bytes: 0, least_bytes: 0, background: false };
+    let options = Options { max_segment_bytes: 0, min_segment_bytes: 0, background: false };
     let mut opened = open_with(dir, None, options).unwrap();
     // The first commit requests the next segment, and the second one begins it.
     opened.storage.commit(opened.state.written, &mut std::iter::empty()).unwrap();
-    opened.storage.keep_house();
+    opened.storage.run_background_work();
     opened.storage.commit(opened.state.written, &mut std::iter::empty()).unwrap();
     drop(opened);
     // These options gave the WAL another length. After a clean stop, the next start creates it again.
