@@ -46,18 +46,18 @@ pub fn role(role: v1::Role) -> &'static str {
     }
 }
 
-/// One member of a configuration, with what the answering member knows of it.
+/// One member of a configuration, with what the responding member knows of it.
 #[derive(Debug, Serialize)]
 pub struct Member {
     pub member: String,
     pub name: String,
     pub voter: bool,
     pub leader: bool,
-    /// The answering member itself.
+    /// The responding member itself.
     pub this: bool,
     pub connected: bool,
     pub incarnation: u64,
-    /// Known at the leader, and for the answering member itself.
+    /// Known at the leader, and for the responding member itself.
     pub durable_through: Option<u64>,
     pub caught_up: Option<bool>,
 }

@@ -122,7 +122,7 @@ impl Store {
     }
 
     /// Moves a damaged file aside, so that it is never read again and an intact copy can replace
-    /// it. `held` is the open file in which the damage was found. Returns `false` if another
+    /// it. `reader` is the open file in which the damage was found. Returns `false` if another
     /// reader had already moved it.
     pub(super) fn quarantine(
         &self,
@@ -191,7 +191,7 @@ impl Store {
         if bytes > free { Err(Error::Full { needed: bytes, free }) } else { Ok(()) }
     }
 
-    /// Removes all parts that are not being written, except for the newest `most`.
+    /// Removes all parts that are not being written, except for the newest `keep`.
     fn drop_parts(&self, keep: usize) {
         let is_free = |path: &Path| {
             let found = path.file_name().and_then(|file| file.to_str()).and_then(FileId::parse);

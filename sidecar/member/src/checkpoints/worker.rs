@@ -131,8 +131,8 @@ impl CheckpointWorker {
     }
 }
 
-/// Rereads the files in an endless loop, each one every [`SCRUB`]. Damaged files are moved aside, and the
-/// keeper fetches them again.
+/// Rereads the files in an endless loop, each one every [`SCRUB_INTERVAL`]. Damaged files are moved aside, and the
+/// worker fetches them again.
 async fn scrub(checkpoints: &Checkpoints) {
     let limiter = RateLimiter::new(SCRUB_RATE);
     let mut read: HashMap<FileId, Instant> = HashMap::new();

@@ -133,7 +133,7 @@ impl FieldCounter {
         self.within.last().copied().unwrap_or((u64::MAX, &ANY))
     }
 
-    /// Starts a field. The byte at `place` is the last one of its tag.
+    /// Starts a field. The byte at `offset` is the last one of its tag.
     fn begin(&mut self, tag: Option<u64>) -> Result<(), TooMany> {
         while self.within.len() > 1 && self.offset >= self.innermost().0 {
             self.within.pop();
@@ -221,7 +221,7 @@ mod tests {
         }
 
         #[test]
-        fn garbage_is_counted_the_same_in_any_pieces(bytes in prop::collection::vec(any::<u8>(), 0..3_000), piece in 1..99_usize) {
+        fn chunking_is_irrelevant(bytes in prop::collection::vec(any::<u8>(), 0..3_000), piece in 1..99_usize) {
             prop_assert_eq!(count(&TAGGED_APPEND, &bytes, piece), count(&TAGGED_APPEND, &bytes, usize::MAX));
         }
     }

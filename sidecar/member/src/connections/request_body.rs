@@ -85,19 +85,19 @@ pub type ToStatus = fn(SocketRejection) -> Status;
 pub struct SocketMetrics {
     /// Connections that found no free slot.
     pub connections_rejected: Counter,
-    /// Connections without an open call that were closed to make room for others.
+    /// Connections without an open call that were closed in favour of others.
     pub connections_displaced: Counter,
     /// Connections that read nothing from the socket while others needed the memory, or the member stopped.
     pub connections_stalled: Counter,
-    /// Calls that were ended to make room for those of others.
+    /// Calls that were evicted for those of other connections.
     pub calls_ended: Counter,
     /// Calls that were rejected because the limit was reached.
     pub calls_rejected: Counter,
-    /// Messages that were not complete in time, or were ended to make room for others.
+    /// Messages that were not complete in time, or were evicted for others.
     pub messages_ended: Counter,
     /// Messages that were rejected for lack of memory.
     pub messages_rejected: Counter,
-    /// Responses that were not read in time, or were ended to make room for others.
+    /// Responses that were not read in time, or were evicted for others.
     pub responses_ended: Counter,
     /// Responses that were rejected for lack of memory.
     pub responses_rejected: Counter,

@@ -33,7 +33,7 @@ use tonic::transport::server::Connected;
 
 /// Receive windows in bytes: of a call, and of a connection. Larger ones would gain nothing over a local
 /// socket. The transport holds back small frames until half of the connection's window is used, and counts
-/// 256 bytes for each: this is exactly enough for [`STREAMS`] small calls at once.
+/// 256 bytes for each: this is exactly enough for [`MAX_STREAMS`] small calls at once.
 const WINDOWS: (u32, u32) = (64 << 10, 512 * MAX_STREAMS);
 /// Largest number of open calls of one connection. gRPC libraries queue further ones without an error, so this exceeds the
 /// limit of subscriptions: a client reaches that limit and its error first, and has streams left for other requests.
@@ -41,7 +41,7 @@ const MAX_STREAMS: u32 = 1_280;
 /// Largest size of a call's headers, in bytes.
 const MAX_HEADER_BYTES: u32 = 8 << 10;
 /// Largest size of a request's head over HTTP/1.1, in bytes, and largest number of headers: more
-/// is answered with 431.
+/// is rejected with 431.
 const MAX_HEAD_BYTES: usize = 16 << 10;
 const MAX_HEAD_LINES: usize = 64;
 /// Time for the head of a request over HTTP/1.1, and for an idle connection until the next one.

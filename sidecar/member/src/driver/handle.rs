@@ -356,7 +356,7 @@ impl Handle {
     /// the first one's row is damaged, it asks the peers for the row and waits.
     ///
     /// # Errors
-    /// If the disk cannot be read, or no peer supplies the row within [`HEALING`].
+    /// If the disk cannot be read, or no peer supplies the row within [`HEAL_TIMEOUT`].
     pub async fn entries(
         &self,
         from: Index,

@@ -6,7 +6,8 @@
 //!  timer -------------+        ^           +--> cache, replies      |
 //!                              +------------------------------------+
 //! ```
-//! Each iteration takes all waiting inputs, then all outputs. This batches under load: more work shares a slot, a message and a sync.
+//! Each iteration takes all waiting inputs, then all outputs. This batches under load: more work
+//! shares a slot, a message and a sync.
 
 mod disk;
 mod entry_cache;

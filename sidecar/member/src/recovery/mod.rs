@@ -244,7 +244,7 @@ struct Inner {
 }
 
 impl Recovery {
-    /// For the member called `name` in `data_dir`. `successions` go to its supervisor.
+    /// For the member called `name` in `data_dir`. `replacements` go to its supervisor.
     pub fn new(
         context: Context,
         checkpoints: Checkpoints,

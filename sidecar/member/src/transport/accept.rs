@@ -45,7 +45,7 @@ impl PeerService {
         duplicate::check(&self.context, own.member, &greeting).await?;
         caller.admit().map_err(|error| Status::resource_exhausted(error.to_string()))?;
         let (response, responses) = mpsc::channel(1);
-        // The channel has room for one.
+        // The channel has capacity for one.
         drop(response.try_send(Ok(self.context.greeting(&own))));
         if member != own.member {
             // The channel may have no receiver; then every address is being dialled already.

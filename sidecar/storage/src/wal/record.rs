@@ -171,7 +171,7 @@ fn checksum(covered: &[u8]) -> u128 {
     xxh3_128(if mutant!(HeadAloneChecked) { &covered[..HEAD - COVERED] } else { covered })
 }
 
-/// Encodes a record into `space`, padded to a multiple of `block` bytes. Earlier contents are replaced.
+/// Encodes a record into `buffer`, padded to a multiple of `block` bytes. Earlier contents are replaced.
 pub(super) fn write(entry: &Entry, (key, sequence): (u64, u64), block: usize, buffer: &mut Vec<u8>) {
     let mut w = Writer::with_capacity(entry.size());
     entry.encode(&mut w);

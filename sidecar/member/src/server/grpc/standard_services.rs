@@ -10,7 +10,8 @@ use tonic_reflection::server::v1::{ServerReflection, ServerReflectionServer};
 const NAMES: [&str; 5] =
     ["", "synod.v1.Log", "synod.v1.Consumers", "synod.v1.Checkpoints", "synod.v1.Cluster"];
 
-/// The reflection service for every service of the socket and the details of failures; `None` if the descriptors cannot be read, which is logged.
+/// The reflection service for every service of the socket and the details of failures; `None` if the
+/// descriptors cannot be read, which is logged.
 pub(crate) fn reflection() -> Option<ServerReflectionServer<impl ServerReflection>> {
     let descriptor_sets = [
         synod_proto::SOCKET_DESCRIPTORS,

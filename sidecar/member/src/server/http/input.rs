@@ -76,7 +76,7 @@ impl Query {
         number.map(Some).ok_or_else(|| Problem::invalid(format!("{name} is no number from 0 to 2^64 - 1")))
     }
 
-    /// An index or `word`, if present.
+    /// An index or `keyword`, if present.
     pub(super) fn index_or_keyword(
         &self,
         name: &str,
@@ -112,7 +112,7 @@ impl Query {
         time.map(Some).ok_or_else(message)
     }
 
-    /// A number from 1 to `most`.
+    /// A number from 1 to `max`.
     pub(super) fn bounded(&self, name: &str, default: u64, max: u64) -> Result<u64, Problem> {
         match self.number(name)? {
             None => Ok(default),
