@@ -121,6 +121,23 @@ def test_a_subscription_fails_at_its_timeout_or_gives_up(synod_cluster: Cluster,
         assert failed.value.reason is Reason.TRANSPORT
 
 
+def test_a_paused_member_is_noticed(synod_cluster: Cluster) -> None:
+    leader = synod_cluster.leader()
+    with synod_cluster.client(leader) as log, log.watch_role() as roles:
+        assert next(roles).leads
+        synod_cluster.pause(leader)
+        # gRPC's default takes more than 60 s.
+        assert not roles.next(timeout=50).leads
+
+
+def test_a_file_is_saved_from_its_start(synod_log: synod.Client) -> None:
+    file = io.BytesIO()
+    file.write(b"state")
+    index = synod_log.append("entry").last_index
+    synod_log.checkpoints.save(index, file)
+    assert synod_log.checkpoints.fetch(index)[1] == b"state"
+
+
 def test_asyncio_timeouts_lose_no_entry(synod_cluster: Cluster) -> None:
     async def work() -> None:
         async with AsyncClient(synod_cluster.sockets[0]) as log, await log.subscribe("now") as entries:

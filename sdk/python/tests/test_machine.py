@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
@@ -10,6 +11,7 @@ from typing import Any
 import pytest
 
 import synod
+from synod.aio import AsyncClient, AsyncReplica
 from synod.machine import Machine, MachineFailedError, Replica, ResultUnknownError
 from synod.testing import Cluster
 
@@ -95,9 +97,9 @@ def test_a_wrong_result_of_the_machine_stops_the_replica(cluster: Cluster) -> No
 
     with cluster.client() as log:
         log.append("1")
-        for name, method in (("apply", lambda *_: later()), ("snapshot", lambda _: "text")):
+        for name, index, method in (("snapshot", 0, lambda _: "text"), ("apply", 1, lambda *_: later())):
             with (
-                pytest.raises(MachineFailedError, match=f"{name}.. failed at index 1: TypeError"),
+                pytest.raises(MachineFailedError, match=f"{name}.. failed at index {index}: TypeError"),
                 Replica(log, type("Wrong", (Counter,), {name: method})(), checkpoint_every=1) as replica,
             ):
                 replica.wait(timeout=60)
@@ -125,10 +127,85 @@ def test_a_proposal_ends_with_its_replica(cluster: Cluster) -> None:
         assert machine.entered.wait(60)
         proposal, waiter = pool.submit(replica.propose, "1"), pool.submit(replica.wait)
         pool.submit(replica.close)
-        with pytest.raises(synod.SynodError, match="the replica is closed"):
+        with pytest.raises(synod.SynodError, match="CLOSED"):
             proposal.result(60)
         assert waiter.result(60) is None
         machine.gate.set()
+
+
+def test_a_restart_resets_a_used_machine(cluster: Cluster) -> None:
+    machine = Counter()
+    with cluster.client() as log:
+        for total in (1, 2, 3):
+            with Replica(log, machine) as replica:
+                assert replica.propose("1") == total
+        assert log.checkpoints.fetch()[1] == b"0"
+
+
+def test_closing_a_replica_cancels_its_appends(cluster: Cluster) -> None:
+    async def work() -> None:
+        async with AsyncClient(cluster.sockets[0]) as log, await AsyncReplica.start(log, Counter()) as replica:
+            cluster.kill(0)
+            proposal = replica.propose("1")
+            await replica.close()
+            with pytest.raises(synod.OutcomeUnknownError, match="CLOSED"):
+                await proposal
+            cluster.start(0)
+            assert (await log.append("2")).first_index == 1
+
+    asyncio.run(work())
+
+
+def test_closing_the_client_waits_for_the_appends_of_proposals(cluster: Cluster) -> None:
+    async def work() -> None:
+        async with AsyncClient(cluster.sockets[0]) as log, await AsyncReplica.start(log, Counter()) as replica:
+            cluster.pause(0)
+            proposal, closing = replica.propose("1"), asyncio.create_task(log.close())
+            with pytest.raises(synod.SynodError, match="CLOSED"):
+                await replica.wait()
+            cluster.resume(0)
+            await closing
+            with pytest.raises(ResultUnknownError) as unknown:
+                await proposal
+            assert (unknown.value.index, unknown.value.reason) == (1, synod.Reason.CLOSED)
+
+    asyncio.run(work())
+
+
+def test_a_failing_machine_does_not_cancel_a_submitted_append(cluster: Cluster) -> None:
+    async def work() -> None:
+        machine = Gated()
+        async with AsyncClient(cluster.sockets[0]) as log, await AsyncReplica.start(log, machine) as replica:
+            await log.append("no number")
+            assert machine.entered.wait(60)
+            cluster.pause(0)
+            proposal = replica.propose("1")
+            machine.gate.set()
+            with pytest.raises(MachineFailedError):
+                await replica.wait()
+            cluster.resume(0)
+            with pytest.raises(ResultUnknownError, match="failed at index 1") as unknown:
+                await proposal
+            assert unknown.value.index == 2
+
+    asyncio.run(work())
+
+
+def test_a_task_that_is_cancelled_before_it_starts_appends_nothing(cluster: Cluster) -> None:
+    async def work() -> None:
+        async with AsyncClient(cluster.sockets[0]) as log, await AsyncReplica.start(log, Counter()) as replica:
+            cluster.pause(0)
+            calls = (log.append("1"), log.append("1", key="key"), replica.propose("1"))
+            tasks = [asyncio.create_task(call) for call in calls]
+            for task in tasks:
+                task.cancel()
+            await asyncio.wait(tasks)
+            with pytest.raises(asyncio.TimeoutError):
+                await asyncio.wait_for(log.append("1"), 0)
+            cluster.resume(0)
+            assert (await asyncio.create_task(log.append("2"))).first_index == 1
+
+    asyncio.run(work())
 
 
 def test_waiting_for_the_own_replica_is_an_error(cluster: Cluster) -> None:

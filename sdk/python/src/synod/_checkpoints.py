@@ -98,10 +98,10 @@ class Checkpoints:
         self, index: int, state: bytes | bytearray | memoryview | BinaryIO, *, timeout: float | None = None
     ) -> Checkpoint:
         """Saves a state that includes every entry up to `index`. Returns when a quorum of members has it on disk. A file
-        is read twice from its current position, and must not change meanwhile."""
+        is read twice from its start, whatever its position, and must not change meanwhile."""
         _validate.integer("index", index)
         file, transfer = state_file(state), _Transfer(self._connection.scope(), timeout)
-        begin = file.tell()
+        file.seek(0)
         digest, size = hashlib.sha256(), 0
         while chunk := file.read(_CHUNK):
             digest.update(chunk)
@@ -118,7 +118,7 @@ class Checkpoints:
                 if offset > received:
                     received = offset
                     transfer.extend(size)
-                file.seek(begin + offset)
+                file.seek(offset)
                 parts = _parts(checkpoint, offset, file)
                 response, _ = self._connection.attempt(transfer.scope, self._service.Save, parts, transfer.left())
                 return _checkpoint(response.checkpoint)

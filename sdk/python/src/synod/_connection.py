@@ -32,6 +32,8 @@ _OPTIONS = [
     # A member that is paused or gone is noticed within 15 s.
     ("grpc.keepalive_time_ms", 10_000),
     ("grpc.keepalive_timeout_ms", 5_000),
+    # Newer versions of gRPC time out a keepalive by this option instead, by default after 60 s.
+    ("grpc.http2.ping_timeout_ms", 5_000),
     ("grpc.http2.max_pings_without_data", 0),
     # Each channel has a connection of its own, so that readers do not block appends.
     ("grpc.use_local_subchannel_pool", 1),

@@ -61,7 +61,9 @@ class Keyed:
         """The next append to send. It is in flight until `appended`, `failed` or `disconnected`."""
         while self.queue and self.bytes < _BYTES:
             append = self.queue.popleft()
-            if append in self.appends:
+            if append.future.cancelled():
+                self.appends.discard(append)
+            elif append in self.appends:
                 append.is_sent = True
                 self.bytes += append.size
                 return append

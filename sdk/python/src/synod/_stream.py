@@ -28,7 +28,7 @@ class Page(Generic[T]):
     items: Sequence[T]
     #: Nothing follows.
     is_last: bool = False
-    #: Everything that the log had at the start was in earlier pages.
+    #: Everything that the log had at the start is in this page or in earlier ones.
     caught_up: bool = False
 
 
@@ -58,7 +58,10 @@ class Stream(Generic[T]):
         self._items: deque[T] = deque()
         self._waiters: list[Callable[[], object]] = []
         self._error: BaseException | None = None
-        self._is_fetching = self._is_accepted = self._is_exhausted = self._caught_up = False
+        self._is_fetching = self._is_accepted = self._is_exhausted = False
+        #: The number of items that have been returned, and the number at which it has caught up, once that is known.
+        self._returned = 0
+        self._backlog: int | None = None
 
     def __iter__(self) -> Self:
         return self
@@ -99,7 +102,10 @@ class Stream(Generic[T]):
             if self._is_exhausted and not self._items and self._error is None:
                 return True, None
             self._raise_error()
-            return (True, self._items.popleft()) if self._items else (False, None)
+            if not self._items:
+                return False, None
+            self._returned += 1
+            return True, self._items.popleft()
 
     def _raise_error(self) -> None:
         if self._error is not None:
@@ -141,7 +147,8 @@ class Stream(Generic[T]):
                 self._items.extend(page.items)
                 self._error, self._is_exhausted = error, page.is_last
                 self._is_accepted |= error is None
-                self._caught_up |= page.caught_up
+                if page.caught_up and self._backlog is None:
+                    self._backlog = self._returned + len(self._items)
             self._is_fetching = False
             for wake in self._waiters:
                 wake()

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import time
-from datetime import datetime
+from dataclasses import dataclass, field
+from datetime import datetime, timezone
 from typing import Literal
 
 from synod import _reads, _validate
@@ -27,9 +28,9 @@ class Subscription(Stream[Entry]):
 
     @property
     def caught_up(self) -> bool:
-        """Whether it has delivered what the log had at its start. The member reports that after the last of those
-        entries, so this becomes true during the following wait."""
-        return self._caught_up and not (self._is_exhausted and self._items)
+        """Whether it has delivered what the log had at its start: true as soon as the last of those entries has been
+        returned. If the connection breaks just then, it becomes true during the following wait."""
+        return self._backlog is not None and self._returned >= self._backlog
 
 
 def subscribe(
@@ -80,31 +81,72 @@ def _request(start: Start | None, consumer: str | None) -> log_pb2.SubscribeRequ
     return request
 
 
+@dataclass
+class _Cursor:
+    """Turns the messages of a subscription's streams into pages."""
+
+    #: It always says where to resume.
+    request: log_pb2.SubscribeRequest
+    ends_at_tail: bool
+    caught_up: bool = False
+    #: The last entry of a backlog is held back until the next message, which says whether the backlog ends with it.
+    held: list[Entry] = field(default_factory=list)
+    #: The start time, until an entry has reached it.
+    since: datetime | None = None
+
+    def page(self, connection: Connection, message: log_pb2.SubscribeResponse) -> Page[Entry]:
+        request = self.request
+        entries = _reads.decode(connection, message.entries, getattr(request, "from") or None)
+        if request.HasField("time"):
+            self.since = request.time.ToDatetime(timezone.utc)
+        if entries:
+            setattr(request, "from", entries[-1].index + 1)
+        elif message.HasField("caught_up") and not request.HasField("from"):
+            setattr(request, "from", message.caught_up.last_index + 1)
+        if self.since is not None:
+            entries = [entry for entry in entries if entry.time is not None and entry.time >= self.since]
+            self.since = None if entries else self.since
+        is_last = request.HasField("until") and getattr(request, "from") > request.until
+        self.caught_up |= message.HasField("caught_up") or (is_last and self.ends_at_tail)
+        items = self.release() + entries
+        if entries and not self.caught_up and not is_last:
+            self.held = [items.pop()]
+        return Page(items, is_last, self.caught_up)
+
+    def release(self) -> list[Entry]:
+        """Takes the entry that is held back, if there is one."""
+        held, self.held = self.held, []
+        return held
+
+
 def _follow(
     link: Link, request: log_pb2.SubscribeRequest, give_up_after: float | None, ends_at_tail: bool
 ) -> Source[Entry]:
-    """Yields a page for each message. `request` always says where to resume."""
-    connection, backoff = link.connection, Backoff()
+    """Yields a page for each message."""
+    connection, backoff, cursor = link.connection, Backoff(), _Cursor(request, ends_at_tail)
     is_accepted, lost_at = False, None
     while True:
         try:
             with connection.stream(link.scope, connection.log.Subscribe, request) as messages:
+                must_reopen = False
                 for message in messages:
                     is_accepted, lost_at = True, None
                     backoff.reset()
-                    entries = _reads.decode(connection, message.entries, getattr(request, "from") or None)
-                    caught_up = message.HasField("caught_up")
-                    if entries:
-                        setattr(request, "from", entries[-1].index + 1)
-                    elif caught_up and request.WhichOneof("start") not in ("from", "time"):
-                        setattr(request, "from", message.caught_up.last_index + 1)
-                    is_last = request.HasField("until") and getattr(request, "from") > request.until
-                    yield Page(entries, is_last, caught_up or (is_last and ends_at_tail))
+                    # The member resolves a time among the entries that it still has. Only from an index does it report
+                    # that entries were trimmed.
+                    must_reopen = request.HasField("time") and message.HasField("caught_up")
+                    yield cursor.page(connection, message)
+                    if must_reopen:
+                        break
+            if must_reopen:
+                continue
             if request.HasField("until"):
-                yield Page([], is_last=True, caught_up=ends_at_tail)
+                yield Page(cursor.release(), is_last=True, caught_up=ends_at_tail)
             failure = transport("the member ended the stream")
         except AttemptError as error:
             failure = error
+        if cursor.held:
+            yield Page(cursor.release())
         link.failure = failure
         if not failure.is_retryable and not (is_accepted and failure.reason is Reason.SUBSCRIBERS):
             raise failure.error()

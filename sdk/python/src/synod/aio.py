@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 import functools
 import os
-from collections.abc import Callable, Coroutine, Sequence
+from collections.abc import Callable, Coroutine, Generator, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
 from typing import TYPE_CHECKING, Any, BinaryIO, Concatenate, Generic, ParamSpec, TypeVar
@@ -61,8 +61,44 @@ def _complete(future: asyncio.Future[None]) -> None:
         future.set_result(None)
 
 
-def _in_thread(connection: Connection, work: Callable[[], T]) -> Coroutine[Any, Any, T]:
-    """Starts a blocking call on a worker. Cancelling the coroutine cancels the call's requests."""
+class _Request(Coroutine[Any, Any, T]):
+    """The wait for a request that has already started.
+
+    An `async def` cannot cancel the request if its task is cancelled before its first step, because its body never runs.
+    An asyncio.Future could, but `create_task` rejects it."""
+
+    def __init__(
+        self, future: Future[T], on_done: Callable[[Callable[..., None]], None], cancel: Callable[[], object]
+    ) -> None:
+        async def result() -> T:
+            woken, wake = _waker()
+            on_done(wake)
+            try:
+                await woken
+            except asyncio.CancelledError:
+                cancel()
+                raise
+            return future.result()
+
+        self._coroutine, self._cancel = result(), cancel
+
+    def __await__(self) -> Generator[Any, None, T]:
+        return self._coroutine.__await__()
+
+    def send(self, value: Any, /) -> Any:
+        return self._coroutine.send(value)
+
+    def throw(self, *exception: Any) -> Any:
+        self._cancel()
+        return self._coroutine.throw(*exception)
+
+    def close(self) -> None:
+        self._cancel()
+        self._coroutine.close()
+
+
+def _in_thread(connection: Connection, work: Callable[[], T], append: Future[Appended] | None = None) -> _Request[T]:
+    """Starts a blocking call on a worker. Cancelling the coroutine cancels the call's requests, and `append`."""
     if (failed := connection.fork_error()) is not None:
         raise failed.error()
     scope, future = Scope(), Future[T]()
@@ -74,29 +110,17 @@ def _in_thread(connection: Connection, work: Callable[[], T]) -> Coroutine[Any, 
         except BaseException as error:
             future.set_exception(error)
 
-    async def result() -> T:
-        woken, wake = _waker()
-        future.add_done_callback(wake)
-        try:
-            await woken
-        except asyncio.CancelledError:
-            scope.cancel(closed("request").error())
-            raise
-        return future.result()
+    def cancel() -> None:
+        if append is not None:
+            append.cancel()
+        scope.cancel(closed("request").error())
 
     connection.workers.run(run)
-    return result()
+    return _Request(future, future.add_done_callback, cancel)
 
 
-async def _appended(future: AppendFuture) -> Appended:
-    woken, wake = _waker()
-    future.add_inline_callback(wake)
-    try:
-        await woken
-    except asyncio.CancelledError:
-        future.cancel()
-        raise
-    return future.result()
+def _appended(future: AppendFuture) -> _Request[Appended]:
+    return _Request(future, future.add_inline_callback, future.cancel)
 
 
 class _Wrapper(Generic[S]):
@@ -307,7 +331,8 @@ class AsyncReplica(_Wrapper[Replica[M]]):
 
     def propose(self, command: Payload, **options: Unpack[AppendOptions]) -> Coroutine[Any, Any, Any]:
         """See `Replica.propose`. The command is validated, copied and queued at the call."""
-        return _in_thread(self._connection, self._blocking._propose(command, options))
+        append, result = self._blocking._propose(command, options)
+        return _in_thread(self._connection, result, append)
 
     async def query(self, read: Callable[[M], T], *, local: bool = False, timeout: float | None = None) -> T:
         """See `Replica.query`."""

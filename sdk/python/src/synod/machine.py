@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 from synod import _validate
 from synod._append_request import AppendOptions, Payload
 from synod._client import Client
-from synod._errors import CompactedError, Reason, SynodError, closed
+from synod._errors import CompactedError, OutcomeUnknownError, Reason, SynodError, closed
 from synod._ordered import Appended
 from synod._reads import Entry
 from synod._retry import Backoff
@@ -102,8 +102,9 @@ class Replica(Generic[M]):
     """A machine that follows the log.
 
     The constructor restores the newest checkpoint, and returns without waiting for the entries after it. It fails if a
-    step makes no progress for `timeout` seconds, by default the client's. If the log has no checkpoint, it saves an
-    empty one at index 0, so that retention trims no entry that the state needs.
+    step makes no progress for `timeout` seconds, by default the client's. If the log has no checkpoint, it first saves
+    the machine's snapshot at index 0, so that retention trims no entry that the state needs. For a new log, also one
+    that was restored, pass a machine in its initial state.
 
     The replica beside the leader saves a checkpoint every `checkpoint_every` entries, and after `checkpoint_interval`
     seconds if there is a new entry; None turns either off. Warnings go to the logger "synod"."""
@@ -136,6 +137,9 @@ class Replica(Generic[M]):
         self._results: dict[int, tuple[Any, InvalidEntryError | None]] = {}
         #: The number of proposals in flight, by the index that was applied when they began, in ascending order.
         self._proposals: Counter[int] = Counter()
+        #: Their appends. Only `close` cancels them, not a failure of the machine or closing the client.
+        self._appends: set[Future[Appended]] = set()
+        self._is_closed = False
         self._leads = False
         #: Set when a checkpoint may be due.
         self._due = threading.Event()
@@ -158,9 +162,13 @@ class Replica(Generic[M]):
         return self._checkpoint
 
     def close(self) -> None:
-        """Stops the replica, and waits for a running method of the machine. The client stays open."""
+        """Stops the replica, cancels the appends of its proposals, and waits for a running method of the machine. The
+        client stays open."""
         self._scope.cancel(self._closed)
         with self._changed:
+            self._is_closed = True
+            for append in list(self._appends):
+                append.cancel()
             if threading.get_ident() not in self._users:
                 self._changed.wait_for(lambda: not self._tasks)
 
@@ -178,11 +186,14 @@ class Replica(Generic[M]):
     def propose(self, command: Payload, **options: Unpack[AppendOptions]) -> Any:
         """Appends a command, and returns what `apply` returned for it here. The timeout covers both.
 
-        Raises the errors of `Client.append`, InvalidEntryError, ResultUnknownError, or the error that stopped the
-        replica. If the replica stops during the call, the command may be in the log."""
-        return self._propose(command, options)()
+        Raises the errors of `Client.append`, InvalidEntryError, or ResultUnknownError if the command is in the log but
+        the replica stops or the timeout passes first. If `close` cancels the append, it raises OutcomeUnknownError.
+        MachineFailedError means that `apply` failed on this command, or that the replica had failed before the call;
+        a replica that has stopped appends nothing."""
+        _, result = self._propose(command, options)
+        return result()
 
-    def _propose(self, command: Payload, options: AppendOptions) -> Callable[[], Any]:
+    def _propose(self, command: Payload, options: AppendOptions) -> tuple[Future[Appended], Callable[[], Any]]:
         """Submits the command. The caller must call the returned function, which waits for the result."""
         deadline = time.monotonic() + self._log._connection.timeout(options.get("timeout"))
         self._operation().check()
@@ -190,10 +201,15 @@ class Replica(Generic[M]):
             began = self._applied
             self._proposals[began] += 1
         try:
-            return partial(self._result, self._log._submit("propose", [command], options), began, deadline)
+            append = self._log._submit("propose", [command], options)
         except BaseException:
             self._end_proposal(began)
             raise
+        with self._changed:
+            self._appends.add(append)
+            if self._is_closed:
+                append.cancel()
+        return append, partial(self._result, append, began, deadline)
 
     def _end_proposal(self, began: int) -> None:
         with self._changed:
@@ -203,22 +219,37 @@ class Replica(Generic[M]):
 
     def _result(self, append: Future[Appended], began: int, deadline: float) -> Any:
         try:
-            scope = self._operation()
-            with scope.on_cancel(append.cancel), suppress(CancelledError):
+            try:
                 index = append.result().first_index
-            scope.check()
-            with self._changed:
-                if not self._wait_for(scope, lambda: self._applied >= index, deadline):
-                    raise ResultUnknownError(Reason.DEADLINE, index, "this replica did not apply it before the timeout")
-                if index not in self._results:
-                    raise ResultUnknownError(Reason.UNSPECIFIED, index, "this replica no longer has its result")
-                result, invalid = self._results[index]
-            if invalid is not None:
-                raise invalid
-            return result
+            except CancelledError:
+                message = "the replica was closed during the append: the command may be in the log"
+                raise OutcomeUnknownError(Reason.CLOSED, message) from None
+            return self._result_at(index, deadline)
         finally:
             append.cancel()
+            with self._changed:
+                self._appends.remove(append)
             self._end_proposal(began)
+
+    def _result_at(self, index: int, deadline: float) -> Any:
+        """The result of a command that is in the log. Every error has its index."""
+        scope = self._operation()
+        with self._changed:
+            try:
+                is_applied = self._wait_for(scope, lambda: self._applied >= index, deadline)
+            except SynodError as error:
+                if isinstance(error, MachineFailedError) and error.index == index:
+                    raise
+                why = "this replica was closed first" if error.reason is Reason.CLOSED else error.message
+                raise ResultUnknownError(error.reason, index, why) from error
+            if not is_applied:
+                raise ResultUnknownError(Reason.DEADLINE, index, "this replica did not apply it before the timeout")
+            if index not in self._results:
+                raise ResultUnknownError(Reason.UNSPECIFIED, index, "this replica no longer has its result")
+            result, invalid = self._results[index]
+        if invalid is not None:
+            raise invalid
+        return result
 
     def query(self, read: Callable[[M], T], *, local: bool = False, timeout: float | None = None) -> T:
         """Returns `read(machine)`. It sees every command that was acknowledged before, at any replica; with `local`, what
@@ -328,11 +359,10 @@ class Replica(Generic[M]):
     def _restore_and_subscribe(self, timeout: float | None) -> Subscription:
         trimmed_after = None
         while True:
-            index, state = _newest_checkpoint(self._log, timeout)
+            index, state = self._newest_checkpoint(timeout)
             if trimmed_after is not None and index <= trimmed_after:
                 raise _trimmed()
-            # An empty checkpoint at index 0 stands for the initial state.
-            if index > self._applied or (index == self._applied == 0 and state):
+            if index >= self._applied:
                 with self._using_machine(self._scope):
                     self._call("restore", index, state)
                     self._applied = self._checkpoint = index
@@ -340,6 +370,24 @@ class Replica(Generic[M]):
                 return self._log.subscribe(self._applied + 1, timeout=timeout)
             except CompactedError:
                 trimmed_after = self._applied
+
+    def _newest_checkpoint(self, timeout: float | None) -> tuple[int, bytes]:
+        """The index and the state of the newest checkpoint. If there is none, it saves the initial state at index 0."""
+        checkpoints = self._log.checkpoints
+        fetched = checkpoints.fetch(timeout=timeout)
+        if fetched is None and self._applied == 0:
+            with self._using_machine(self._scope):
+                state = bytes(self._call("snapshot", 0))
+            try:
+                checkpoints.save(0, state, timeout=timeout)
+            except SynodError as error:
+                if error.reason not in (Reason.SUPERSEDED, Reason.COMPACTED):
+                    raise
+            # Another replica may have saved its own first.
+            fetched = checkpoints.fetch(timeout=timeout)
+        if fetched is None:
+            raise _trimmed()
+        return fetched[0].index, fetched[1]
 
     def _follow(self, entries: Subscription) -> None:
         while True:
@@ -425,22 +473,6 @@ def _validate_machine(log: Client, machine: Machine) -> None:
         lazy = (inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.isasyncgenfunction)
         if not callable(method) or any(is_lazy(method) for is_lazy in lazy):
             raise TypeError(f"machine.{name} must be a synchronous method: not async, and not a generator")
-
-
-def _newest_checkpoint(log: Client, timeout: float | None) -> tuple[int, bytes]:
-    """The index and the state of the newest checkpoint. If there is none, it saves an empty one at index 0."""
-    fetched = log.checkpoints.fetch(timeout=timeout)
-    if fetched is None:
-        try:
-            log.checkpoints.save(0, b"", timeout=timeout)
-            return 0, b""
-        except SynodError as error:
-            if error.reason not in (Reason.SUPERSEDED, Reason.COMPACTED):
-                raise
-        fetched = log.checkpoints.fetch(timeout=timeout)
-    if fetched is None:
-        raise _trimmed()
-    return fetched[0].index, fetched[1]
 
 
 def _trimmed() -> CompactedError:
