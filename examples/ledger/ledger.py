@@ -41,6 +41,9 @@ class Ledger:
         self.last = 0
         self.balances: Counter[str] = Counter()
         self.transfers: dict[str, dict] = {}
+        # The balances need every entry, and retention never trims past the newest checkpoint.
+        if not log.checkpoints.list():
+            log.checkpoints.save(0, b"")
 
     def follow(self) -> None:
         """Applies every transfer that was acknowledged before this call, at any member."""

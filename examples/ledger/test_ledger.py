@@ -120,6 +120,11 @@ def test_a_foreign_entry_is_skipped(synod_cluster, synod_log):
     assert done.stdout == "made\n" and f"entry {index} is not a transfer" in done.stderr
 
 
+def test_a_checkpoint_protects_all_entries_from_retention(synod_log):
+    Ledger(synod_log).transfer("protected", BANK, "frank", 1)
+    assert [checkpoint.index for checkpoint in synod_log.checkpoints.list()] == [0]
+
+
 def test_a_statement_does_not_continue_in_a_restored_log(tmp_path):
     statement = tmp_path / "statement"
     with Cluster(1) as cluster:
