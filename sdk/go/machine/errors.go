@@ -13,8 +13,9 @@ var (
 	ErrInvalidEntry = errors.New("invalid entry")
 	// ErrMachineFailed means that a method of the machine returned another error or panicked. The replica has stopped.
 	ErrMachineFailed = errors.New("the machine failed")
-	// ErrResultUnknown means that the command is in the log, but this replica has no result for it: the context ended
-	// first, it was a retry with a key, or the replica continued from a later checkpoint. Do not propose it again.
+	// ErrResultUnknown means that the command is in the log, but this replica has no result for it: the context ended or
+	// the replica stopped first, it continued from a later checkpoint, or a retry with a key came 1,024 entries or more
+	// after the command. Do not propose it again.
 	ErrResultUnknown = errors.New("the command is in the log, but its result is unknown")
 )
 

@@ -1,7 +1,6 @@
 package machine
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -88,9 +87,8 @@ func (r *Replica[R]) apply(entry synod.Entry) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.applied = entry.Index
-	if len(r.proposals.open) > 0 {
-		r.proposals.results = append(r.proposals.results, out)
-	}
+	r.proposals.results = append(r.proposals.results, out)
+	r.proposals.trim()
 	r.waiters.reach(entry.Index)
 	return nil
 }
@@ -119,14 +117,14 @@ func trimmed(cause error) error {
 		"or use a new log: %w", cause)
 }
 
-// ensureCheckpoint saves an empty checkpoint at index 0 if the log has none. Unlike a transfer, its first request ends at
-// the client's timeout if the member cannot be reached.
+// ensureCheckpoint saves the initial state at index 0 if the log has no checkpoint. Unlike a transfer, its first request
+// ends at the client's timeout if the member cannot be reached.
 func (r *Replica[R]) ensureCheckpoint(ctx context.Context) error {
 	listed, err := r.client.Checkpoints(ctx, synod.Linearizable)
 	if err != nil || len(listed) > 0 {
 		return err
 	}
-	_, rejection := r.client.SaveCheckpoint(ctx, 0, bytes.NewReader(nil))
+	_, rejection := r.Checkpoint(ctx)
 	if !errors.Is(rejection, synod.ErrSuperseded) && !errors.Is(rejection, synod.ErrCompacted) {
 		return rejection
 	}
@@ -136,16 +134,15 @@ func (r *Replica[R]) ensureCheckpoint(ctx context.Context) error {
 	return trimmed(rejection)
 }
 
-// restore continues from the newest checkpoint, if it is newer than the state.
+// restore replaces the state by the newest checkpoint, unless the replica has applied later entries.
 func (r *Replica[R]) restore(ctx context.Context) error {
 	state, err := r.client.NewestCheckpoint(ctx, synod.Linearizable)
 	if err != nil {
 		return err
 	}
 	defer state.Close()
-	// An empty checkpoint at index 0 stands for the initial state.
-	index, applied := state.Checkpoint.Index, r.Applied()
-	if index <= applied && (applied > 0 || state.Checkpoint.Length == 0) {
+	index := state.Checkpoint.Index
+	if index < r.Applied() {
 		return nil
 	}
 	// The machine gets a state only after its digest is verified.

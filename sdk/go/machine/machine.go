@@ -33,7 +33,7 @@ type Machine[R any] interface {
 	// Snapshot captures the state as it is now. It is written later, while further entries are applied. A *bytes.Buffer
 	// with the encoded state will do.
 	Snapshot() (io.WriterTo, error)
-	// Restore replaces the state by one that a Snapshot wrote.
+	// Restore replaces the whole state by one that a Snapshot wrote. Every start of a replica calls it.
 	Restore(state io.Reader) error
 }
 
@@ -103,7 +103,8 @@ type Replica[R any] struct {
 }
 
 // Start restores the newest checkpoint, and returns without waiting for the entries after it. If the log has no
-// checkpoint, it saves an empty one at index 0, so that retention trims no entry that the state needs.
+// checkpoint, it first saves the machine's state as the initial one, at index 0, so that retention trims no entry that the
+// state needs. That state must be the same at every replica. A used machine can be started again on the same log.
 //
 // The context bounds only this call. The client must stay open, and may be used for other requests. After an error
 // nothing is left running.
@@ -136,9 +137,11 @@ func Start[R any](ctx context.Context, client *synod.Client, machine Machine[R],
 	return r, nil
 }
 
-// Close stops the replica, and waits for a running Apply. Later calls fail with [synod.ErrClosed]. It always returns nil.
+// Close stops the replica, cancels the appends of its pending proposals, and waits for a running Apply. Later calls fail
+// with [synod.ErrClosed]. It always returns nil.
 func (r *Replica[R]) Close() error {
 	r.stop(errClosed)
+	r.cancelProposals()
 	<-r.done
 	return nil
 }
@@ -175,8 +178,8 @@ func (r *Replica[R]) Applied() uint64 {
 	return r.applied
 }
 
-// begin returns the context of a call. It has a deadline, and ends when the replica stops.
-func (r *Replica[R]) begin(ctx context.Context) (context.Context, context.CancelFunc, error) {
+// bounded returns the context of a call, which has a deadline, unless the replica has stopped.
+func (r *Replica[R]) bounded(ctx context.Context) (context.Context, context.CancelFunc, error) {
 	if ctx == nil {
 		return nil, nil, invalid("ctx is nil")
 	}
@@ -188,6 +191,15 @@ func (r *Replica[R]) begin(ctx context.Context) (context.Context, context.Cancel
 		deadline = time.Now().Add(r.client.Timeout())
 	}
 	ctx, cancel := context.WithDeadline(ctx, deadline)
+	return ctx, cancel, nil
+}
+
+// begin is like bounded, but the context also ends when the replica stops.
+func (r *Replica[R]) begin(ctx context.Context) (context.Context, context.CancelFunc, error) {
+	ctx, cancel, err := r.bounded(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
 	unlink := context.AfterFunc(r.ctx, cancel)
 	return ctx, func() { unlink(); cancel() }, nil
 }
@@ -224,7 +236,7 @@ func (r *Replica[R]) query(ctx context.Context, read func(), local bool) error {
 
 // Wait returns when the entry at index is applied here.
 func (r *Replica[R]) Wait(ctx context.Context, index uint64) error {
-	ctx, cancel, err := r.begin(ctx)
+	ctx, cancel, err := r.bounded(ctx)
 	if err != nil {
 		return err
 	}
@@ -244,11 +256,12 @@ func (r *Replica[R]) wait(ctx context.Context, index uint64) error {
 	case <-reached:
 		return nil
 	case <-ctx.Done():
-		return r.interrupted(ctx, fmt.Sprintf("entry %d is not applied here yet", index))
+	case <-r.ctx.Done():
 	}
+	return r.interrupted(ctx, fmt.Sprintf("entry %d is not applied here yet", index))
 }
 
-// interrupted is the error of a wait whose context has ended.
+// interrupted is the error of a wait whose context has ended, or whose replica has stopped.
 func (r *Replica[R]) interrupted(ctx context.Context, what string) error {
 	if err := r.stopped(); err != nil {
 		return err

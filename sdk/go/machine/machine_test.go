@@ -54,6 +54,11 @@ func start(t *testing.T, client *synod.Client, m machine.Machine[int], options .
 	return replica
 }
 
+func resultUnknown(err error, index uint64) bool {
+	at, ok := errors.AsType[*machine.EntryError](err)
+	return ok && at.Index == index && errors.Is(err, machine.ErrResultUnknown)
+}
+
 func TestReplica(t *testing.T) {
 	cluster := synodtest.Start(t, 1)
 	client := cluster.Client(0)
@@ -64,12 +69,11 @@ func TestReplica(t *testing.T) {
 	if count, err := first.Propose(ctx, []byte("a"), synod.WithKey("a")); err != nil || count != 1 {
 		t.Fatalf("the first command gave %d, %v", count, err)
 	}
-	// The same append again has an index that was applied long ago: its result is not the one of another entry.
-	if count, err := first.Propose(ctx, []byte("a"), synod.WithKey("a")); !errors.Is(err, machine.ErrResultUnknown) {
-		t.Errorf("a repeat gave %d, %v", count, err)
-	}
 	if count, err := first.Propose(ctx, []byte("b")); err != nil || count != 2 {
 		t.Errorf("the next command gave %d, %v", count, err)
+	}
+	if count, err := first.Propose(ctx, []byte("a"), synod.WithKey("a")); err != nil || count != 1 {
+		t.Errorf("a retry gave %d, %v", count, err)
 	}
 	if saved, err := first.Checkpoint(ctx); err != nil || saved.Index != 2 || saved.Length != 2 {
 		t.Fatalf("%v, %v", saved, err)
@@ -85,6 +89,10 @@ func TestReplica(t *testing.T) {
 	}
 	if count, err := second.Propose(ctx, []byte("d")); err != nil || count != 3 {
 		t.Errorf("after a checkpoint of 2, d gave %d, %v", count, err)
+	}
+
+	if count, err := second.Propose(ctx, []byte("a"), synod.WithKey("a")); !resultUnknown(err, 1) {
+		t.Errorf("a retry from before the checkpoint gave %d, %v", count, err)
 	}
 
 	reason := errors.New("another version's state")
@@ -116,7 +124,7 @@ func TestSlowReplayDelaysNeitherStartNorDeadlines(t *testing.T) {
 	short, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 	defer cancel()
 	_, err := replica.Propose(short, nil)
-	if at, ok := errors.AsType[*machine.EntryError](err); !ok || at.Index != 2 || !errors.Is(err, machine.ErrResultUnknown) {
+	if !resultUnknown(err, 2) {
 		t.Errorf("a proposal: %v", err)
 	}
 	shorter, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
@@ -126,14 +134,14 @@ func TestSlowReplayDelaysNeitherStartNorDeadlines(t *testing.T) {
 	}
 }
 
-// flaky cannot write its first snapshot.
+// flaky cannot write its first snapshot after the initial one.
 type flaky struct {
 	counter
 	failed bool
 }
 
 func (f *flaky) Snapshot() (io.WriterTo, error) {
-	if !f.failed {
+	if f.count > 0 && !f.failed {
 		f.failed = true
 		return bufio.NewReader(iotest.ErrReader(errors.New("as asked"))), nil
 	}
@@ -155,5 +163,16 @@ func TestFailedCheckpointIsRetried(t *testing.T) {
 		if listed[len(listed)-1].Index == 1 {
 			return
 		}
+	}
+}
+
+func TestRestartResetsTheMachine(t *testing.T) {
+	client, reused := synodtest.Start(t, 1).Client(0), &counter{}
+	for want := 1; want <= 2; want++ {
+		replica := start(t, client, reused)
+		if count, err := replica.Propose(t.Context(), nil); err != nil || count != want {
+			t.Errorf("command %d gave %d, %v", want, count, err)
+		}
+		_ = replica.Close()
 	}
 }

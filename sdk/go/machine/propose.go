@@ -5,13 +5,20 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"synod.dev/sdk/go/synod"
 )
 
+// retainedResults is the number of results that are retained for commands that are proposed again under their key.
+const retainedResults = 1_024
+
 // Propose appends a command and returns what Apply returned for it here; the deadline covers both. The command is applied
-// exactly once. The error is that of the append, an [*EntryError], or the one that stopped the replica. If the replica
-// stops during the call, the command may be in the log.
+// exactly once. The error is that of the append, an [*EntryError] with the command's index, or, if the replica had stopped
+// before the call, the one that stopped it.
+//
+// [Replica.Close] cancels the append, which fails with [synod.ErrClosed] and its outcome. A failure of the machine does
+// not cancel it, and [synod.Client.Close] waits for it.
 func (r *Replica[R]) Propose(ctx context.Context, command []byte, options ...synod.AppendOption) (R, error) {
 	return r.result(r.propose(ctx, command, options))
 }
@@ -54,10 +61,10 @@ func (p *Pending[R]) Index() uint64 {
 // proposal is a command whose result is awaited.
 type proposal struct {
 	ctx    context.Context
-	cancel context.CancelFunc
+	cancel context.CancelCauseFunc
 	append *synod.Pending
 	index  uint64
-	// after is what was applied before the command was proposed. Its result can only come later.
+	// after is what was applied before the command was proposed. All later results are retained for it.
 	after uint64
 	over  bool
 	// err is set if nothing was appended.
@@ -70,7 +77,7 @@ type outcome[R any] struct {
 	err    error
 }
 
-// proposals has the results of all entries that may turn out to be a proposal's.
+// proposals has the results of the last entries, and of all that may turn out to be an open proposal's.
 type proposals[R any] struct {
 	// open are in the order in which they were made, and so of their `after`.
 	open []*proposal
@@ -80,19 +87,42 @@ type proposals[R any] struct {
 }
 
 func (r *Replica[R]) propose(ctx context.Context, command []byte, options []synod.AppendOption) *proposal {
-	ctx, cancel, err := r.begin(ctx)
+	// Under the lock, a proposal is either rejected or seen by cancelProposals.
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	ctx, release, err := r.bounded(ctx)
 	if err != nil {
 		return &proposal{err: err}
 	}
-	r.mu.Lock()
-	if len(r.proposals.open) == 0 {
-		r.proposals.before = r.applied
-	}
-	proposal := &proposal{ctx: ctx, cancel: cancel, after: r.applied}
-	r.proposals.open = append(r.proposals.open, proposal)
-	r.mu.Unlock()
+	ctx, cancel := context.WithCancelCause(ctx)
+	proposal := &proposal{ctx: ctx, cancel: func(cause error) { cancel(cause); release() }, after: r.applied}
 	proposal.append = r.client.Submit(ctx, []synod.NewEntry{{Payload: command}}, options...)
+	r.proposals.open = append(r.proposals.open, proposal)
 	return proposal
+}
+
+// cancelProposals returns when no append of a proposal can be sent any more.
+func (r *Replica[R]) cancelProposals() {
+	r.mu.Lock()
+	open := slices.Clone(r.proposals.open)
+	r.mu.Unlock()
+	for _, proposal := range open {
+		proposal.cancel(errClosed)
+	}
+	for _, proposal := range open {
+		<-proposal.append.Done()
+	}
+}
+
+// appendError replaces the cancellation by [Replica.Close] with its reason, and keeps the outcome.
+func (p *proposal) appendError(err error) error {
+	failure, ok := errors.AsType[*synod.Error](err)
+	if !ok || !errors.Is(err, context.Canceled) || context.Cause(p.ctx) != errClosed {
+		return err
+	}
+	cancelled := closed("replica")
+	cancelled.Outcome, cancelled.Metadata = failure.Outcome, map[string]string{"outcome": string(failure.Outcome)}
+	return cancelled
 }
 
 // result waits until the proposal's entry is applied here.
@@ -101,32 +131,29 @@ func (r *Replica[R]) result(proposal *proposal) (R, error) {
 	if proposal.err != nil {
 		return none, proposal.err
 	}
-	defer proposal.cancel()
+	defer proposal.cancel(nil)
 	defer r.close(proposal)
 	appended, err := proposal.append.Wait()
-	if stopped := r.stopped(); stopped != nil && errors.Is(err, context.Canceled) {
-		return none, stopped
-	}
 	if err != nil {
-		return none, err
+		return none, proposal.appendError(err)
 	}
 	proposal.index = appended.FirstIndex
 	if err := r.wait(proposal.ctx, proposal.index); err != nil {
-		if r.stopped() != nil {
-			return none, r.stopped()
+		if failed, ok := errors.AsType[*EntryError](err); ok && failed.Index == proposal.index {
+			return none, err
 		}
 		return none, &EntryError{Index: proposal.index, Err: fmt.Errorf("%w: %w", ErrResultUnknown, err)}
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	at := proposal.index - r.proposals.before - 1
-	if proposal.index <= proposal.after || proposal.index <= r.proposals.before || at >= uint64(len(r.proposals.results)) {
+	if proposal.index <= r.proposals.before {
 		return none, &EntryError{Index: proposal.index, Err: ErrResultUnknown}
 	}
-	return r.proposals.results[at].result, r.proposals.results[at].err
+	out := r.proposals.results[proposal.index-r.proposals.before-1]
+	return out.result, out.err
 }
 
-// close lets the results go that no proposal waits for any more.
+// close marks a proposal as over, so that no results are retained for it.
 func (r *Replica[R]) close(proposal *proposal) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -136,15 +163,18 @@ func (r *Replica[R]) close(proposal *proposal) {
 		p.open[0] = nil
 		p.open = p.open[1:]
 	}
-	if len(p.open) == 0 {
-		p.results = nil
-		return
+	p.trim()
+}
+
+// trim drops the results that are neither among the last nor can be an open proposal's.
+func (p *proposals[R]) trim() {
+	excess := uint64(max(len(p.results)-retainedResults, 0))
+	if len(p.open) > 0 {
+		excess = min(excess, max(p.open[0].after, p.before)-p.before)
 	}
-	if gone := p.open[0].after - p.before; p.open[0].after > p.before {
-		clear(p.results[:gone])
-		p.results = p.results[gone:]
-		p.before += gone
-	}
+	clear(p.results[:excess])
+	p.results = p.results[excess:]
+	p.before += excess
 }
 
 // waiters wait for indexes, the lowest first.

@@ -13,8 +13,9 @@
 //     that name as both.
 //   - A log has no Term.
 //   - Observers, LeadershipTransfer and Restore are not there: delete these calls.
-//   - NewRaft waits for a leader and restores the newest snapshot, or fails. A later failure or a panic of the FSM stops the
-//     FSM, and not the program: see [Raft.Done].
+//   - NewRaft waits for a leader and restores the newest snapshot, or fails. If there is none, it first takes one of the FSM
+//     as it is. A later failure or a panic of the FSM stops the FSM, and not the program: see [Raft.Done].
+//   - A command that may be in the log at a shutdown fails with raft.ErrLeadershipLost, not raft.ErrRaftShutdown.
 package raftfsm
 
 import (
@@ -195,10 +196,11 @@ func (r *Raft) Apply(command []byte, timeout time.Duration) raft.ApplyFuture {
 // raftError adds the error that raft has for the same.
 func raftError(err error) error {
 	switch {
+	// The command may be in the log, so it must not fail like one that came after the shutdown.
+	case errors.Is(err, synod.ErrOutcomeUnknown), errors.Is(err, machine.ErrResultUnknown) && errors.Is(err, synod.ErrClosed):
+		return fmt.Errorf("%w: %w", raft.ErrLeadershipLost, err)
 	case errors.Is(err, synod.ErrClosed):
 		return fmt.Errorf("%w: %w", raft.ErrRaftShutdown, err)
-	case errors.Is(err, synod.ErrOutcomeUnknown):
-		return fmt.Errorf("%w: %w", raft.ErrLeadershipLost, err)
 	case errors.Is(err, synod.ErrNotAppended) && errors.Is(err, context.DeadlineExceeded):
 		return fmt.Errorf("%w: %w", raft.ErrEnqueueTimeout, err)
 	}

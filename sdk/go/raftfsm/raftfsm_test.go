@@ -248,3 +248,29 @@ func TestStats(t *testing.T) {
 		t.Errorf("term %d, committed %d, applied %d", r.CurrentTerm(), r.CommitIndex(), r.AppliedIndex())
 	}
 }
+
+// blocked is an FSM whose Apply reports that it runs, and then waits.
+type blocked struct {
+	list
+	gate chan struct{}
+}
+
+func (b *blocked) Apply(*raft.Log) any { b.gate <- struct{}{}; <-b.gate; return nil }
+
+// A command that may be in the log does not fail like one that came after the shutdown.
+func TestCommandInFlightAtClose(t *testing.T) {
+	client, fsm := synodtest.Start(t, 1).Client(0), &blocked{gate: make(chan struct{})}
+	r := start(t, client, raft.DefaultConfig(), fsm)
+	r.Apply(nil, time.Minute)
+	<-fsm.gate
+	inFlight := r.Apply(nil, time.Minute)
+	_ = client.Close()
+	if err := r.Apply(nil, time.Minute).Error(); !errors.Is(err, raft.ErrRaftShutdown) {
+		t.Errorf("a later command: %v", err)
+	}
+	if err := inFlight.Error(); !errors.Is(err, raft.ErrLeadershipLost) || inFlight.Index() != 2 {
+		t.Errorf("the command in flight has index %d: %v", inFlight.Index(), err)
+	}
+	close(fsm.gate)
+	check(t, r.Shutdown())
+}

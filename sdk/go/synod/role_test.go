@@ -1,15 +1,12 @@
 package synod_test
 
 import (
-	"net"
-	"path/filepath"
 	"slices"
 	"testing"
 	"time"
 
 	"google.golang.org/grpc"
 
-	"synod.dev/sdk/go/synod"
 	"synod.dev/sdk/go/synodpb"
 )
 
@@ -31,20 +28,7 @@ func (replacedLog) WatchRole(_ *synodpb.WatchRoleRequest, stream grpc.ServerStre
 }
 
 func TestLeaderKeepsItsOwnEpoch(t *testing.T) {
-	socket := filepath.Join(t.TempDir(), "s")
-	listener, err := net.Listen("unix", socket)
-	if err != nil {
-		t.Fatal(err)
-	}
-	server := grpc.NewServer()
-	synodpb.RegisterClusterServer(server, replacedLog{})
-	go func() { _ = server.Serve(listener) }()
-	t.Cleanup(server.Stop)
-	client, err := synod.NewClient(synod.WithSocket(socket))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = client.Close() })
+	client := serve(t, func(server *grpc.Server) { synodpb.RegisterClusterServer(server, replacedLog{}) })
 	var epochs []uint64
 	for role, err := range client.WatchRole(within(t, time.Minute)) {
 		if err != nil {

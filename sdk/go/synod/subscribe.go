@@ -116,7 +116,7 @@ type Subscription struct {
 	client *Client
 	cancel context.CancelFunc
 	// entries has no buffer, so an entry is either with a caller or still here.
-	entries  chan Entry
+	entries  chan delivery
 	accepted chan struct{}
 	caughtUp atomic.Bool
 	// failure is why the last attempt failed.
@@ -130,13 +130,23 @@ type Subscription struct {
 	options subscribeOptions
 	delays  backoff
 	lostAt  time.Time
+	// notBefore is the time of FromTime once start is an index. Earlier entries are dropped.
+	notBefore time.Time
+	// held is the last entry received, until it is known whether it ends the backlog.
+	held *Entry
+}
+
+// delivery is an entry, and whether the subscription has caught up with it.
+type delivery struct {
+	entry    Entry
+	caughtUp bool
 }
 
 // Subscribe returns once the member has accepted the subscription; its start and its end are then fixed. The context
 // bounds only this call.
 func (c *Client) Subscribe(ctx context.Context, start Start, options ...SubscribeOption) (*Subscription, error) {
 	s := &Subscription{
-		client: c, entries: make(chan Entry), accepted: make(chan struct{}), done: make(chan struct{}),
+		client: c, entries: make(chan delivery), accepted: make(chan struct{}), done: make(chan struct{}),
 		start: start, delays: newBackoff(),
 	}
 	if err := cmp.Or(validContext(ctx), start.validate(), applyOptions(&s.options, options), s.options.validate()); err != nil {
@@ -186,8 +196,11 @@ func (s *Subscription) Next(ctx context.Context) (Entry, error) {
 		return Entry{}, interrupted(ctx)
 	}
 	select {
-	case entry := <-s.entries:
-		return entry, nil
+	case next := <-s.entries:
+		if next.caughtUp {
+			s.caughtUp.Store(true)
+		}
+		return next.entry, nil
 	case <-s.done:
 		return Entry{}, s.err
 	case <-ctx.Done():
@@ -211,8 +224,8 @@ func (s *Subscription) All(ctx context.Context) iter.Seq2[Entry, error] {
 	}
 }
 
-// CaughtUp reports whether the subscription has delivered what the log had at its start. The member reports that after
-// the last of those entries, so it becomes true a moment after Next has returned that one.
+// CaughtUp reports whether the subscription has delivered what the log had at its start. It is true as soon as Next
+// has returned the last of those entries, unless the connection broke right after that one.
 func (s *Subscription) CaughtUp() bool { return s.caughtUp.Load() }
 
 // Close ends the subscription. It always returns nil.
@@ -266,45 +279,85 @@ func (s *Subscription) reconnects(failure *Error) bool {
 	return failure.retryable() || failure.Reason == ErrSubscribers
 }
 
-// receive delivers the entries of one stream. It returns nil at the subscription's end.
+// receive delivers entries until a stream fails. It returns nil at the subscription's end.
 func (s *Subscription) receive(ctx context.Context) *Error {
 	request, until := s.start.request(), s.options.until
 	if until != nil {
 		request.End = &synodpb.SubscribeRequest_Until{Until: *until}
 	}
+	failure := local(ErrTransport, "the member ended the stream")
+	if until != nil {
+		failure = nil
+	}
+	reopen := false
 	for message, err := range messages(ctx, s.client.log.Subscribe, request) {
 		if err != nil {
+			failure = err
+			break
+		}
+		// The member leaves out the entries before a time, so a stream from a time cannot continue from an index.
+		reopen = s.start.kind == fromTime && message.GetCaughtUp() != nil
+		if err := s.handle(ctx, message); err != nil {
+			failure = err
+			break
+		}
+		if reopen || until != nil && s.start.index > *until {
+			failure = nil
+			break
+		}
+	}
+	if reopen && failure == nil {
+		return s.receive(ctx)
+	}
+	return cmp.Or(s.release(ctx, failure == nil && s.options.untilTail), failure)
+}
+
+// handle delivers the entries of a message. During the backlog it holds back the last one, as the next message comes at
+// once and says whether the subscription has caught up with it.
+func (s *Subscription) handle(ctx context.Context, message *synodpb.SubscribeResponse) *Error {
+	s.delays, s.lostAt = newBackoff(), time.Time{}
+	if event := message.GetCaughtUp(); event != nil {
+		// If no entry has fixed the start yet, this does.
+		if s.start.kind != fromIndex {
+			s.notBefore, s.start = s.start.time, FromIndex(event.GetLastIndex()+1)
+		}
+		if err := s.release(ctx, true); err != nil {
 			return err
 		}
-		s.delays, s.lostAt = newBackoff(), time.Time{}
-		if event := message.GetCaughtUp(); event != nil {
-			s.caughtUp.Store(true)
-			// If no entry has fixed the start yet, this does. The entry of a time may be later than the next one.
-			if s.start.kind != fromIndex && s.start.kind != fromTime {
-				s.start = FromIndex(event.GetLastIndex() + 1)
-			}
+		s.caughtUp.Store(true)
+	}
+	s.accept()
+	for _, wire := range message.GetEntries() {
+		if s.start.kind == fromIndex && wire.GetIndex() != s.start.index {
+			return outOfOrder(wire.GetIndex(), s.start.index)
 		}
-		s.accept()
-		for _, wire := range message.GetEntries() {
-			if s.start.kind == fromIndex && wire.GetIndex() != s.start.index {
-				return outOfOrder(wire.GetIndex(), s.start.index)
-			}
-			s.client.NotBefore(wire.GetIndex())
-			select {
-			case s.entries <- entryOf(wire):
-				s.start = FromIndex(wire.GetIndex() + 1)
-			case <-ctx.Done():
-				return interrupted(ctx)
-			}
+		if err := s.release(ctx, false); err != nil {
+			return err
 		}
-		if until != nil && s.start.index > *until {
-			return nil
+		s.client.NotBefore(wire.GetIndex())
+		s.start = FromIndex(wire.GetIndex() + 1)
+		if entry := entryOf(wire); !entry.Time.Before(s.notBefore) {
+			s.held = &entry
 		}
 	}
-	if until != nil {
+	if s.caughtUp.Load() {
+		return s.release(ctx, false)
+	}
+	return nil
+}
+
+// release delivers the entry that is held back, if there is one.
+func (s *Subscription) release(ctx context.Context, caughtUp bool) *Error {
+	if s.held == nil {
 		return nil
 	}
-	return local(ErrTransport, "the member ended the stream")
+	select {
+	case s.entries <- delivery{entry: *s.held, caughtUp: caughtUp}:
+		s.held = nil
+		return nil
+	case <-ctx.Done():
+		return interrupted(ctx)
+	}
 }
 
 // messages iterates over a server stream. It fails if the member sends nothing for too long.

@@ -147,9 +147,9 @@ var kinds = []struct {
 }{
 	{synod.ErrInvalidArgument, "usage"},
 	{context.Canceled, "cancelled"},
+	{machine.ErrResultUnknown, "result_unknown"},
 	{machine.ErrMachineFailed, "machine_failed"},
 	{machine.ErrInvalidEntry, "invalid_entry"},
-	{machine.ErrResultUnknown, "result_unknown"},
 	{synod.ErrUnexpectedIndex, "unexpected_index"},
 	{synod.ErrNotAppended, "not_appended"},
 	{synod.ErrOutcomeUnknown, "outcome_unknown"},

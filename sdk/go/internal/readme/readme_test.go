@@ -82,6 +82,8 @@ func TestPrograms(t *testing.T) {
 			command.Dir = "../.."
 			if strings.Contains(code, "/raftfsm") {
 				command.Dir = "../../raftfsm"
+				// The shared log has the checkpoint of another machine.
+				t.Setenv("SYNOD_SOCKET", synodtest.Start(t, 1).Sockets[0])
 			}
 			var said strings.Builder
 			command.Stderr = &said
