@@ -1,5 +1,4 @@
 /** The checkpoints of a replica: finding the one to start from, and saving new ones while the member leads. */
-import type { CheckpointDownload } from "./checkpoints.js";
 import type { Client } from "./client.js";
 import type { RequestOptions } from "./context.js";
 import { CompactedError, hasReason, isReconnectable, messageOf, type SynodError, warn } from "./errors.js";
@@ -18,24 +17,19 @@ export function unrecoverableError({ metadata }: SynodError): CompactedError {
   return new CompactedError({ reason: "COMPACTED", message, metadata });
 }
 
-/** The newest checkpoint. If there is none, it saves an empty one at index 0, which stops retention, and returns undefined. */
-export async function fetchOrCreateCheckpoint(log: Client, options: RequestOptions): Promise<CheckpointDownload | undefined> {
-  let trimmed: SynodError | undefined;
-  for (;;) {
-    try {
-      return await log.checkpoints.fetch(undefined, options);
-    } catch (error) {
-      if (!hasReason(error, "NO_CHECKPOINT")) throw error;
-      if (trimmed) throw unrecoverableError(trimmed);
-    }
-    try {
-      await log.checkpoints.save(0, "", options);
-      return undefined;
-    } catch (error) {
-      // Another replica may have saved one in the meantime.
-      if (hasReason(error, "COMPACTED")) trimmed = error;
-      else if (!hasReason(error, "SUPERSEDED")) throw error;
-    }
+/**
+ * Saves the initial state at index 0 if the log has no checkpoint, which stops retention. Unlike a transfer, its first request
+ * ends at the client's timeout if the member cannot be reached.
+ */
+export async function ensureCheckpoint(log: Client, initialState: () => Buffer, options: RequestOptions): Promise<void> {
+  const exists = async (): Promise<boolean> => (await log.checkpoints.list(options)).length > 0;
+  if (await exists()) return;
+  try {
+    await log.checkpoints.save(0, initialState(), options);
+  } catch (error) {
+    if (!hasReason(error, "COMPACTED") && !hasReason(error, "SUPERSEDED")) throw error;
+    // Another replica may have saved one in the meantime.
+    if (!(await exists())) throw unrecoverableError(error);
   }
 }
 

@@ -7,7 +7,8 @@
  */
 import { setImmediate } from "node:timers/promises";
 import { APPEND_OPTIONS, type AppendOptions } from "./append/appender.js";
-import { Checkpointer, fetchOrCreateCheckpoint, unrecoverableError } from "./checkpointer.js";
+import { toAppendError } from "./append/job.js";
+import { Checkpointer, ensureCheckpoint, unrecoverableError } from "./checkpointer.js";
 import { Client } from "./client.js";
 import { REQUEST_OPTIONS, type RequestOptions } from "./context.js";
 import { type Entry, type NewEntry, validateEntry } from "./entry.js";
@@ -27,6 +28,7 @@ import { ATTEMPT_TIMEOUT, retry } from "./retry.js";
 import {
   type ApplyOutcome,
   applyEntry,
+  MachineFailedError,
   restoreState,
   type StateMachine,
   synchronous,
@@ -70,9 +72,10 @@ export class ResultUnknownError extends SynodError {
   readonly index: number;
 
   /** @internal */
-  constructor(index: number, reason: Reason, why: string) {
+  constructor(index: number, reason: Reason, why: string, cause?: unknown) {
     super({ reason, message: `the command is in the log at index ${index}, but its result is unknown: ${why}` });
     this.index = index;
+    if (cause !== undefined) this.cause = cause;
   }
 }
 
@@ -98,8 +101,8 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
   readonly #waiters = new Map<number, Notifier>();
   /** Ordered by index. */
   readonly #outcomes = new Map<number, ApplyOutcome>();
-  /** The applied index at the start of each pending proposal, the oldest first. */
-  readonly #proposals = new Set<{ since: number }>();
+  /** The pending proposals, the oldest first: the applied index at the start of each, and what cancels its append. */
+  readonly #proposals = new Set<{ since: number; append: AbortController }>();
   #tasks: Promise<unknown> = Promise.resolve();
   #startedFrom = 0;
   #applied = 0;
@@ -126,9 +129,10 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
 
   /**
    * Restores the newest checkpoint and resolves; the entries after it are applied in the background. If the log has no checkpoint,
-   * it saves an empty one at index 0, so that retention cannot trim entries that the state needs.
+   * it first saves the machine's state as the initial one, at index 0, so that retention cannot trim entries that the state needs.
+   * That state must be the same at every replica. A used machine can be started again on the same log.
    *
-   * Fails with `COMPACTED` if the log was trimmed without a checkpoint, and with MachineFailedError if `restore` fails.
+   * Fails with `COMPACTED` if the log was trimmed without a checkpoint, and with MachineFailedError if the machine fails.
    */
   static async start<M extends StateMachine>(log: Client, machine: M, options?: ReplicaOptions): Promise<Replica<M>> {
     if (!(log instanceof Client)) throw validate.wrongType("log", "a Client", log);
@@ -164,26 +168,32 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
    * Appends a command exactly once, and returns what `apply` returned for it. The timeout covers both steps.
    *
    * Fails as `Client.append` does; with InvalidEntryError or MachineFailedError if `apply` threw; and with ResultUnknownError if the
-   * command is in the log, but this replica has not applied it in time, has stopped, or has skipped it by a checkpoint.
+   * command is in the log, but this replica has stopped, has skipped it by a checkpoint, or has not applied it before the timeout
+   * or the signal. `close` cancels the append; a failure of the machine does not, and closing the client waits for it.
    */
   async propose(command: NewEntry, options?: AppendOptions): Promise<ReturnType<M["apply"]>> {
     const entry = validateEntry(command, "command");
     const checked = validate.options(options, APPEND_OPTIONS);
     this.#stop.signal.throwIfAborted();
+    checked.signal?.throwIfAborted();
     const deadline = now() + (checked.timeout ?? this.#log.timeout);
-    const proposal = { since: this.#applied };
+    const proposal = { since: this.#applied, append: new AbortController() };
+    const removeListener = onAbort([checked.signal], (reason) => proposal.append.abort(reason));
     this.#proposals.add(proposal);
     try {
-      const { firstIndex } = await this.#log.append(entry, checked);
+      const { firstIndex } = await this.#log.append(entry, { ...checked, signal: proposal.append.signal });
       return (await this.#resultAt(firstIndex, deadline, checked.signal)) as ReturnType<M["apply"]>;
     } finally {
+      removeListener();
       this.#proposals.delete(proposal);
     }
   }
 
   async #resultAt(index: number, deadline: number, signal: AbortSignal | undefined): Promise<unknown> {
     const isApplied = await this.#waitUntilApplied(index, deadline, [signal, this.#stop.signal]).catch((error: unknown) => {
-      throw error instanceof SynodError && !signal?.aborted ? new ResultUnknownError(index, error.reason, error.message) : error;
+      if (signal?.aborted) throw new ResultUnknownError(index, "BEHIND", "the proposal was cancelled", error);
+      if (error instanceof MachineFailedError && error.index === index) throw error;
+      throw new ResultUnknownError(index, error instanceof SynodError ? error.reason : "CLOSED", messageOf(error), error);
     });
     if (!isApplied) throw new ResultUnknownError(index, "BEHIND", "this replica has not applied it before the timeout");
     const outcome = this.#outcomes.get(index);
@@ -212,9 +222,13 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
     return synchronous(read(this.#machine), "read");
   }
 
-  /** Stops the replica; the client stays open. It never rejects. Later calls fail with `CLOSED`, or with an earlier failure. */
+  /**
+   * Stops the replica; the client stays open. It never rejects. A proposal whose append is pending is cancelled, and fails with
+   * OutcomeUnknownError. Later calls fail with `CLOSED`, or with an earlier failure.
+   */
   async close(): Promise<void> {
     this.#stop.abort(this.#closed);
+    for (const { append } of this.#proposals) append.abort(toAppendError({ kind: "unknown", error: this.#closed }));
     await this.#tasks;
   }
 
@@ -258,7 +272,7 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
     this.#waiters.delete(index);
   }
 
-  /** Restores the newest checkpoint if it is ahead, and subscribes to the entries after the state. */
+  /** Restores the newest checkpoint, and subscribes to the entries after the state. */
   async #restoreAndSubscribe(timeout?: number): Promise<Subscription> {
     const options = { timeout, signal: this.#stop.signal };
     for (;;) {
@@ -274,13 +288,12 @@ export class Replica<M extends StateMachine> implements AsyncDisposable {
   }
 
   async #restore(options: RequestOptions): Promise<void> {
-    const checkpoint = await fetchOrCreateCheckpoint(this.#log, options);
-    if (!checkpoint) return;
+    await ensureCheckpoint(this.#log, () => takeSnapshot(this.#machine, 0), options);
+    const checkpoint = await this.#log.checkpoints.fetch(undefined, options);
     const { index } = checkpoint;
     const state = await checkpoint.bytes();
     this.#stop.signal.throwIfAborted();
-    const isInitialState = index === 0 && state.length === 0;
-    if (isInitialState || index < this.#applied) return;
+    if (index < this.#applied) return;
     restoreState(this.#machine, index, state);
     this.#applied = index;
     this.#checkpointer.observe(index);

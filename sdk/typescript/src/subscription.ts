@@ -81,8 +81,10 @@ class Receiver {
   backlog = Infinity;
   readonly #channel: Channel;
   readonly #options: SubscribeOptions;
-  /** Where the next stream starts. It is an index from the first message on; a time remains until the first entry. */
+  /** Where the next stream starts. It is an index from the first message on. */
   #position: Start;
+  /** The time of the start, once the position is an index. Earlier entries are dropped. */
+  #notBefore: Date | undefined;
   #until = Infinity;
   #isComplete = false;
   #stream: ResponseStream<SubscribeResponse> | undefined;
@@ -122,8 +124,13 @@ class Receiver {
     } catch (error) {
       this.buffer.fail(error);
     } finally {
-      this.#stream?.cancel();
+      this.#closeStream();
     }
+  }
+
+  #closeStream(): void {
+    this.#stream?.cancel();
+    this.#stream = undefined;
   }
 
   async #reconnect(error: unknown): Promise<void> {
@@ -143,8 +150,7 @@ class Receiver {
       this.#isComplete = typeof this.#position === "number" ? this.#position > this.#until : !message && this.#until < Infinity;
       if (!message && !this.#isComplete) throw transportError("the member ended the stream");
     } catch (error) {
-      this.#stream?.cancel();
-      this.#stream = undefined;
+      this.#closeStream();
       // Releases an entry that was withheld.
       this.buffer.push([]);
       throw error;
@@ -169,13 +175,19 @@ class Receiver {
     }
     if (message.caughtUp) {
       const start = this.#position;
-      const isRelative = typeof start === "string" || (typeof start === "object" && "consumer" in start);
-      if (isRelative) this.#position = toNumber(message.caughtUp.lastIndex) + 1;
+      if (typeof start !== "number") this.#position = toNumber(message.caughtUp.lastIndex) + 1;
+      if (typeof start === "object" && "time" in start) {
+        // The member leaves out the entries before a time, so a stream from a time cannot continue from an index.
+        this.#notBefore = start.time;
+        this.#closeStream();
+      }
       this.#markCaughtUp();
     }
+    const notBefore = this.#notBefore;
+    const wanted = notBefore ? entries.filter(({ time }) => time !== undefined && time >= notBefore) : entries;
     // During the backlog another message follows at once. Waiting for it makes `caughtUp` true with the backlog's last entry,
     // so that `while (!caughtUp) await next()` does not wait for an entry that may never come.
-    this.buffer.push(entries, this.backlog === Infinity);
+    this.buffer.push(wanted, this.backlog === Infinity);
   }
 
   #markCaughtUp(): void {

@@ -101,6 +101,7 @@ test("methods that return a promise without being declared async stop the replic
     index: 1,
     message: new RegExp(`${method} must be synchronous`),
   });
+  await assert.rejects(start({ snapshot: late }), { ...failure("snapshot"), index: 0 });
   await log.append("1");
   await assert.rejects((await start({ apply: late })).done, failure("apply"));
   await assert.rejects((await start({ snapshot: late })).done, failure("snapshot"));
@@ -122,7 +123,7 @@ test("methods that return a promise without being declared async stop the replic
   assert.equal(await replica.propose("1"), 2);
 });
 
-test("during a slow replay start returns, requests end at their timeout, and close stops it", async () => {
+test("during a slow replay start returns, requests end at their timeout, and close stops it", async (t) => {
   await using env = await openLog();
   await env.log.appendMany(Array(4_000).fill("1"));
   const slow = new Counter();
@@ -137,7 +138,13 @@ test("during a slow replay start returns, requests end at their timeout, and clo
     { reason: "BEHIND" },
   );
   await assert.rejects(replica.propose("1", { timeout: 1_500 }), { name: "ResultUnknownError", index: 4_001, reason: "BEHIND" });
+  const append = t.mock.method(env.log, "append");
   const pending = assert.rejects(replica.propose("1"), { name: "ResultUnknownError", index: 4_002, reason: "CLOSED" });
+  const [controller, cause] = [new AbortController(), new Error("enough")];
+  const cancelled = replica.propose("1", { signal: controller.signal });
+  await Promise.all(append.mock.calls.map(({ result }) => result));
+  controller.abort(cause);
+  await assert.rejects(cancelled, { name: "ResultUnknownError", index: 4_003, cause });
   await replica.close();
   const { sum } = slow;
   await Promise.all([pending, replica.done, env.log.tail()]);
@@ -171,4 +178,47 @@ test("a replica that falls behind a trim continues from the newer checkpoint", a
   t.mock.method(log, "subscribe", trimFirst, { times: 1 });
   await using replica = await Replica.start(log, new Counter());
   assert.deepEqual([replica.startedFrom, await replica.query(({ sum }) => sum)], [await log.tail(), 6]);
+});
+
+test("a machine that is started again is reset to its initial state", async () => {
+  await using env = await openLog();
+  const reused = new Counter();
+  for (const sum of [1, 2]) {
+    await using replica = await Replica.start(env.log, reused);
+    assert.equal(await replica.propose("1"), sum);
+  }
+});
+
+test("start fails at the client's timeout if the member cannot be reached", { timeout: 30_000 }, async (t) => {
+  await using log = new Client({ socket: "/nonexistent.sock", timeout: 200 });
+  await assert.rejects(Replica.start(log, new Counter(), { signal: t.signal }), { reason: "TRANSPORT" });
+});
+
+test("closing a replica cancels its pending appends", async () => {
+  await using env = await openLog();
+  const replica = await Replica.start(env.log, new Counter());
+  await env.cluster.kill(0);
+  const pending = Promise.allSettled([replica.propose("1"), replica.propose("1", { key: "k" })]);
+  await replica.close();
+  await env.cluster.start(0);
+  for (const outcome of await pending) {
+    assert.ok(outcome.status === "rejected");
+    assert.deepEqual([outcome.reason.name, outcome.reason.reason], ["OutcomeUnknownError", "CLOSED"]);
+  }
+  assert.equal((await env.log.append("0")).firstIndex, 1);
+});
+
+test("proposals report their index if the machine fails at an earlier entry, or the client is closed", async () => {
+  await using env = await openLog();
+  const failing = await Replica.start(env.log, Object.assign(new Counter(), { apply: () => assert.fail() }));
+  await Promise.all([
+    assert.rejects(failing.propose("1"), { name: "MachineFailedError", index: 1 }),
+    assert.rejects(failing.propose("1"), { name: "ResultUnknownError", index: 2 }),
+  ]);
+  const replica = await Replica.start(env.log, new Counter());
+  const indexes = [3, 4, 5];
+  // The sum is the index.
+  const pending = indexes.map(() => replica.propose("1").catch((error: ResultUnknownError) => error.index));
+  await env.log.close();
+  assert.deepEqual(await Promise.all(pending), indexes);
 });

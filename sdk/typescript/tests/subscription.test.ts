@@ -1,10 +1,12 @@
 // Subscriptions and role watches, as far as they are particular to JavaScript.
 import assert from "node:assert/strict";
+import { symlink, unlink } from "node:fs/promises";
+import { join } from "node:path";
 import { after, before, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Client } from "@synod/client";
 import { type Cluster, startCluster } from "@synod/client/testing";
-import { eventually, texts, unchecked } from "./support.js";
+import { eventually, retainEntries, texts, unchecked } from "./support.js";
 
 let cluster: Cluster;
 let log: Client;
@@ -73,4 +75,36 @@ test("while the member is down, giveUpAfter ends a subscription, and a slow role
   assert.equal((await roles.next()).value?.leads, false);
   await cluster.start(0);
   await eventually(async () => (await roles.next()).value?.leads);
+});
+
+test("a start at a later time drops earlier entries", async () => {
+  const time = new Date(Date.now() + 500);
+  await using subscription = await log.subscribe({ time });
+  const { firstIndex } = await log.append("early");
+  await sleep(time.getTime() + 10 - Date.now());
+  await log.append("late");
+  let expected: number | undefined;
+  for await (const entry of log.read(firstIndex)) if ((entry.time as Date) >= time) expected ??= entry.index;
+  assert.equal((await subscription.next({ timeout: 10_000 })).value?.index, expected);
+});
+
+test("a start at a time does not skip entries that were trimmed during a disconnect", async () => {
+  await using own = await startCluster({ replicas: 1 });
+  await using writer = new Client({ socket: own.sockets[0] });
+  await retainEntries(own, 1);
+  // The reader's socket is a link, so that it can be unreachable while the member runs.
+  const link = join(own.directory, "link");
+  const connect = () => symlink(own.sockets[0] as string, link);
+  await connect();
+  await using reader = new Client({ socket: link });
+  await using subscription = await reader.subscribe({ time: new Date() });
+  await unlink(link);
+  await own.kill(0);
+  await own.start(0);
+  await eventually(async () => {
+    await writer.checkpoints.save((await writer.append("a")).lastIndex, "");
+    return (await writer.bounds()).firstIndex > 1;
+  });
+  await connect();
+  await assert.rejects(subscription.next({ timeout: 30_000 }), { reason: "COMPACTED" });
 });
