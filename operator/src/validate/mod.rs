@@ -10,8 +10,8 @@ mod template;
 use std::time::Duration;
 
 use serde_json::Value;
-use synod_types::settings::LONGEST_SPAN;
-use synod_types::{ElectionSettings, parse_span};
+use synod_types::settings::MAX_DURATION;
+use synod_types::{ElectionSettings, parse_duration};
 use thiserror::Error;
 
 use crate::crd::{AutoGrow, CustomMetadata, PaxosCluster, PaxosClusterSpec, Scrub, Sidecar, TlsMode};
@@ -346,7 +346,7 @@ fn retention(spec: &PaxosClusterSpec) -> Result<Retention, Invalid> {
     });
     let age_ms = wanted.max_age.as_deref().map(|text| {
         let hint = "it must be a duration above zero in ms, s, m or h, such as 168h, and at most 876000h";
-        let fits = |ms: &u64| *ms > 0 && Duration::from_millis(*ms) <= LONGEST_SPAN;
+        let fits = |ms: &u64| *ms > 0 && Duration::from_millis(*ms) <= MAX_DURATION;
         age(text).filter(fits).ok_or_else(|| malformed("retention.maxAge", text, hint))
     });
     Ok(Retention { entries: entries.transpose()?, bytes: bytes.transpose()?, age_ms: age_ms.transpose()? })
@@ -354,7 +354,7 @@ fn retention(spec: &PaxosClusterSpec) -> Result<Retention, Invalid> {
 
 /// Parses a duration and returns milliseconds.
 fn age(text: &str) -> Option<u64> {
-    u64::try_from(parse_span(text)?.as_millis()).ok()
+    u64::try_from(parse_duration(text)?.as_millis()).ok()
 }
 
 fn millis(field: &'static str, text: &str) -> Result<u32, Invalid> {

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use synod_member::checkpoints::{self, Integrity};
 use synod_member::storage::{self, Offline, Rows};
-use synod_paxos::recovery::{self, Choices, Plan, RecoveryError};
+use synod_paxos::recovery::{self, Plan, RecoveryError, RecoveryOptions};
 use synod_paxos::types::ParseError;
 use synod_paxos::value::Checkpoint;
 use synod_paxos::{ClusterId, Digest, DurableState, MemberId, Slot};
@@ -125,7 +125,7 @@ pub(super) fn recover(options: &RecoverOptions) -> anyhow::Result<()> {
         })
         .collect::<anyhow::Result<Vec<DurableState>>>()?;
     let (survivors, fenced) = unfenced(survivors, options.fenced);
-    let choices = Choices {
+    let choices = RecoveryOptions {
         skipped: options.skip.iter().copied().collect(),
         begin_after: options.begin_after.map(Slot),
     };
@@ -263,7 +263,7 @@ fn found(
     // checkpoint are gone, and without it nothing has their state.
     storage::check_empty(&options.to)?;
     copy(sources, &options.to)?;
-    for disk in plan.found(cluster, &BTreeMap::from([(member, options.name.clone())]))? {
+    for disk in plan.bootstrap(cluster, &BTreeMap::from([(member, options.name.clone())]))? {
         storage::draft(&options.to, &disk)?;
     }
     storage::install_draft(&options.to)?;

@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use synod_paxos::Time;
-use synod_paxos::value::Logged;
+use synod_paxos::value::LogEntry;
 use synod_proto::v1;
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -48,7 +48,7 @@ impl JsonEntry {
     }
 
     /// An entry read from a disk.
-    pub fn logged(index: u64, logged: &Logged) -> JsonEntry {
+    pub fn logged(index: u64, logged: &LogEntry) -> JsonEntry {
         JsonEntry::new(index, &logged.entry.payload, logged.time, logged.entry.headers())
     }
 }

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 use synod_member::storage::{IndexExtent, Opened, Options, StorageError, open_on};
-use synod_paxos::value::{Append, Call, Entry, Fields, Logged, Operation, Origin, Value};
+use synod_paxos::value::{Append, Call, Entry, Fields, LogEntry, Operation, Origin, Value};
 use synod_paxos::{
     Ballot, ClusterId, DurableState, Genesis, Incarnation, Index, MemberId, RequestId, Row, Slot,
     SnapshotChunk, Storage, Time, Write, row,
@@ -119,7 +119,7 @@ enum Found {
 }
 
 /// Opens an image and reads everything that it shows; all data must be right.
-fn read(image: Image, whole: &DurableState, entries: &[Logged], what: &str) -> Found {
+fn read(image: Image, whole: &DurableState, entries: &[LogEntry], what: &str) -> Found {
     let Ok(opened) = open(&Disk::with(image)) else { return Found::Detected };
     let mut found = Found::Same;
     let Ok((rows, _)) = opened.reader.view().and_then(|view| view.read(Slot(0), usize::MAX)) else {
@@ -164,7 +164,7 @@ fn read(image: Image, whole: &DurableState, entries: &[Logged], what: &str) -> F
 struct Flips {
     image: Image,
     whole: DurableState,
-    entries: Vec<Logged>,
+    entries: Vec<LogEntry>,
     same: usize,
     detected: usize,
     failures: Vec<String>,

@@ -40,10 +40,10 @@ pub enum DecodeError {
     },
     /// Rows are out of order or repeated; no version writes that.
     #[error("rows are out of order, or one stands there twice")]
-    Disordered,
+    OutOfOrder,
     /// A text is not valid UTF-8.
     #[error("a name is not UTF-8")]
-    NotText,
+    NotUtf8,
 }
 
 /// Decodes shared bytes. Slices of them are shared, not copied.
@@ -177,7 +177,7 @@ impl Reader {
     /// Like [`Reader::text`], but the length is encoded as for [`Reader::varint`].
     pub fn short_text(&mut self, what: &'static str, bound: usize) -> Result<String, DecodeError> {
         let bytes = self.short_bytes(what, bound)?;
-        core::str::from_utf8(&bytes).map(String::from).map_err(|_| DecodeError::NotText)
+        core::str::from_utf8(&bytes).map(String::from).map_err(|_| DecodeError::NotUtf8)
     }
 
     /// Whether all bytes were read.
@@ -188,7 +188,7 @@ impl Reader {
     /// Reads a length and a text of that many bytes, at most `bound`.
     pub fn text(&mut self, what: &'static str, bound: usize) -> Result<String, DecodeError> {
         let bytes = self.bytes(what, bound)?;
-        core::str::from_utf8(&bytes).map(String::from).map_err(|_| DecodeError::NotText)
+        core::str::from_utf8(&bytes).map(String::from).map_err(|_| DecodeError::NotUtf8)
     }
 
     /// Checks that all bytes were read.
@@ -207,7 +207,7 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Returns an empty writer with room for `capacity` bytes.
+    /// Returns an empty writer with space for `capacity` bytes.
     pub fn with_capacity(capacity: usize) -> Writer {
         Writer { bytes: Vec::with_capacity(capacity) }
     }

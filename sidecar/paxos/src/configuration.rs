@@ -19,7 +19,7 @@ pub struct ConfiguredMember {
     pub voter: bool,
 }
 
-/// Identifies a membership operation, so that a repeat is answered with the outcome of the first one.
+/// Identifies a membership operation, so that a retry gets the outcome of the first attempt.
 pub type OperationId = [u8; 16];
 
 /// The voters and learners from a slot on.
@@ -100,7 +100,7 @@ impl Change {
 pub struct ConfigurationEntry {
     /// The configuration version that the change is based on.
     pub expected_version: u64,
-    /// Identifies the change, so that a repeat is answered with the outcome of the first one.
+    /// Identifies the change, so that a retry gets the outcome of the first attempt.
     pub operation: OperationId,
     /// The change to make.
     pub change: Change,
@@ -225,7 +225,7 @@ impl ConfigurationHistory {
     }
 
     /// The configuration that `operation` created, if it is in the history.
-    pub fn made_by(&self, operation: &OperationId) -> Option<&Configuration> {
+    pub fn created_by(&self, operation: &OperationId) -> Option<&Configuration> {
         self.all.iter().rev().find(|c| c.version > 1 && c.operation == *operation)
     }
 
@@ -242,7 +242,7 @@ impl ConfigurationHistory {
         slot: Slot,
         entry: &ConfigurationEntry,
     ) -> Result<&Configuration, ChangeRejected> {
-        let next = self.judge(slot, entry)?;
+        let next = self.check_change(slot, entry)?;
         if let Some((member, _)) = &next.removed {
             self.removed.insert(*member, slot);
         }
@@ -284,7 +284,11 @@ impl ConfigurationHistory {
     ///
     /// # Errors
     /// Returns why it would have no effect.
-    pub fn judge(&self, slot: Slot, entry: &ConfigurationEntry) -> Result<Configuration, ChangeRejected> {
+    pub fn check_change(
+        &self,
+        slot: Slot,
+        entry: &ConfigurationEntry,
+    ) -> Result<Configuration, ChangeRejected> {
         let latest = self.latest();
         if entry.expected_version != latest.version && !mutant!(InvalidBaseApplied) {
             return Err(ChangeRejected::VersionMoved { actual: latest.version });

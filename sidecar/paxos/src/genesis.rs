@@ -10,13 +10,13 @@ use alloc::string::String;
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
 
-/// The cluster id, its first members, alpha, and the first settings: format level, limits, election timing
+/// The cluster id, its bootstrap members, alpha, and the first settings: format level, limits, election timing
 /// (docs: protocol.md, "Configurations").
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Genesis {
     /// The id of the new cluster.
     pub cluster: ClusterId,
-    /// The founding voters and their names, between 1 and [`limits::MEMBERS`].
+    /// The bootstrap voters and their names, between 1 and [`limits::MEMBERS`].
     pub members: BTreeMap<MemberId, String>,
     /// A configuration entry chosen in slot i governs the slots from i + alpha on.
     pub alpha: u32,
@@ -76,8 +76,8 @@ impl Genesis {
     }
 
     /// Whether both genesis values describe the same cluster. Format levels are not compared: the program
-    /// that takes the request chooses the first one, and a repeat may reach a newer version.
-    pub(crate) fn founds_the_same(&self, other: &Genesis) -> bool {
+    /// that takes the request chooses the first one, and a retry may reach a newer version.
+    pub(crate) fn is_same_cluster(&self, other: &Genesis) -> bool {
         let settings = Settings { format_level: other.settings.format_level, ..self.settings };
         Genesis { settings, ..self.clone() } == *other
     }

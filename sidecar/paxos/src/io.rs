@@ -61,7 +61,7 @@ pub enum Input {
     Damaged(Slot),
     /// The snapshot at this slot was found damaged on the disk, or is missing although it is listed.
     DamagedSnapshot(Slot),
-    /// The peers whose disks are too full for appends. Leadership is handed to them only if no other
+    /// The peers whose disks are too full for appends. Leadership is transferred to them only if no other
     /// member can lead.
     FullDisks(BTreeSet<MemberId>),
     /// This member's volume, at the start and whenever its level of free space or its size has changed.
@@ -73,7 +73,7 @@ pub enum Input {
         /// The operation that the client asks for.
         operation: Operation,
     },
-    /// The client gave up a call, a read or an admin call. A call that was not proposed yet never will be.
+    /// The client cancelled a call, a read or an admin call. A call that was not proposed yet never will be.
     Cancel(RequestId),
     /// A client's read, answered by [`Output::ReadReady`].
     Read {
@@ -120,12 +120,12 @@ pub enum AdminCommand {
         cluster: ClusterId,
         /// The configuration version that the change is based on.
         expected_version: u64,
-        /// Identifies the change, so that a repeat is answered with the outcome of the first one.
+        /// Identifies the change, so that a retry gets the outcome of the first attempt.
         operation: OperationId,
         /// The change to make.
         change: Change,
     },
-    /// Hand leadership over. Only the leader can do so, except that a member which is to lead itself asks the
+    /// Transfer leadership. Only the leader can do so, except that a member which is to lead itself asks the
     /// leader for it.
     TransferLeader {
         /// The cluster that the command is meant for; any other rejects it.
@@ -133,7 +133,7 @@ pub enum AdminCommand {
         /// The next leader; `None` chooses the most caught-up voter.
         to: Option<MemberId>,
     },
-    /// The pod is about to stop: hand leadership over if this member leads. Do not campaign for two minutes,
+    /// The pod is about to stop: transfer leadership if this member leads. Do not campaign for two minutes,
     /// or until no leader was heard for four election timeouts.
     PrepareStop,
 }
@@ -204,10 +204,10 @@ pub enum Rejection {
     /// The new settings are rejected.
     #[error(transparent)]
     Settings(#[from] SettingsError),
-    /// A change of a consumer's consumer is rejected.
+    /// A change of a consumer is rejected.
     #[error("{0}")]
     Consumer(CallRejected),
-    /// This member belongs to no cluster, or does not take part in it.
+    /// This member belongs to no cluster, or is not active in it.
     #[error("{}", .0.explanation())]
     NotActive(MemberState),
     /// The membership change is rejected.
@@ -329,9 +329,9 @@ pub enum Output {
         /// The last index in it.
         index: Index,
     },
-    /// The log now begins after this mark. Rows up to it may be deleted from this disk.
+    /// The log now begins after this snapshot point. Rows up to it may be deleted from this disk.
     Trimmed {
-        /// The mark's slot.
+        /// The slot of the snapshot point.
         slot: Slot,
         /// The last index that was trimmed.
         index: Index,
@@ -377,7 +377,7 @@ pub struct Applied {
     pub time: Option<Time>,
     /// The application entries that the slot added to the log.
     pub entries: Vec<Entry>,
-    /// Positions, in the batch, of calls whose entries were not added because they were rejected or repeated.
+    /// Positions, in the batch, of calls whose entries were not added because they were rejected or duplicates.
     pub skipped: Vec<u32>,
 }
 
@@ -400,7 +400,7 @@ pub enum Notice {
         /// The reason.
         why: &'static str,
     },
-    /// This leader hands over, because appends waited for its disk and not for those of other voters.
+    /// This leader transfers leadership, because appends waited for its disk and not for those of other voters.
     DiskSlow {
         /// The ballot under which it leads.
         ballot: Ballot,
@@ -460,7 +460,7 @@ pub enum Notice {
         slot: Slot,
         /// The leader that proposed it.
         from: MemberId,
-        /// Whether it was received before. Repeats are counted, but logged only once.
+        /// Whether it was received before. Duplicates are counted, but logged only once.
         again: bool,
     },
     /// A call was rejected just before it was proposed, because its bytes could not be read back unchanged.

@@ -7,9 +7,9 @@
 //! | level | since |
 //! |---|---|
 //! | 1 | the first version |
-//! | 2 | stricter bounds on settings; drawn session numbers; keys that are forgotten by age only |
+//! | 2 | stricter bounds on settings; random session ids; keys that are forgotten by age only |
 //! | 3 | fenced appends |
-//! | 4 | headers beside entries, and the time at which entries were proposed; consumers that go back, and that expire |
+//! | 4 | headers beside entries, and the time at which entries were proposed; consumer seek and expiry |
 //! | 5 | no new kind: members have a WAL in front of their database, which older versions would not read |
 //! | 6 | no new kind: stricter rules for applying entries (docs: protocol.md, "Format level 6") |
 //!
@@ -72,7 +72,7 @@ impl Value {
         match self {
             Value::NoOp
             | Value::LeaderStart { .. }
-            | Value::Mark
+            | Value::SnapshotPoint
             | Value::Trim { .. }
             | Value::Recovered { .. } => 1,
             Value::Batch { fields, calls, .. } => {

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! A driver calls [`Node::handle`] for every input that is ready, then [`Node::poll_output`] until it returns
-//! `None`, then waits for the next input or for [`Node::next_deadline`]. The more inputs it hands in before
+//! `None`, then waits for the next input or for [`Node::next_deadline`]. The more inputs it passes in before
 //! it polls, the more appends share a slot.
 #![no_std]
 #![forbid(unsafe_code)]
@@ -18,7 +18,7 @@ extern crate alloc;
 #[cfg(all(feature = "mutants", not(debug_assertions)))]
 compile_error!("mutants are for tests: a release must not have them");
 
-/// Whether a bug is planted. Always false, except in the build of the mutation tests.
+/// Whether a mutant is enabled. Always false, except in the build of the mutation tests.
 #[cfg(feature = "mutants")]
 #[doc(hidden)]
 #[macro_export]

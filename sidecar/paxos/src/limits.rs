@@ -32,9 +32,9 @@ pub const CONSUMER_EXPIRY: core::ops::RangeInclusive<Duration> =
     Duration::from_secs(10)..=Duration::from_secs(100 * 365 * 24 * 3_600);
 /// Maximum number of application checkpoints that the log keeps track of.
 pub const CHECKPOINTS: usize = 8;
-/// Maximum number of marks: slots at which every member takes a snapshot, kept until the log is trimmed past
+/// Maximum number of snapshot points: slots at which every member takes a snapshot, kept until the log is trimmed past
 /// them.
-pub const MARKS: usize = 64;
+pub const SNAPSHOT_POINTS: usize = 64;
 /// Maximum size of an encoded system state, which is a snapshot, in bytes. It bounds the memory used to
 /// assemble a fetched one.
 pub const SNAPSHOT_BYTES: u64 = 512 << 20;

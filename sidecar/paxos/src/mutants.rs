@@ -1,4 +1,4 @@
-//! Bugs that the mutation tests plant, one at a time, to show that the tests detect them. Compiled only with
+//! Mutants: bugs that the mutation tests inject, one at a time, to show that the tests detect them. Compiled only with
 //! the feature `mutants`. The list is that of docs: protocol.md, "Mutants", plus bugs that the simulator
 //! once found in this code.
 
@@ -6,7 +6,7 @@ use core::sync::atomic::{AtomicUsize, Ordering};
 
 macro_rules! bugs {
     ($($name:ident = $text:literal,)*) => {
-        /// A bug that can be planted.
+        /// A bug that can be injected.
         #[allow(missing_docs)]
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Mutant { $($name,)* }
@@ -115,12 +115,12 @@ bugs! {
 
 static ACTIVE: AtomicUsize = AtomicUsize::new(usize::MAX);
 
-/// Plants `bug` in this process.
+/// Enables `bug` in this process.
 pub fn plant(bug: Mutant) {
     ACTIVE.store(bug as usize, Ordering::Relaxed);
 }
 
-/// Whether `bug` is planted.
+/// Whether `bug` is enabled.
 pub fn is(bug: Mutant) -> bool {
     ACTIVE.load(Ordering::Relaxed) == bug as usize
 }

@@ -1,4 +1,4 @@
-//! The rule for names that people choose, of members and of consumers.
+//! Validation of user-chosen names of members and consumers.
 //!
 //! It applies to requests only. Stored names are read under the older, wider bounds, since a log may hold
 //! names from before the rule.

@@ -1,7 +1,7 @@
 //! Recovery from a quorum that is lost permanently: the survivors' disks become the beginning of a new cluster
 //! (docs: protocol.md, "Quorum lost for good").
 //!
-//! Consensus cannot tell what the lost members had chosen. A person decides to continue without them and
+//! Consensus cannot tell what the lost members had chosen. An administrator decides to continue without them and
 //! attests that they are destroyed. An entry after everything that was kept records that decision.
 
 use crate::genesis::Genesis;
@@ -68,9 +68,9 @@ pub enum RecoveryError {
     Members,
 }
 
-/// What a person decides where a log cannot be kept as it is.
+/// An administrator's decisions for a log that cannot be recovered unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Choices {
+pub struct RecoveryOptions {
     /// Entries that no version can read and that are left out. Each is named by its slot and the SHA-256 of its
     /// value, so that nothing else is left out by mistake.
     pub skipped: BTreeMap<Slot, Digest>,
@@ -112,12 +112,12 @@ pub struct Plan {
     /// The application's checkpoints that the kept log lists, by index. Their files are copied next to the
     /// disk.
     pub checkpoints: Vec<Checkpoint>,
-    /// Entries that no version can read and that are left out at a person's request. Their slots become
+    /// Entries that no version can read and that are left out at an administrator's request. Their slots become
     /// no-ops.
     pub skipped: BTreeMap<Slot, Digest>,
     /// The lost slots: those after the first gap, and the gap itself if a survivor holds anything after it.
     pub lost: Vec<LostSlot>,
-    /// Slots after the first gap at which a survivor has the state: [`Choices::begin_after`] takes each of them.
+    /// Slots after the first gap at which a survivor has the state: [`RecoveryOptions::begin_after`] takes each of them.
     pub later: Vec<Slot>,
     /// Voters of the newest configuration whose disks were not given. They must be destroyed.
     pub missing: Vec<MemberId>,
@@ -128,14 +128,14 @@ pub struct Plan {
 /// # Errors
 /// See [`RecoveryError`].
 pub fn plan(survivors: &[DurableState]) -> Result<Plan, RecoveryError> {
-    plan_with(survivors, &Choices::default())
+    plan_with(survivors, &RecoveryOptions::default())
 }
 
-/// Like [`plan`], with a person's decisions.
+/// Like [`plan`], with an administrator's decisions.
 ///
 /// # Errors
 /// See [`RecoveryError`].
-pub fn plan_with(survivors: &[DurableState], choices: &Choices) -> Result<Plan, RecoveryError> {
+pub fn plan_with(survivors: &[DurableState], choices: &RecoveryOptions) -> Result<Plan, RecoveryError> {
     let skipped = &choices.skipped;
     let genesis = common_genesis(survivors)?;
     let cluster = genesis.cluster;
@@ -204,7 +204,7 @@ impl Plan {
     ///
     /// # Errors
     /// Returns an error if ids or names are rejected, or if the number of members is out of bounds.
-    pub fn found(
+    pub fn bootstrap(
         &self,
         cluster: ClusterId,
         members: &BTreeMap<MemberId, String>,
@@ -243,11 +243,11 @@ impl Plan {
     }
 
     /// The kept rows after a slot, as a survivor has them.
-    pub fn kept_after(&self, slot: Slot) -> impl Iterator<Item = &Row> {
+    pub fn retained_after(&self, slot: Slot) -> impl Iterator<Item = &Row> {
         self.rows.iter().filter(move |row| row.slot > slot)
     }
 
-    /// A code that changes with everything that would be kept, lost or destroyed. A person who enters it has
+    /// A code that changes with everything that would be kept, lost or destroyed. An administrator who enters it has
     /// seen exactly this plan.
     pub fn fingerprint(&self) -> u64 {
         let mut hash = Xxh3::new();

@@ -12,7 +12,7 @@ pub struct Row {
     /// The ballot it was accepted under; for a value learnt chosen, the ballot it was reported with.
     pub ballot: Ballot,
     /// Whether the value was learnt as chosen, not merely accepted. [`checksum`] does not cover this field;
-    /// [`cover`] does where the row is stored.
+    /// [`mask_checksum`] does where the row is stored.
     pub chosen: bool,
     /// The encoded [`crate::value::Value`].
     pub value: Bytes,
@@ -29,12 +29,12 @@ impl Row {
 
 impl core::fmt::Debug for Row {
     fn fmt(&self, f: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
-        let mark = if self.chosen { "!" } else { "" };
-        write!(f, "{:?}@{:?}{mark}({}B)", self.slot, self.ballot, self.value.len())
+        let flag = if self.chosen { "!" } else { "" };
+        write!(f, "{:?}@{:?}{flag}({}B)", self.slot, self.ballot, self.value.len())
     }
 }
 
-/// Returns the xxh3-64 of cluster id, slot, ballot and value, so that a row read from another place, or of
+/// Returns the xxh3-64 of cluster id, slot, ballot and value, so that a row read from the wrong location, or of
 /// another cluster, does not pass for this one (docs: protocol.md, "Integrity"; reliability.md, fault 6).
 pub fn checksum(cluster: ClusterId, slot: Slot, ballot: Ballot, value: &[u8]) -> u64 {
     let mut hash = Xxh3::new();
@@ -51,15 +51,15 @@ const CHOSEN_FACTOR: u64 = 0x9e37_79b9_7f4a_7c15;
 
 /// Returns the checksum to store with a row. It also covers the byte that says whether the row is chosen: a
 /// flipped bit there must not turn a vote into a chosen value.
-pub fn cover(checksum: u64, chosen: u8) -> u64 {
+pub fn mask_checksum(checksum: u64, chosen: u8) -> u64 {
     if mutant!(FlagTrusted) {
         return checksum;
     }
     checksum ^ CHOSEN_FACTOR.wrapping_mul(u64::from(chosen))
 }
 
-/// Reverses [`cover`]: returns whether the row is chosen, and its [`checksum`]. The checksum does not match
+/// Reverses [`mask_checksum`]: returns whether the row is chosen, and its [`checksum`]. The checksum does not match
 /// if the byte was changed.
-pub fn uncover(stored: u64, chosen: u8) -> (bool, u64) {
-    (chosen != 0, cover(stored, chosen))
+pub fn unmask_checksum(stored: u64, chosen: u8) -> (bool, u64) {
+    (chosen != 0, mask_checksum(stored, chosen))
 }

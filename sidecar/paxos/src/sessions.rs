@@ -1,4 +1,4 @@
-//! Exactly-once calls: the table of sessions and keys, with the outcomes of calls that may be repeated (docs:
+//! Exactly-once calls: the table of sessions and keys, with the outcomes of calls that may be retried (docs:
 //! protocol.md, "Sessions: exactly once"; the shape of a session's rows follows Ongaro's thesis, section
 //! 6.3).
 //!
@@ -66,7 +66,7 @@ pub enum IdentityRejected {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Remembered {
+struct CachedOutcome {
     digest: u128,
     outcome: Outcome,
 }
@@ -78,7 +78,7 @@ struct Session {
     /// Sequence number of the session's last call.
     last: u64,
     /// Calls whose outcomes the client has not yet confirmed.
-    calls: BTreeMap<u64, Remembered>,
+    calls: BTreeMap<u64, CachedOutcome>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -88,7 +88,7 @@ struct KeyRow {
     tail: Index,
     /// Log time of the key's first use; zero at level 1, where keys have no age.
     used: Duration,
-    remembered: Remembered,
+    cached: CachedOutcome,
 }
 
 /// The result of a lookup.
@@ -97,19 +97,19 @@ pub(crate) enum Lookup {
     /// The call was not applied before, and may be applied.
     New,
     /// The call was applied before, with this outcome.
-    Repeat(Outcome),
+    Duplicate(Outcome),
 }
 
 /// The replicated inputs of the table's decisions: the settings in force and log time.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Rules {
+pub(crate) struct SessionRules {
     pub(crate) limits: Limits,
     /// From level 2 on, a key is remembered for as long as a session may be idle, even if the table is full.
     pub(crate) level: u32,
     pub(crate) now: Duration,
 }
 
-impl Rules {
+impl SessionRules {
     /// Rows that sessions and their outcomes may use however many keys there are.
     fn session_reserve(&self) -> usize {
         if self.level >= Settings::SESSION_RESERVE { self.limits.session_rows as usize / 4 } else { 0 }
@@ -119,7 +119,7 @@ impl Rules {
         self.level >= 2 && !mutant!(IdleKeyEvicted)
     }
 
-    fn may_forget(&self, key: &KeyRow) -> bool {
+    fn may_evict(&self, key: &KeyRow) -> bool {
         !self.keys_have_ages() || self.now.saturating_sub(key.used) > self.limits.session_idle
     }
 }
@@ -165,7 +165,7 @@ impl Sessions {
     }
 
     /// Whether sessions may use `more` further rows.
-    fn sessions_fit(&self, more: usize, rules: &Rules) -> bool {
+    fn sessions_fit(&self, more: usize, rules: &SessionRules) -> bool {
         self.rows + more <= rules.limits.session_rows as usize
             || self.rows - self.keys.len() + more <= rules.session_reserve()
     }
@@ -188,7 +188,7 @@ impl Sessions {
     pub(crate) fn open(
         &mut self,
         wanted: Option<SessionId>,
-        rules: &Rules,
+        rules: &SessionRules,
     ) -> Result<SessionId, IdentityRejected> {
         self.evict_keys(rules, 1);
         let id = wanted.unwrap_or(SessionId(self.last_id + 1));
@@ -206,7 +206,11 @@ impl Sessions {
     }
 
     /// Makes room for a new key before anything is appended with it.
-    pub(crate) fn make_room(&mut self, identity: &Identity, rules: &Rules) -> Result<(), IdentityRejected> {
+    pub(crate) fn make_room(
+        &mut self,
+        identity: &Identity,
+        rules: &SessionRules,
+    ) -> Result<(), IdentityRejected> {
         let Identity::Key { .. } = identity else { return Ok(()) };
         if !rules.keys_have_ages() {
             return Ok(());
@@ -219,7 +223,7 @@ impl Sessions {
     }
 
     /// Starts the age of existing keys at `now`, when the log reaches the level at which keys have ages.
-    pub(crate) fn begin_ages(&mut self, now: Duration) {
+    pub(crate) fn start_key_ages(&mut self, now: Duration) {
         self.keys.values_mut().for_each(|row| row.used = now);
     }
 
@@ -240,7 +244,7 @@ impl Sessions {
     }
 
     /// Looks up a call in the table, without changing it.
-    pub(crate) fn look_up(&self, append: &Append, digest: u128) -> Result<Lookup, IdentityRejected> {
+    pub(crate) fn lookup(&self, append: &Append, digest: u128) -> Result<Lookup, IdentityRejected> {
         let found = match &append.identity {
             Identity::None => return Ok(Lookup::New),
             Identity::Session { session, sequence, .. } => {
@@ -254,14 +258,18 @@ impl Sessions {
                 *session.calls.get(sequence).ok_or(IdentityRejected::SequenceForgotten)?
             }
             Identity::Key { key, minted_at } => match self.row_of(key) {
-                Some(row) => row.remembered,
+                Some(row) => row.cached,
                 None if minted_at.is_some_and(|minted| minted < self.horizon) => {
                     return Err(IdentityRejected::KeyExpired);
                 }
                 None => return Ok(Lookup::New),
             },
         };
-        if found.digest == digest { Ok(Lookup::Repeat(found.outcome)) } else { Err(IdentityRejected::Reused) }
+        if found.digest == digest {
+            Ok(Lookup::Duplicate(found.outcome))
+        } else {
+            Err(IdentityRejected::Reused)
+        }
     }
 
     fn row_of(&self, key: &Bytes) -> Option<&KeyRow> {
@@ -275,12 +283,12 @@ impl Sessions {
         self.by_use.remove(&(session.used, *id));
         session.used = session.used.max(now);
         self.by_use.insert((session.used, *id));
-        let kept = session.calls.split_off(&acknowledged.saturating_add(1));
+        let unacknowledged = session.calls.split_off(&acknowledged.saturating_add(1));
         self.rows -= session.calls.len();
-        session.calls = kept;
+        session.calls = unacknowledged;
     }
 
-    /// Records the outcome of a call that [`Sessions::look_up`] found new. `tail` is the last index before
+    /// Records the outcome of a call that [`Sessions::lookup`] found new. `tail` is the last index before
     /// the call.
     pub(crate) fn remember(
         &mut self,
@@ -288,9 +296,9 @@ impl Sessions {
         digest: u128,
         outcome: Outcome,
         tail: Index,
-        rules: &Rules,
+        rules: &SessionRules,
     ) {
-        let remembered = Remembered { digest, outcome };
+        let cached = CachedOutcome { digest, outcome };
         match identity {
             Identity::None => {}
             Identity::Session { session, sequence, .. } => {
@@ -298,7 +306,7 @@ impl Sessions {
                 let full = !self.sessions_fit(1, rules);
                 let Some(session) = self.open.get_mut(session) else { return };
                 session.last = *sequence;
-                session.calls.insert(*sequence, remembered);
+                session.calls.insert(*sequence, cached);
                 self.rows += 1;
                 // The table stays within its limit whatever the clients do: the session forgets its oldest
                 // outcome, and a retry of that call is rejected.
@@ -314,16 +322,16 @@ impl Sessions {
                 // Copy the key's bytes: a slice would keep the whole batch in memory.
                 let key = Bytes::copy_from_slice(key);
                 self.numbers.insert(key.clone(), self.last_key);
-                self.keys.insert(self.last_key, KeyRow { key, tail, used, remembered });
+                self.keys.insert(self.last_key, KeyRow { key, tail, used, cached });
                 self.rows += 1;
             }
         }
     }
 
     /// Makes room for `wanted` rows by evicting the oldest keys, as long as they are old enough.
-    fn evict_keys(&mut self, rules: &Rules, wanted: usize) {
+    fn evict_keys(&mut self, rules: &SessionRules, wanted: usize) {
         while self.rows + wanted > rules.limits.session_rows as usize {
-            let Some(oldest) = self.keys.first_entry().filter(|oldest| rules.may_forget(oldest.get())) else {
+            let Some(oldest) = self.keys.first_entry().filter(|oldest| rules.may_evict(oldest.get())) else {
                 return;
             };
             let row = oldest.remove();
@@ -345,9 +353,9 @@ impl Sessions {
             w.u64(crate::settings::nanos(session.used));
             w.u64(session.last);
             w.length(session.calls.len());
-            for (sequence, remembered) in &session.calls {
+            for (sequence, cached) in &session.calls {
                 w.u64(*sequence);
-                remembered.write(w);
+                cached.write(w);
             }
         }
         w.length(self.keys.len());
@@ -358,7 +366,7 @@ impl Sessions {
             if level >= 2 {
                 w.u64(crate::settings::nanos(row.used));
             }
-            row.remembered.write(w);
+            row.cached.write(w);
         }
     }
 
@@ -376,7 +384,7 @@ impl Sessions {
             let (used, last) = (Duration::from_nanos(r.u64()?), r.u64()?);
             let mut calls = BTreeMap::new();
             for _ in 0..r.length("remembered calls", limits::SESSION_WINDOW, 41)? {
-                calls.insert(r.u64()?, Remembered::read(r)?);
+                calls.insert(r.u64()?, CachedOutcome::read(r)?);
             }
             sessions.rows += 1 + calls.len();
             sessions.by_use.insert((used, id));
@@ -387,25 +395,25 @@ impl Sessions {
             let key = Bytes::copy_from_slice(&r.bytes("key", limits::KEY_BYTES)?);
             let tail = Index(r.u64()?);
             let used = if level >= 2 { Duration::from_nanos(r.u64()?) } else { Duration::ZERO };
-            let remembered = Remembered::read(r)?;
+            let cached = CachedOutcome::read(r)?;
             if sessions.numbers.insert(key.clone(), number).is_some() {
-                return Err(DecodeError::Disordered);
+                return Err(DecodeError::OutOfOrder);
             }
-            sessions.keys.insert(number, KeyRow { key, tail, used, remembered });
+            sessions.keys.insert(number, KeyRow { key, tail, used, cached });
             sessions.rows += 1;
         }
         Ok(sessions)
     }
 }
 
-impl Remembered {
+impl CachedOutcome {
     fn write(&self, w: &mut Writer) {
         w.array(&self.digest.to_le_bytes());
         self.outcome.write(w);
     }
 
-    fn read(r: &mut Reader) -> Result<Remembered, DecodeError> {
-        Ok(Remembered { digest: u128::from_le_bytes(r.array()?), outcome: Outcome::read(r)? })
+    fn read(r: &mut Reader) -> Result<CachedOutcome, DecodeError> {
+        Ok(CachedOutcome { digest: u128::from_le_bytes(r.array()?), outcome: Outcome::read(r)? })
     }
 }
 

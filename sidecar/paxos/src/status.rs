@@ -79,12 +79,12 @@ pub struct Status {
     pub lease: bool,
     /// Number of read points that this leader answered under a lease since it started.
     pub reads_under_lease: u64,
-    /// The newest mark whose snapshot is on disk.
+    /// The newest snapshot point whose snapshot is on disk.
     pub snapshot_through: Slot,
     /// Number of sessions, remembered calls and idempotency keys.
     pub session_rows: usize,
-    /// Number of marks: slots at which every member takes a snapshot, kept until the log is trimmed past them.
-    pub marks: usize,
+    /// Number of snapshot points: slots at which every member takes a snapshot, kept until the log is trimmed past them.
+    pub snapshot_points: usize,
     /// The chain at the last applied slot.
     pub chain: u128,
     /// Damaged rows of this disk that are not healed yet, ascending.

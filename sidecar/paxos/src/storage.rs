@@ -37,9 +37,9 @@ pub enum Write {
         /// The encoded state.
         state: Bytes,
     },
-    /// The system state at a mark, kept until the log is trimmed past it.
+    /// The system state at a snapshot point, kept until the log is trimmed past it.
     Snapshot {
-        /// The mark's slot.
+        /// The slot of the snapshot point.
         slot: Slot,
         /// The encoded system state at that slot.
         state: Bytes,
@@ -47,7 +47,7 @@ pub enum Write {
     /// Rows up to this slot and snapshots below it are no longer needed, and the storage may delete them at
     /// any time. The slot only rises, and no row at or below it is written afterwards.
     Trim {
-        /// The slot of a mark whose snapshot is on this disk.
+        /// The slot of a snapshot point whose snapshot is on this disk.
         through: Slot,
     },
     /// A part of an incomplete snapshot, stored so that a restart resumes the transfer. The first part
@@ -90,7 +90,7 @@ pub enum Write {
         /// The slot of that configuration's entry.
         slot: Slot,
     },
-    /// This disk is behind the counters that its peers remember, so the member no longer takes part. The text
+    /// This disk is behind the counters that its peers remember, so the member is no longer active. The text
     /// is the reason.
     Fenced(String),
     /// Whether the disk may have forgotten its last promises and votes. The storage sets this when the end of its
@@ -106,7 +106,7 @@ pub struct DurableState {
     pub member: MemberId,
     /// The current incarnation, raised durably before the core starts.
     pub incarnation: Incarnation,
-    /// Number of writes while the member took part. Starts and the writes of a handshake do not count: they
+    /// Number of writes while the member was active. Starts and the writes of a handshake do not count: they
     /// could make up for writes that a restored copy lacks.
     pub written: WriteCounter,
     /// See [`Write::Promised`].
@@ -244,7 +244,7 @@ pub(crate) enum Gated {
     OwnPromise(Ballot),
     /// Count the leader's own vote.
     OwnVote(Ballot, Slot),
-    /// Record that the snapshot of this mark is on disk.
+    /// Record that the snapshot of this snapshot point is on disk.
     Snapshot(Slot),
     /// Grant leases up to this length.
     Lease(Duration),

@@ -120,7 +120,7 @@ fn value() -> impl Strategy<Value = Value> {
                 }
             }
         ),
-        Just(Value::Mark),
+        Just(Value::SnapshotPoint),
         any::<u64>().prop_map(|slot| Value::Trim { through: Slot(slot) }),
         (any::<u64>(), any::<[u8; 16]>(), change()).prop_map(|(expected_version, operation, change)| {
             Value::Configuration(ConfigurationEntry { expected_version, operation, change })

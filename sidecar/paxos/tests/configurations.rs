@@ -86,9 +86,9 @@ fn learners_make_no_quorum() {
 fn a_repeat_finds_what_its_operation_made() {
     let mut history = history();
     history.apply(Slot(1), &entry(1, add(4))).unwrap();
-    assert_eq!(history.made_by(&[1; 16]).map(|c| c.version), Some(2));
-    assert_eq!(history.made_by(&[9; 16]), None);
-    assert_eq!(history.made_by(&[0; 16]), None, "the genesis is no operation's work");
+    assert_eq!(history.created_by(&[1; 16]).map(|c| c.version), Some(2));
+    assert_eq!(history.created_by(&[9; 16]), None);
+    assert_eq!(history.created_by(&[0; 16]), None, "the genesis is no operation's work");
 }
 
 /// After a recovery, the state of a log whose history of configurations is full can still be decoded.

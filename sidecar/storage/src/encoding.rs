@@ -290,7 +290,9 @@ const CHOSEN: usize = 16;
 pub(crate) fn write_row(format: Format, row: &Row, space: &mut [u8]) {
     let checksum = match format {
         Format::Second => row.checksum,
-        Format::Third | Format::Fourth | Format::Fifth => row::cover(row.checksum, u8::from(row.chosen)),
+        Format::Third | Format::Fourth | Format::Fifth => {
+            row::mask_checksum(row.checksum, u8::from(row.chosen))
+        }
     };
     space[0..8].copy_from_slice(&row.ballot.round.to_le_bytes());
     space[8..CHOSEN].copy_from_slice(&row.ballot.member.0.to_le_bytes());
@@ -313,7 +315,9 @@ pub(crate) fn read_row(format: Format, slot: u64, stored: &[u8]) -> Row {
         (Format::Second, 0 | 1) => (chosen == 1, stored),
         // No version writes other values in the second format, so they fail the check like those of the
         // third.
-        (Format::Second | Format::Third | Format::Fourth | Format::Fifth, _) => row::uncover(stored, chosen),
+        (Format::Second | Format::Third | Format::Fourth | Format::Fifth, _) => {
+            row::unmask_checksum(stored, chosen)
+        }
     };
     let ballot = Ballot { round: number(0), member: MemberId(number(8)) };
     Row { slot: Slot(slot), ballot, chosen, checksum, value: Bytes::copy_from_slice(value) }

@@ -11,7 +11,7 @@ use crate::wal::{Recent, Shared};
 use bytes::Bytes;
 use redb::{ReadOnlyTable, ReadTransaction};
 use std::sync::{Arc, Weak};
-use synod_paxos::value::{Logged, entries_added};
+use synod_paxos::value::{LogEntry, entries_added};
 use synod_paxos::{ClusterId, DurableState, Genesis, Index, Slot};
 
 type SkippedTable = ReadOnlyTable<u64, &'static [u8]>;
@@ -121,7 +121,7 @@ impl IndexReader {
     }
 
     /// Returns the entries that an extent's slot added.
-    fn added(&mut self, (_, slot, count, skipped): &StoredExtent) -> Result<Vec<Logged>, StorageError> {
+    fn added(&mut self, (_, slot, count, skipped): &StoredExtent) -> Result<Vec<LogEntry>, StorageError> {
         let slot = *slot;
         let cluster = self.cluster;
         let read = |tables: &Tables| {
@@ -194,7 +194,7 @@ impl IndexReader {
     }
 
     /// Returns all entries of a slot's batch.
-    fn batch(&mut self, slot: u64) -> Result<Option<Vec<Logged>>, StorageError> {
+    fn batch(&mut self, slot: u64) -> Result<Option<Vec<LogEntry>>, StorageError> {
         let cluster = self.cluster;
         let read = |tables: &Tables| {
             let row = match tables.rows.get(slot)? {
@@ -315,7 +315,7 @@ impl LogReader {
         (from, through): (Index, Index),
         entries: usize,
         bytes: usize,
-    ) -> Result<Vec<Logged>, StorageError> {
+    ) -> Result<Vec<LogEntry>, StorageError> {
         if let Some(mover) = self.mover.upgrade() {
             mover.move_through(through)?;
         }

@@ -272,7 +272,7 @@ mod tests {
     use alloc::string::ToString;
 
     #[test]
-    fn ids_come_back_from_their_text() {
+    fn ids_round_trip_through_text() {
         let member = MemberId(u64::MAX - 1);
         assert_eq!(member.to_string(), "fffffffffffffffe");
         assert_eq!(member.to_string().parse(), Ok(member));
@@ -288,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn other_texts_are_rejected() {
+    fn malformed_ids_are_rejected() {
         for text in ["", "a1", "+00000000000000a", "000000000000000g", "00000000000000000"] {
             assert_eq!(text.parse::<MemberId>(), Err(ParseError::MemberId), "{text}");
         }

@@ -18,4 +18,4 @@ pub use ids::{
 };
 pub use member::{MemberState, Role};
 pub use settings::{ElectionSettings, Settings};
-pub use span::parse_span;
+pub use span::parse_duration;

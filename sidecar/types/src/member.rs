@@ -11,12 +11,12 @@ pub enum MemberState {
     Joining,
     /// Waits until a quorum has answered its handshake.
     Recovering,
-    /// Takes part in its cluster.
+    /// Is active in its cluster.
     Active,
-    /// Its disk is behind the counters that its peers remember, or its log differs from a quorum's. It never
-    /// takes part again and must be replaced. The text is the reason.
+    /// Its disk is behind the counters that its peers remember, or its log differs from a quorum's. It never becomes
+    /// active again and must be replaced. The text is the reason.
     Fenced(String),
-    /// It stopped because continuing could be wrong. A person must look at it: replacing it would not help.
+    /// It stopped because continuing could be wrong. An administrator must investigate: replacing it would not help.
     /// The text is the reason.
     Halted(String),
     /// A chosen entry removed it, and its vote is no longer needed.

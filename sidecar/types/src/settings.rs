@@ -12,13 +12,13 @@ pub const BATCH_BYTES: usize = 1 << 20;
 pub const SESSION_ROWS: usize = 1_000_000;
 
 /// The longest duration that settings may have: 100 years. In nanoseconds it fits into 64 bits.
-pub const LONGEST_SPAN: Duration = Duration::from_secs(100 * 365 * 24 * 3_600);
+pub const MAX_DURATION: Duration = Duration::from_secs(100 * 365 * 24 * 3_600);
 
 /// With 20 ms, a leader whose disk needs 20 ms for a sync still sends its heartbeats in time, and ten
 /// heartbeats leave enough time for an election and for the entry that changes these settings back.
-const SHORTEST_HEARTBEAT: Duration = Duration::from_millis(20);
+const MIN_HEARTBEAT: Duration = Duration::from_millis(20);
 /// After a leader is lost, the log may have none for up to two timeouts.
-const LONGEST_TIMEOUT: Duration = Duration::from_secs(60);
+const MAX_ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Election timing. It is replicated, so that all members use the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +43,7 @@ impl ElectionSettings {
     /// If it is out of bounds.
     pub fn validate(&self) -> Result<(), SettingsError> {
         let ElectionSettings { heartbeat, timeout } = *self;
-        if heartbeat < SHORTEST_HEARTBEAT || timeout < heartbeat * 10 || timeout > LONGEST_TIMEOUT {
+        if heartbeat < MIN_HEARTBEAT || timeout < heartbeat * 10 || timeout > MAX_ELECTION_TIMEOUT {
             return Err(SettingsError::Election);
         }
         Ok(())
@@ -186,27 +186,27 @@ impl Settings {
     /// Returns the first bound that is exceeded.
     pub fn validate(&self) -> Result<(), SettingsError> {
         self.election.validate()?;
-        self.validate_but_election()
+        self.validate_except_election()
     }
 
-    /// Checks requested settings that replace `now`. Unchanged election timing passes even if it is older
+    /// Checks requested settings that replace `current`. Unchanged election timing passes even if it is older
     /// than the bounds.
     ///
     /// # Errors
     /// Returns the first bound that is exceeded.
-    pub fn validate_change(&self, now: &Settings) -> Result<(), SettingsError> {
-        if self.election == now.election { self.validate_but_election() } else { self.validate() }
+    pub fn validate_change(&self, current: &Settings) -> Result<(), SettingsError> {
+        if self.election == current.election { self.validate_except_election() } else { self.validate() }
     }
 
-    fn validate_but_election(&self) -> Result<(), SettingsError> {
+    fn validate_except_election(&self) -> Result<(), SettingsError> {
         self.check_readable()?;
         // The maximum of each type is stored for "no bound", and durations are stored in nanoseconds.
         let Retention { entries, bytes, age } = self.retention;
         let counts = [entries, bytes].into_iter().flatten();
-        if counts.max() == Some(u64::MAX) || age.is_some_and(|age| age > LONGEST_SPAN) {
+        if counts.max() == Some(u64::MAX) || age.is_some_and(|age| age > MAX_DURATION) {
             return Err(SettingsError::Retention);
         }
-        if self.limits.session_idle > LONGEST_SPAN {
+        if self.limits.session_idle > MAX_DURATION {
             return Err(SettingsError::SessionIdle);
         }
         Ok(())

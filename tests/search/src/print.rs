@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::Xxh3;
 const MASKED: &[&str] = &[
     "random",
     "nonce",
-    "last_canvass",
+    "last_pre_vote",
     "next_sequence",
     "completed_sequence",
     "issued_watermarks",
@@ -18,19 +18,19 @@ const MASKED: &[&str] = &[
     "idle_beats",
     "attempts",
     "sequence",
-    "last_answer",
+    "last_response",
     "heard",
     "deadline",
     "next_beat",
     "since",
     "sent",
     "resent",
-    "touched",
+    "last_activity",
     "caught_up_once",
     "last_request",
     // A member's load in bytes and heartbeat intervals only determines which member is asked, and how fast it
     // answers.
-    "pace",
+    "rate_limiter",
 ];
 
 /// Traces of past events that only rules outside the search read. The incarnation of a member, and what peers
@@ -43,7 +43,9 @@ const TRACES: &[&str] = &[
     "value_bytes",
     // Which members to ask for chosen values, and which was asked; such requests are lost here.
     "holders",
-    "asked",
+    "outstanding",
+    "requested_at",
+    "tried",
     // The members' answers to heartbeats. There are none here, so an empty record is equivalent to a missing
     // one.
     "progress",
@@ -62,14 +64,14 @@ const QUIET: &[&str] = &[
     "membership",
     "connected",
     "leases",
-    "start",
+    "phase",
     "reports",
     "queue",
     "queue_bytes",
     "taken",
-    "stamped",
+    "last_batch_at",
     "next_slot",
-    "hand_over",
+    "leader_transfer",
     "pending_change",
     "housekeeping",
     "diverged_since",

@@ -262,8 +262,8 @@ impl SimDisk {
     pub fn flip_flag(&mut self, slot: Slot) -> bool {
         let Some(row) = Rc::make_mut(&mut self.image.rows).get_mut(&slot) else { return false };
         let before = row.checksum;
-        let stored = row::cover(row.checksum, u8::from(row.chosen));
-        (row.chosen, row.checksum) = row::uncover(stored, u8::from(!row.chosen));
+        let stored = row::mask_checksum(row.checksum, u8::from(row.chosen));
+        (row.chosen, row.checksum) = row::unmask_checksum(stored, u8::from(!row.chosen));
         if row.checksum != before {
             self.image.damaged.insert(slot);
         }

@@ -154,7 +154,7 @@ impl World {
                 let outcome = match outcome {
                     Ok(Reply::Appended { first, last, .. }) => Outcome::Appended(first, last),
                     Ok(Reply::SessionOpened(session)) => Outcome::Session(session.0),
-                    Ok(Reply::ConsumerSet(index) | Reply::ConsumerNew(index)) => Outcome::Consumer(index),
+                    Ok(Reply::ConsumerSet(index) | Reply::ConsumerCreated(index)) => Outcome::Consumer(index),
                     Ok(Reply::CheckpointSaved | Reply::CheckpointReplaced) => Outcome::Checkpoint,
                     Ok(Reply::SettingsChanged(settings)) => Outcome::Settings(settings.version),
                     Ok(_) => Outcome::Unknown,
@@ -264,7 +264,10 @@ impl World {
         let ballot = row.map(|row| row.ballot);
         match value {
             Value::NoOp => self.coverage.rule(Rule::NoOpChosen),
-            Value::LeaderStart { .. } | Value::Mark | Value::Trim { .. } | Value::Recovered { .. } => {}
+            Value::LeaderStart { .. }
+            | Value::SnapshotPoint
+            | Value::Trim { .. }
+            | Value::Recovered { .. } => {}
             Value::Batch { ballot: taken, .. } => {
                 if ballot.is_some_and(|under| taken < under) {
                     self.coverage.rule(Rule::ValueAdopted);
@@ -277,7 +280,7 @@ impl World {
             }
             Value::Configuration(entry) => {
                 let made = self.node(id).and_then(|n| n.system()).is_some_and(|s| {
-                    s.configurations.made_by(&entry.operation).is_some_and(|c| c.slot == applied.slot)
+                    s.configurations.created_by(&entry.operation).is_some_and(|c| c.slot == applied.slot)
                 });
                 let rule = if made { Rule::ConfigurationChosen } else { Rule::ConfigurationVoid };
                 self.coverage.rule(rule);

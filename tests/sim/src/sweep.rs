@@ -8,7 +8,7 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
-use synod_paxos::types::parse_span;
+use synod_paxos::types::parse_duration;
 
 /// The seeds to run.
 #[derive(Clone, Copy, Debug)]
@@ -153,6 +153,6 @@ fn run_and_sample(seed: u64, effort: Effort) -> Outcome {
 /// Returns an error message for the user.
 pub fn parse_time(text: &str) -> Result<Duration, String> {
     let seconds = || text.parse().ok().map(Duration::from_secs);
-    let time = parse_span(text).or_else(seconds);
+    let time = parse_duration(text).or_else(seconds);
     time.ok_or_else(|| format!("{text} is no time: write it as in 90s, 10m or 1h"))
 }

@@ -216,11 +216,11 @@ impl World {
         node.set_bounds(self.bounds);
         if !seed.is_multiple_of(4) {
             // Snapshots in the simulator have only a few hundred bytes.
-            node.limit_parts(32 + usize::try_from(seed % 509).unwrap_or(0));
+            node.set_max_part_bytes(32 + usize::try_from(seed % 509).unwrap_or(0));
         }
         if member.boot == 1 && self.genesis.members.contains_key(&id) {
             // The first start uses the version that formed the cluster, and later starts a newer one.
-            node.read_up_to(self.genesis.settings.format_level);
+            node.set_readable_level(self.genesis.settings.format_level);
         }
         member.node = Some(node);
         self.trace.step(now, 6, id.0, seed);

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use synod_member::checkpoints;
 use synod_member::storage::{self, Offline, Rows};
 use synod_paxos::ClusterId;
-use synod_paxos::recovery::{self, Choices, Plan};
+use synod_paxos::recovery::{self, Plan, RecoveryOptions};
 use tempfile::TempDir;
 
 /// A log in memory, and the files of its checkpoints.
@@ -29,7 +29,7 @@ impl Backup {
             disks.push(disk.with_context(|| format!("{} cannot be read", dir.display()))?);
             checkpoints::copy_all(dir, checkpoints.path())?;
         }
-        Ok(Backup { plan: recovery::plan_with(&disks, &Choices::default())?, checkpoints })
+        Ok(Backup { plan: recovery::plan_with(&disks, &RecoveryOptions::default())?, checkpoints })
     }
 
     /// Replaces the data directories of stopped members by those of a new cluster with this log. Each member is named as its
@@ -41,7 +41,7 @@ impl Backup {
         }
         let name = |dir: &Path| dir.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let names = dirs.iter().map(|(member, dir)| (*member, name(dir))).collect();
-        let disks = self.plan.found(ClusterId(uuid::Uuid::new_v4().into_bytes()), &names)?;
+        let disks = self.plan.bootstrap(ClusterId(uuid::Uuid::new_v4().into_bytes()), &names)?;
         // Both are ordered by member id.
         for (disk, dir) in disks.iter().zip(dirs.values()) {
             std::fs::remove_dir_all(dir).with_context(|| format!("{} cannot be removed", dir.display()))?;

@@ -7,7 +7,7 @@
 use parking_lot::Mutex;
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
-use synod_paxos::value::{Entry, Logged};
+use synod_paxos::value::{Entry, LogEntry};
 use synod_paxos::{Applied, Index, Slot, Time};
 use tokio::sync::watch;
 
@@ -138,7 +138,7 @@ impl EntryCache {
         (from, through): (Index, Index),
         entries: usize,
         bytes: usize,
-    ) -> Result<Vec<Logged>, Index> {
+    ) -> Result<Vec<LogEntry>, Index> {
         let state = self.state.lock();
         let first = match state.batches.front() {
             Some(batch) => batch.first,
@@ -160,7 +160,7 @@ impl EntryCache {
                     return Ok(found);
                 }
                 total += entry.size();
-                found.push(Logged { time: batch.time, entry: entry.clone() });
+                found.push(LogEntry { time: batch.time, entry: entry.clone() });
             }
         }
         Ok(found)

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use synod_paxos::space::Volume;
 use synod_paxos::system::Reply;
-use synod_paxos::value::{Append, Checkpoint, Logged, Operation};
+use synod_paxos::value::{Append, Checkpoint, LogEntry, Operation};
 use synod_paxos::{
     AdminCommand, AdminOutcome, Consistency, Incarnation, Incoming, Index, MemberId, Rejection, RequestId,
     Slot,
@@ -305,7 +305,7 @@ impl Handle {
     }
 
     /// The original response, if the append is a duplicate of one that this member has applied and still remembers.
-    pub async fn repeat_of(&self, append: Append) -> Option<Reply> {
+    pub async fn duplicate_reply(&self, append: Append) -> Option<Reply> {
         let (reply, response) = oneshot::channel();
         self.send_command(Command::RepeatOf(append, reply));
         response.await.ok().flatten()
@@ -362,7 +362,7 @@ impl Handle {
         from: Index,
         through: Index,
         (entries, bytes): (usize, usize),
-    ) -> Result<Vec<Logged>, StorageError> {
+    ) -> Result<Vec<LogEntry>, StorageError> {
         let stored = match self.0.cache.entries((from, through), entries, bytes) {
             Ok(found) => return Ok(found),
             Err(stored) => stored,

@@ -352,7 +352,7 @@ impl Driver {
             Command::RepeatOf(append, reply) => {
                 let system = self.node.system();
                 // The caller may be gone.
-                let _ = reply.send(system.and_then(|system| system.repeat_of(&append)));
+                let _ = reply.send(system.and_then(|system| system.duplicate_reply(&append)));
             }
             Command::ApplicationState(reply) => drop(reply.send(self.application())),
             Command::LinkUp(member, link) => {

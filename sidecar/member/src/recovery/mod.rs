@@ -194,7 +194,7 @@ impl Votes {
 
     /// These votes, and what the plan keeps.
     fn with(self, plan: &Plan) -> Votes {
-        let kept = plan.kept_after(self.after).map(|row| (row.slot, (row.ballot, row.checksum)));
+        let kept = plan.retained_after(self.after).map(|row| (row.slot, (row.ballot, row.checksum)));
         Votes { kept: kept.collect(), ..self }
     }
 
@@ -302,7 +302,7 @@ impl Recovery {
         let bootstrap_member = BTreeMap::from([(storage::mint_member()?, self.0.name.clone())]);
         let RecoveryPlan { plan, votes, .. } = planned;
         let votes = votes.with(&plan);
-        let disks = plan.found(approval.new_cluster, &bootstrap_member)?;
+        let disks = plan.bootstrap(approval.new_cluster, &bootstrap_member)?;
         drop(plan);
         self.check_space(&disks)?;
         let dir = self.0.data_dir.clone();

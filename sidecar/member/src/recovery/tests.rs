@@ -27,7 +27,7 @@ fn disk(member: u64, chosen_through: u64, slots: impl IntoIterator<Item = (u64, 
 fn kept(disks: &[DurableState]) -> BTreeMap<Slot, Row> {
     let plan = recovery::plan(disks).unwrap();
     let bootstrap_member = BTreeMap::from([(MemberId(9), "m9".to_owned())]);
-    plan.found(ClusterId([9; 16]), &bootstrap_member).unwrap().remove(0).rows
+    plan.bootstrap(ClusterId([9; 16]), &bootstrap_member).unwrap().remove(0).rows
 }
 
 /// What `fetch` leaves out of a survivor's disk changes no value that is kept: only rows of chosen slots that are

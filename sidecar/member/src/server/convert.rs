@@ -11,7 +11,7 @@ use synod_paxos::configuration::Configuration;
 use synod_paxos::settings::{ElectionSettings, Limits, Retention, Settings};
 use synod_paxos::status::{MemberState, Role};
 use synod_paxos::system::Reply;
-use synod_paxos::value::{self, Append, Entry, HeaderError, Logged, Operation};
+use synod_paxos::value::{self, Append, Entry, HeaderError, LogEntry, Operation};
 use synod_paxos::{Index, MemberId, SessionId, Slot, Status, limits};
 use synod_proto::v1::{self, Failure, Reason, append_request};
 
@@ -243,8 +243,8 @@ fn entries(payloads: Vec<Bytes>, new: Vec<v1::NewEntry>) -> Result<Vec<Entry>, B
 }
 
 /// An entry, as a message.
-pub(super) fn entry(index: u64, logged: Logged) -> v1::Entry {
-    let Logged { time, entry } = logged;
+pub(super) fn entry(index: u64, logged: LogEntry) -> v1::Entry {
+    let LogEntry { time, entry } = logged;
     let headers = entry.headers();
     let time = time.map(|time| synod_proto::timestamp(time.0));
     v1::Entry { index, payload: entry.payload, time, headers }
@@ -281,7 +281,7 @@ pub(super) fn appended(reply: Reply) -> Option<v1::AppendResponse> {
         Reply::SessionOpened(_)
         | Reply::SessionClosed
         | Reply::ConsumerSet(_)
-        | Reply::ConsumerNew(_)
+        | Reply::ConsumerCreated(_)
         | Reply::ConsumerRemoved
         | Reply::CheckpointSaved
         | Reply::CheckpointReplaced

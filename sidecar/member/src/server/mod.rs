@@ -89,7 +89,7 @@ async fn duplicate_response(handle: &Handle, operation: &Operation) -> Option<Ap
         return None;
     }
     let append = append.clone();
-    convert::appended(handle.repeat_of(append).await?)
+    convert::appended(handle.duplicate_reply(append).await?)
 }
 
 /// Rejects calls to the log if this member is not active in its cluster: its data may no longer be the log's,

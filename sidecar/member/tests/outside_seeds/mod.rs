@@ -133,7 +133,7 @@ fn values() -> Vec<Value> {
     values.extend([
         change(2, Change::Promote { member: MemberId(4) }),
         change(3, Change::Remove { member: MemberId(3) }),
-        Value::Mark,
+        Value::SnapshotPoint,
         Value::Trim { through: Slot(3) },
         Value::Recovered { members: BTreeMap::from([(MemberId(7), "a".into()), (MemberId(8), "b".into())]) },
     ]);

@@ -18,7 +18,7 @@ pub struct PreVote {
     pub ballot: Ballot,
     /// The first slot that it would prepare.
     pub from: Slot,
-    /// The ballot of the leader that handed over to the sender, if one did.
+    /// The ballot of the leader that transferred leadership to the sender, if one did.
     pub leader_transfer: Option<Ballot>,
 }
 
@@ -42,7 +42,7 @@ pub struct Prepare {
     pub ballot: Ballot,
     /// The first slot after the candidate's chosen prefix.
     pub from: Slot,
-    /// The ballot of the leader that handed over to the sender, if one did. Having heard that leader then does
+    /// The ballot of the leader that transferred leadership to the sender, if one did. Having heard that leader then does
     /// not prevent a promise.
     pub leader_transfer: Option<Ballot>,
 }

@@ -41,7 +41,7 @@ pub enum ForwardOutcome {
         first: Index,
         /// The index of the last entry.
         last: Index,
-        /// Whether the call repeats an earlier one, whose indexes these are.
+        /// Whether the call is a duplicate of an earlier one, whose indexes these are.
         repeat: bool,
     },
     /// The call was applied and opened this session.

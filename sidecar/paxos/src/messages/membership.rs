@@ -1,4 +1,4 @@
-//! Hand-over of leadership, and retirement of removed members.
+//! Leadership transfer, and retirement of removed members.
 
 use crate::types::{Ballot, Slot};
 

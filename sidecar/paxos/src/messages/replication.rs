@@ -82,7 +82,7 @@ pub struct HeartbeatReply {
     pub durable_through: Slot,
     /// Whether the lease is granted: the sender promises to no other member for the lease's length from now.
     pub granted: bool,
-    /// The newest mark whose snapshot is on the sender's disk.
+    /// The newest snapshot point whose snapshot is on the sender's disk.
     pub snapshot_through: Slot,
     /// The sender's chain at the slot that the heartbeat named, or at its newest comparison point before that.
     pub chain: Option<ChainPoint>,

@@ -34,12 +34,12 @@ impl SnapshotChunk {
     }
 
     /// Whether both parts belong to the same snapshot.
-    pub fn is_of_one_with(&self, other: &SnapshotChunk) -> bool {
+    pub fn is_same_snapshot(&self, other: &SnapshotChunk) -> bool {
         (self.slot, self.total, self.digest) == (other.slot, other.total, other.digest)
     }
 
     /// Whether this part directly follows `last`.
     pub fn follows(&self, last: &SnapshotChunk) -> bool {
-        self.is_of_one_with(last) && self.offset == last.end()
+        self.is_same_snapshot(last) && self.offset == last.end()
     }
 }

@@ -44,7 +44,7 @@ impl Node {
     /// Whether this disk has lost a row that a promise from slot `from` on would have to show. The candidate
     /// has all chosen values below `from`.
     pub(super) fn has_lost(&self, from: Slot) -> bool {
-        self.wanted.slots().range(from..).next().is_some() && !mutant!(MissingPromised)
+        self.row_repair.slots().range(from..).next().is_some() && !mutant!(MissingPromised)
     }
 
     /// Raises the promised ballot. A leadership of this member under a lower one ends in the same step.
@@ -59,21 +59,21 @@ impl Node {
         }
         // Give the candidate a chance before this member campaigns.
         self.reset_election_timer(now);
-        self.election.evidence.rest();
+        self.election.evidence.defer_to_timer();
     }
 
     /// The driver found the row of a slot damaged on the disk, or missing although the slot is durably known
     /// to be chosen.
     pub(super) fn handle_damaged(&mut self, slot: Slot) {
-        let known = self.wanted.slots().contains(&slot) || self.rows.damaged().contains(&slot);
+        let known = self.row_repair.slots().contains(&slot) || self.rows.damaged().contains(&slot);
         if self.shared.system.is_some() && slot > self.shared.trim_through && !known {
-            self.heal_or_mark(slot);
+            self.repair_or_flag_row(slot);
         }
     }
 
     /// Heals a damaged row from memory, or blocks promises until it is healed: it must never be read as
     /// empty.
-    pub(super) fn heal_or_mark(&mut self, slot: Slot) {
+    pub(super) fn repair_or_flag_row(&mut self, slot: Slot) {
         self.shared.notice(Notice::Damaged { slot, from: None });
         match self.rows.get(slot).cloned() {
             Some(row) => {
@@ -85,7 +85,7 @@ impl Node {
             }
             // The slot was applied long ago, so every other member has the same chosen value.
             None => {
-                self.wanted.add(slot);
+                self.row_repair.add(slot);
             }
         }
     }
@@ -123,8 +123,8 @@ impl Node {
         if ballot < self.promised {
             return self.shared.send(from, Nack { ballot, promised: self.promised });
         }
-        self.hear(now, ballot, has_quorum);
-        if self.is_swamped(&row) {
+        self.note_leader_contact(now, ballot, has_quorum);
+        if self.is_backlog_full(&row) {
             return self.note_chosen_by_leader(ballot, chosen_through);
         }
         if slot <= self.shared.chosen_through {
@@ -147,7 +147,7 @@ impl Node {
     /// Whether so many bytes wait for the disk that another vote must be dropped, as if it had been lost. The
     /// leader reaches a quorum without this member, or sends it again. This bounds memory however slow the
     /// disk is. A retry stores no value, but its response waits for the disk, too.
-    fn is_swamped(&self, row: &Row) -> bool {
+    fn is_backlog_full(&self, row: &Row) -> bool {
         let held = row.slot <= self.shared.chosen_through
             || self.rows.get(row.slot).is_some_and(|held| held.ballot == row.ballot);
         let more = if held { 0 } else { row.value.len() };
@@ -160,12 +160,12 @@ impl Node {
     fn can_read(&mut self, from: MemberId, row: &Row) -> bool {
         let read = self.read_value(&row.value);
         if read.is_ok() || mutant!(UndecodableProposed) {
-            self.decoded.keep(row.slot, &row.value, read);
+            self.decode_cache.insert(row.slot, &row.value, read);
             return true;
         }
-        let (slot, place) = (row.slot, Some((row.ballot, row.slot)));
-        let again = self.unreadable == place;
-        self.unreadable = place;
+        let (slot, proposal) = (row.slot, Some((row.ballot, row.slot)));
+        let again = self.unreadable == proposal;
+        self.unreadable = proposal;
         self.shared.notice(Notice::Unreadable { slot, from, again });
         false
     }
@@ -187,7 +187,7 @@ impl Node {
         if ballot > self.promised {
             self.promise(now, ballot);
         }
-        if self.wanted.remove(row.slot) {
+        if self.row_repair.remove(row.slot) {
             // This is the value that the disk had lost.
             self.shared.disk.write(Write::Row(Row { chosen: true, ..row.clone() }));
             self.shared.notice(Notice::Healed { slot: row.slot });

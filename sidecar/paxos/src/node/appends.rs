@@ -7,14 +7,14 @@
 //!     +--this member leads--> in its queue --> Proposed{ballot, slot} --applied--> answered
 //! ```
 //!
-//! A call is forwarded under one ballot only, and the leader takes each forwarded call of a peer once. So
-//! after a LeaderStart of a higher ballot, a call that is not applied certainly never will be (docs:
-//! decisions/0002). The leader takes the calls in order. If a client gives up a forwarded call, it is still
-//! repeated until the leader takes it, since the calls after it would wait forever otherwise.
+//! A call is forwarded under one ballot only, and the leader takes each forwarded call of a peer once. So after a
+//! LeaderStart of a higher ballot, a call that is not applied certainly never will be (docs: decisions/0002). The
+//! leader takes the calls in order. If a client cancels a forwarded call, it is still resent until the leader takes it,
+//! since the calls after it would wait forever otherwise.
 
 mod forwarding;
 
-pub(super) use forwarding::Taken;
+pub(super) use forwarding::ReceivedForwards;
 
 use super::Node;
 use super::batches::{Queue, QueuedCall};
@@ -33,7 +33,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
 
-/// Maximum size of the forwarded calls that their clients gave up and that are still repeated, in bytes.
+/// Maximum size of the forwarded calls that their clients cancelled and that are still resent, in bytes.
 const ABANDONED_BYTES: usize = 64 << 20;
 
 /// Progress of a call that this member took from a client.
@@ -67,12 +67,12 @@ struct InFlight {
 #[derive(Debug, Default)]
 pub(super) struct Appends {
     calls: BTreeMap<RequestId, OwnCall>,
-    /// Requests in stage Queued, oldest first. Cancelled ones are skipped when their turn comes.
+    /// Requests in stage Queued, oldest first. Cancelled ones are skipped when they reach the front.
     queued: VecDeque<RequestId>,
     /// The ballot under which calls are forwarded, and how many were.
     forwarded: Option<(Ballot, u64)>,
-    /// Calls forwarded under that ballot that their clients gave up, by sequence number. They are repeated
-    /// until the leader is known to have taken them, since it takes none after a gap.
+    /// Calls forwarded under that ballot that their clients cancelled, by sequence number. They are resent until the
+    /// leader is known to have taken them, since it takes none after a gap.
     abandoned: BTreeMap<u64, (RequestId, Bytes)>,
     /// Their sequence numbers.
     abandoned_sequences: BTreeMap<RequestId, u64>,
@@ -93,7 +93,7 @@ impl Appends {
         }
     }
 
-    /// Records that a client gave up a forwarded call, which is still repeated if later calls may depend on
+    /// Records that a client cancelled a forwarded call, which is still resent if later calls may depend on
     /// it.
     fn abandon(&mut self, request: RequestId, own: &OwnCall) {
         if let Stage::Forwarded { ballot, sequence } = own.stage
@@ -124,14 +124,14 @@ impl Appends {
         if self.in_flight.is_empty() && self.abandoned.is_empty() {
             return;
         }
-        let place = self.abandoned_sequences.get(&request).copied();
+        let abandoned = self.abandoned_sequences.get(&request).copied();
         let own = self.calls.get(&request).and_then(|own| match own.stage {
             Stage::Forwarded { ballot, sequence } => Some((ballot, sequence)),
             _ => None,
         });
         let under = self.forwarded.map(|(ballot, _)| ballot);
         let own = own.filter(|(ballot, _)| Some(*ballot) == under).map(|(_, sequence)| sequence);
-        if let Some(sequence) = place.or(own) {
+        if let Some(sequence) = abandoned.or(own) {
             self.note_taken(sequence);
         }
     }
@@ -146,7 +146,7 @@ impl Appends {
         self.in_flight.is_empty() || self.in_flight_bytes + overhead + bytes <= bounds.pipeline
     }
 
-    /// Answers forwarded and proposed calls with `refusal`, because a snapshot replaced the slots that may
+    /// Answers forwarded and proposed calls with `rejection`, because a snapshot replaced the slots that may
     /// contain them.
     pub(super) fn reject_in_flight(&mut self, shared: &mut Shared, rejection: &Rejection) {
         let in_flight = |own: &OwnCall| matches!(own.stage, Stage::Forwarded { .. } | Stage::Proposed(_));
@@ -156,7 +156,7 @@ impl Appends {
             if let Some(own) = self.calls.remove(&request) {
                 self.abandon(request, &own);
             }
-            answer(shared, request, Err(rejection.clone()));
+            reply(shared, request, Err(rejection.clone()));
         }
     }
 
@@ -172,24 +172,24 @@ impl Appends {
             self.calls.iter().filter(|(_, own)| settled(own)).map(|(request, _)| *request).collect();
         for request in requests {
             self.calls.remove(&request);
-            answer(shared, request, Err(Rejection::NoLeader));
+            reply(shared, request, Err(Rejection::NoLeader));
         }
     }
 
-    /// Answers all calls, because this member no longer takes part.
-    pub(super) fn reject_all(&mut self, shared: &mut Shared, life: &MemberState) {
+    /// Answers all calls, because this member is no longer active.
+    pub(super) fn reject_all(&mut self, shared: &mut Shared, lifecycle: &MemberState) {
         self.queued.clear();
         for (request, own) in core::mem::take(&mut self.calls) {
             let rejection = match own.stage {
-                Stage::Queued | Stage::Waiting(_) => Rejection::NotActive(life.clone()),
+                Stage::Queued | Stage::Waiting(_) => Rejection::NotActive(lifecycle.clone()),
                 Stage::Forwarded { .. } | Stage::Proposed(_) => Rejection::OutcomeUnknown,
             };
-            answer(shared, request, Err(rejection));
+            reply(shared, request, Err(rejection));
         }
     }
 
     /// Puts a call that was never proposed back into the queue, for the next leader.
-    fn queue_again(&mut self, request: RequestId) {
+    fn requeue(&mut self, request: RequestId) {
         if let Some(own) = self.calls.get_mut(&request) {
             own.stage = Stage::Queued;
             self.queued.push_back(request);
@@ -204,9 +204,9 @@ impl Appends {
     }
 
     /// Answers a call, if it is not answered yet.
-    fn conclude(&mut self, shared: &mut Shared, request: RequestId, outcome: Result<Reply, Rejection>) {
+    fn complete(&mut self, shared: &mut Shared, request: RequestId, outcome: Result<Reply, Rejection>) {
         if self.calls.remove(&request).is_some() {
-            answer(shared, request, outcome);
+            reply(shared, request, outcome);
         }
     }
 
@@ -222,7 +222,7 @@ impl Appends {
     }
 }
 
-fn answer(shared: &mut Shared, request: RequestId, outcome: Result<Reply, Rejection>) {
+fn reply(shared: &mut Shared, request: RequestId, outcome: Result<Reply, Rejection>) {
     shared.output(Output::CallReply { request, outcome });
 }
 
@@ -235,14 +235,14 @@ impl Node {
             None => call.validate(),
         };
         if let Err(error) = within {
-            return answer(&mut self.shared, request, Err(Rejection::Call(error)));
+            return reply(&mut self.shared, request, Err(Rejection::Call(error)));
         }
         // While it joins or recovers, calls wait for their deadline.
-        if !matches!(self.life, MemberState::Joining | MemberState::Recovering | MemberState::Active) {
-            return answer(&mut self.shared, request, Err(Rejection::NotActive(self.life.clone())));
+        if !matches!(self.lifecycle, MemberState::Joining | MemberState::Recovering | MemberState::Active) {
+            return reply(&mut self.shared, request, Err(Rejection::NotActive(self.lifecycle.clone())));
         }
         if let Some(rejection) = self.check_format_level(now, &call.operation) {
-            return answer(&mut self.shared, request, Err(rejection));
+            return reply(&mut self.shared, request, Err(rejection));
         }
         self.appends.calls.insert(request, OwnCall { call, stage: Stage::Queued });
         self.appends.queued.push_back(request);
@@ -284,15 +284,15 @@ impl Node {
             return self.readable_level >= level;
         }
         let progress = self.proposer.as_ref().and_then(|proposer| proposer.progress.get(&member));
-        let lately = |span: Duration| span < self.shared.settings().timeout;
-        progress.is_some_and(|p| p.format_level >= level && p.silent_for(now).is_some_and(lately))
+        let is_recent = |span: Duration| span < self.shared.settings().timeout;
+        progress.is_some_and(|p| p.format_level >= level && p.silent_for(now).is_some_and(is_recent))
     }
 
     /// Passes queued calls to the leader, on whatever member it is. They are held while no leader is known or
     /// reachable, because a call that was sent once is never sent to another leader.
     pub(super) fn dispatch_queued(&mut self, now: Instant) {
         let Some(leader) = self.election.leader else { return };
-        if leader.member != self.shared.me && !self.reaches(now, leader) {
+        if leader.member != self.shared.me && !self.is_leader_reachable(now, leader) {
             return;
         }
         if mutant!(Reforwarded) {
@@ -316,7 +316,7 @@ impl Node {
             own.stage = Stage::Waiting(leader);
             let call = own.call.clone();
             if !self.enqueue(QueuedCall { call, forwarded: false }) {
-                self.appends.conclude(&mut self.shared, request, Err(Rejection::Backpressure));
+                self.appends.complete(&mut self.shared, request, Err(Rejection::Backpressure));
             }
         }
     }
@@ -341,13 +341,13 @@ impl Node {
             let ballot = self.proposer.as_ref().map_or(Ballot::ZERO, |proposer| proposer.ballot);
             self.reject_forward(origin, ballot, &rejection.to_string());
         } else {
-            self.appends.conclude(&mut self.shared, origin.request, Err(rejection));
+            self.appends.complete(&mut self.shared, origin.request, Err(rejection));
         }
     }
 
     /// Answers an applied call. The member that took it from its client does so. The leader also tells a
     /// forwarding follower at once, before that one applies the slot.
-    pub(super) fn conclude_call(&mut self, outcome: CallOutcome) {
+    pub(super) fn complete_call(&mut self, outcome: CallOutcome) {
         let CallOutcome { origin, result } = outcome;
         if origin.member != self.shared.me {
             let Some(ballot) = self.proposer.as_ref().filter(|p| p.is_leading()).map(|p| p.ballot) else {
@@ -367,22 +367,22 @@ impl Node {
         }
         if origin.incarnation == self.shared.incarnation {
             self.appends.note_request_taken(origin.request);
-            self.appends.conclude(&mut self.shared, origin.request, result.map_err(Rejection::from));
+            self.appends.complete(&mut self.shared, origin.request, result.map_err(Rejection::from));
         }
     }
 
     /// Returns the queue of an ended leadership to its senders, since it was never proposed.
-    pub(super) fn hand_on_queue(&mut self, ballot: Ballot, queue: Queue) {
+    pub(super) fn return_queue(&mut self, ballot: Ballot, queue: Queue) {
         for QueuedCall { call, forwarded } in queue.into_calls() {
             if forwarded {
                 self.reject_forward(call.origin, ballot, "leadership moved");
             } else {
-                self.appends.queue_again(call.origin.request);
+                self.appends.requeue(call.origin.request);
             }
         }
     }
 
-    /// Drops a call that its client gave up. It is certainly not appended if it was not proposed yet;
+    /// Drops a call that its client cancelled. It is certainly not appended if it was not proposed yet;
     /// otherwise the outcome is unknown.
     pub(super) fn handle_cancel(&mut self, request: RequestId) {
         self.reads.cancel(&mut self.shared, request, self.election.leader);
@@ -403,6 +403,6 @@ impl Node {
                 Rejection::OutcomeUnknown
             }
         };
-        answer(&mut self.shared, request, Err(outcome));
+        reply(&mut self.shared, request, Err(outcome));
     }
 }

@@ -145,7 +145,7 @@ impl Node {
             }
         }
         let (bytes, read) = encoded?;
-        self.decoded.keep(slot, &bytes, read);
+        self.decode_cache.insert(slot, &bytes, read);
         Some(bytes)
     }
 

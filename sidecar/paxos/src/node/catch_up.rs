@@ -1,7 +1,7 @@
 //! Catching up: a lagging member fetches chosen values from the logs of others.
 
 use super::Node;
-use super::catch_up_rate::Wish;
+use super::catch_up_rate::CatchUpRequest;
 use super::shared::Shared;
 use crate::io::Notice;
 use crate::messages::{LearnRequest, Learned};
@@ -17,9 +17,9 @@ pub(super) struct CatchUp {
     /// The highest chosen prefix that was reported, and the one that each member reported.
     known: Slot,
     holders: BTreeMap<MemberId, Slot>,
-    asked: Option<(MemberId, Instant)>,
+    outstanding: Option<(MemberId, Instant)>,
     /// Bytes of values in the last part: on a slow link, the next may take as long.
-    part: usize,
+    last_part_bytes: usize,
     /// The member that the leader named as the source.
     source: Option<MemberId>,
     /// The member to ask next, once this disk has written enough of what arrived.
@@ -34,7 +34,7 @@ pub(super) struct CatchUp {
 
 impl CatchUp {
     pub(super) fn reset(&mut self) {
-        self.asked = None;
+        self.outstanding = None;
     }
 
     pub(super) fn note_progress(&mut self) {
@@ -51,7 +51,7 @@ impl CatchUp {
 
     /// Forgets requests to a disconnected member, so that another is asked at the next heartbeat interval.
     pub(super) fn note_disconnected(&mut self, member: MemberId) {
-        self.asked = self.asked.filter(|(asked, _)| *asked != member);
+        self.outstanding = self.outstanding.filter(|(outstanding, _)| *outstanding != member);
         self.next = self.next.filter(|next| *next != member);
     }
 
@@ -67,8 +67,8 @@ impl CatchUp {
         self.caught_up_once
     }
 
-    /// Counts a request, so that members can be asked in turn.
-    pub(super) fn next_turn(&mut self) -> u64 {
+    /// Counts a request, for round-robin selection of a peer.
+    pub(super) fn next_attempt(&mut self) -> u64 {
         self.attempts += 1;
         self.attempts
     }
@@ -79,11 +79,11 @@ impl CatchUp {
     }
 
     /// Requests missing slots. A short gap first gets a heartbeat interval, since its Accepts may still be in
-    /// transit; a gap wider than the window does not. `hears` says whether this member follows a leader.
-    fn beat(&mut self, shared: &mut Shared, now: Instant, leader: Option<Ballot>, hears: bool) {
+    /// transit; a gap wider than the window does not. `has_leader` says whether this member follows a leader.
+    fn beat(&mut self, shared: &mut Shared, now: Instant, leader: Option<Ballot>, has_leader: bool) {
         if self.known <= shared.chosen_through {
-            self.caught_up_once |= hears;
-            (self.asked, self.next) = (None, None);
+            self.caught_up_once |= has_leader;
+            (self.outstanding, self.next) = (None, None);
             self.installs = 0;
             return;
         }
@@ -91,8 +91,8 @@ impl CatchUp {
             return self.request_more(shared, now, leader);
         }
         self.idle_beats += 1;
-        let timeout = shared.settings().heartbeat * 3 + shared.bounds.transit(self.part);
-        let waiting = self.asked.is_some_and(|(_, at)| now.since(at) < timeout);
+        let timeout = shared.settings().heartbeat * 3 + shared.bounds.transit(self.last_part_bytes);
+        let waiting = self.outstanding.is_some_and(|(_, at)| now.since(at) < timeout);
         if !waiting && (self.is_far_behind(shared) || self.idle_beats >= 2) {
             self.request(shared, now, leader, None);
         }
@@ -130,7 +130,7 @@ impl CatchUp {
         if holders.iter().any(|member| shared.connected.contains(member)) {
             holders.retain(|member| shared.connected.contains(member));
         }
-        if self.asked.is_some() {
+        if self.outstanding.is_some() {
             // The last member that was asked did not help, perhaps because its own row is damaged. All others
             // may have more than they reported.
             let others =
@@ -144,16 +144,16 @@ impl CatchUp {
             // has.
             first = self.source.filter(|source| shared.connected.contains(source));
             preferred = preferred.filter(|member| first.is_none() || Some(*member) != leader);
-            if self.asked.is_none() && holders.iter().any(|member| Some(*member) != leader) {
+            if self.outstanding.is_none() && holders.iter().any(|member| Some(*member) != leader) {
                 holders.retain(|member| Some(*member) != leader);
             }
         }
-        let first = first.filter(|_| self.asked.is_none());
+        let first = first.filter(|_| self.outstanding.is_none());
         let turn = self.attempts.checked_rem(holders.len() as u64).unwrap_or(0);
         let turn = usize::try_from(turn).unwrap_or(0);
         let Some(to) = preferred.or(first).or(holders.get(turn).copied()) else { return };
         self.attempts += 1;
-        self.asked = Some((to, now));
+        self.outstanding = Some((to, now));
         let (through, retries) = (self.known, self.installs.saturating_sub(1));
         shared.send(to, LearnRequest { from, through, retries });
     }
@@ -164,15 +164,15 @@ impl Node {
         if self.shared.system.is_none() {
             return;
         }
-        self.wanted.beat(&mut self.shared, now, &mut self.catch_up);
+        self.row_repair.beat(&mut self.shared, now, &mut self.catch_up);
         let leader = self.election.leader;
-        let hears = leader.is_some() && self.is_active();
-        self.catch_up.beat(&mut self.shared, now, leader, hears);
+        let has_leader = leader.is_some() && self.is_active();
+        self.catch_up.beat(&mut self.shared, now, leader, has_leader);
     }
 
     /// Requests more of what is missing, as far as the disk keeps up.
     pub(super) fn learn_more(&mut self, now: Instant) {
-        self.wanted.fetch_more(&mut self.shared, now, &mut self.catch_up);
+        self.row_repair.fetch_more(&mut self.shared, now, &mut self.catch_up);
         self.catch_up.request_more(&mut self.shared, now, self.election.leader);
     }
 
@@ -180,7 +180,7 @@ impl Node {
     /// under its `ballot`, which arrive in order: if this is the first, none for an earlier slot follows.
     pub(super) fn learn_before(&mut self, now: Instant, slot: Slot, ballot: Ballot, through: Slot) {
         let next = self.shared.chosen_through.next();
-        if next > through || next >= slot || self.catch_up.asked.is_some() {
+        if next > through || next >= slot || self.catch_up.outstanding.is_some() {
             return;
         }
         let is_first = || self.rows.range(next..slot).all(|(_, row)| row.ballot < ballot);
@@ -192,13 +192,13 @@ impl Node {
     /// Serves chosen values to any member of this cluster, with one response at a time for each.
     pub(super) fn handle_learn_request(&mut self, now: Instant, from: MemberId, request: LearnRequest) {
         let slot = request.from;
-        if self.views.learning(from) {
+        if self.views.is_serving_learn(from) {
             return;
         }
         if slot <= self.shared.trim_through || slot > self.shared.chosen_through.min(self.readable_by(from)) {
             return self.send_learned(now, from, request, Vec::new());
         }
-        self.serve_or_wait(now, from, Wish::Rows(request));
+        self.serve_or_wait(now, from, CatchUpRequest::Rows(request));
     }
 
     /// The last slot that `member` may learn. A removed member gets the entry that removed it and the slots in which it
@@ -223,14 +223,14 @@ impl Node {
                 break;
             }
             if !row.is_intact(cluster) {
-                self.heal_or_mark(row.slot);
+                self.repair_or_flag_row(row.slot);
                 break;
             }
             next = next.next();
             chosen.push(row);
         }
         let bytes = chosen.iter().map(|row| row.value.len()).sum();
-        self.pace.note_served(&self.shared.bounds, now, to, Wish::Rows(request), bytes);
+        self.rate_limiter.note_served(&self.shared.bounds, now, to, CatchUpRequest::Rows(request), bytes);
         self.shared.emit(to, Learned { from, trim_through, chosen_through, rows: chosen });
     }
 
@@ -242,9 +242,9 @@ impl Node {
     ) {
         let Some(cluster) = self.shared.cluster else { return };
         self.catch_up.note_chosen(from, chosen_through);
-        let answers = self.catch_up.asked.is_some_and(|(asked, _)| asked == from);
+        let is_response = self.catch_up.outstanding.is_some_and(|(outstanding, _)| outstanding == from);
         let mut gained = !rows.is_empty();
-        self.catch_up.part = rows.iter().map(|row| row.value.len()).sum();
+        self.catch_up.last_part_bytes = rows.iter().map(|row| row.value.len()).sum();
         let mut healed = false;
         for row in rows {
             if !row.chosen || !row.is_intact(cluster) {
@@ -258,10 +258,10 @@ impl Node {
                 break;
             }
             if self.shared.disk.excess_states() > self.shared.bounds.learn_backlog {
-                // A small part can have many marks, each with a large snapshot. The rest is requested again.
+                // A small part can have many snapshot points, each with a large snapshot. The rest is requested again.
                 break;
             }
-            if self.wanted.remove(row.slot) {
+            if self.row_repair.remove(row.slot) {
                 // The slot is chosen and applied here, so the value is the same. Only the disk needs it
                 // again.
                 let slot = row.slot;
@@ -274,15 +274,15 @@ impl Node {
         }
         self.note_peer_trimmed(trim_through);
         if healed {
-            self.wanted.note_given(from);
+            self.row_repair.note_received(from);
             self.learn_more(now);
         }
-        if answers && trim_through > self.shared.chosen_through {
-            self.catch_up.asked = None;
+        if is_response && trim_through > self.shared.chosen_through {
+            self.catch_up.outstanding = None;
             self.snapshots.request(&mut self.shared, now, from);
-        } else if answers && slot > trim_through && gained {
+        } else if is_response && slot > trim_through && gained {
             // Send the next request when this response has arrived, as long as the disk keeps up.
-            self.catch_up.asked = None;
+            self.catch_up.outstanding = None;
             self.catch_up.next = Some(from);
             self.learn_more(now);
         }

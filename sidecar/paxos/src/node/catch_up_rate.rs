@@ -15,33 +15,33 @@ const QUIET_BEATS: u32 = 2;
 /// How far serving may run ahead of its rate, to make up for late timers.
 const BURST: Duration = Duration::from_millis(20);
 /// Maximum number of retries that double the rate.
-const MOST_DOUBLINGS: u32 = 8;
+const MAX_DOUBLINGS: u32 = 8;
 
 /// A request of a member that catches up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Wish {
+pub(super) enum CatchUpRequest {
     Rows(LearnRequest),
     Snapshot(SnapshotRequest),
 }
 
-impl Wish {
+impl CatchUpRequest {
     /// Whether both requests begin at the same position.
-    fn begins_as(self, other: Wish) -> bool {
+    fn has_same_start(self, other: CatchUpRequest) -> bool {
         match (self, other) {
-            (Wish::Rows(rows), Wish::Rows(other)) => rows.from == other.from,
-            (Wish::Snapshot(part), Wish::Snapshot(other)) => part == other,
-            (Wish::Rows(_) | Wish::Snapshot(_), _) => false,
+            (CatchUpRequest::Rows(rows), CatchUpRequest::Rows(other)) => rows.from == other.from,
+            (CatchUpRequest::Snapshot(part), CatchUpRequest::Snapshot(other)) => part == other,
+            (CatchUpRequest::Rows(_) | CatchUpRequest::Snapshot(_), _) => false,
         }
     }
 }
 
 /// This member's load, and the members that wait to be served.
 #[derive(Debug, Default)]
-pub(super) struct Pace {
-    /// The time up to which the allowed rate is used up; the next request is served after it.
-    paid: Instant,
+pub(super) struct RateLimiter {
+    /// The time until which the rate budget is spent (a virtual-time token bucket); the next request is served after it.
+    charged_until: Instant,
     /// Waiting requests in order of arrival, at most one per member.
-    waiting: VecDeque<(MemberId, Wish)>,
+    waiting: VecDeque<(MemberId, CatchUpRequest)>,
     /// Bytes of appends: applied since the last heartbeat interval began, and the recent average per
     /// interval.
     appended: u64,
@@ -53,19 +53,19 @@ pub(super) struct Pace {
     /// Heartbeat intervals since an append was applied.
     quiet_beats: u32,
     /// The last request that was served to each member, and until when the response may be in transit on a slow
-    /// link. A repeat before that is ignored.
-    served: BTreeMap<MemberId, (Wish, Instant)>,
+    /// link. A duplicate before that is ignored.
+    served: BTreeMap<MemberId, (CatchUpRequest, Instant)>,
     /// Maximum size of a part, if a simulation set one.
-    most: Option<usize>,
+    max_part_bytes: Option<usize>,
 }
 
-impl Pace {
+impl RateLimiter {
     /// Recent average of bytes of values applied and sent per heartbeat interval.
     pub(super) fn load(&self) -> u64 {
         self.load
     }
 
-    /// Whether appends are going on at this member.
+    /// Whether this member has recently applied appends.
     fn is_busy(&self) -> bool {
         self.quiet_beats < QUIET_BEATS
     }
@@ -87,41 +87,41 @@ impl Pace {
 
     /// When the next waiting request is due.
     pub(super) fn deadline(&self) -> Option<Instant> {
-        (!self.waiting.is_empty()).then_some(self.paid)
+        (!self.waiting.is_empty()).then_some(self.charged_until)
     }
 
     /// Queues a request. Returns false if it repeats one whose response may still be in transit.
-    fn add(&mut self, now: Instant, to: MemberId, wish: Wish) -> bool {
-        if self.served.get(&to).is_some_and(|(last, until)| last.begins_as(wish) && now < *until) {
+    fn add(&mut self, now: Instant, to: MemberId, request: CatchUpRequest) -> bool {
+        if self.served.get(&to).is_some_and(|(last, until)| last.has_same_start(request) && now < *until) {
             return false;
         }
-        // A repeat replaces the first request.
+        // A retry replaces the first request.
         match self.waiting.iter_mut().find(|(member, _)| *member == to) {
-            Some((_, waiting)) => *waiting = wish,
-            None => self.waiting.push_back((to, wish)),
+            Some((_, waiting)) => *waiting = request,
+            None => self.waiting.push_back((to, request)),
         }
         true
     }
 
     /// Removes the next request that may be served now.
-    fn next_due(&mut self, now: Instant) -> Option<(MemberId, Wish)> {
-        if self.is_busy() && self.paid > now {
+    fn next_due(&mut self, now: Instant) -> Option<(MemberId, CatchUpRequest)> {
+        if self.is_busy() && self.charged_until > now {
             return None;
         }
         self.waiting.pop_front()
     }
 
-    /// Records that `bytes` of the response to `wish` were sent.
+    /// Records that `bytes` of the response to `request` were sent.
     pub(super) fn note_served(
         &mut self,
         bounds: &Bounds,
         now: Instant,
         to: MemberId,
-        wish: Wish,
+        request: CatchUpRequest,
         bytes: usize,
     ) {
         if bytes > 0 {
-            self.served.insert(to, (wish, now.after(bounds.transit(bytes))));
+            self.served.insert(to, (request, now.after(bounds.transit(bytes))));
         }
     }
 
@@ -133,11 +133,11 @@ impl Pace {
     /// Maximum size of a part, in bytes.
     pub(super) fn part_bytes(&self, bounds: &Bounds) -> usize {
         let bytes = if self.is_busy() { bounds.small_chunk } else { bounds.chunk };
-        self.most.map_or(bytes, |most| bytes.min(most))
+        self.max_part_bytes.map_or(bytes, |max_part_bytes| bytes.min(max_part_bytes))
     }
 
     /// Charges `bytes` that were served against the rate, which delays the next request.
-    pub(super) fn pay(&mut self, shared: &Shared, now: Instant, bytes: usize, retries: u32) {
+    pub(super) fn charge(&mut self, shared: &Shared, now: Instant, bytes: usize, retries: u32) {
         if !self.is_busy() {
             return;
         }
@@ -145,34 +145,34 @@ impl Pace {
         let beats = 1_000_000_000 / u64::try_from(beat.as_nanos()).unwrap_or(u64::MAX).max(1);
         let appends = self.appends.saturating_mul(beats.max(1));
         let rate = shared.bounds.learn_rate.saturating_add(appends.saturating_mul(2));
-        let rate = rate.saturating_mul(1 << retries.min(MOST_DOUBLINGS));
+        let rate = rate.saturating_mul(1 << retries.min(MAX_DOUBLINGS));
         let cost = (bytes as u64).saturating_mul(1_000_000_000) / rate;
-        let from = self.paid.max(Instant(now.0.saturating_sub(BURST.as_nanos() as u64)));
-        self.paid = from.after(Duration::from_nanos(cost));
+        let from = self.charged_until.max(Instant(now.0.saturating_sub(BURST.as_nanos() as u64)));
+        self.charged_until = from.after(Duration::from_nanos(cost));
     }
 }
 
 impl Node {
     /// Serves a request now, or queues it.
-    pub(super) fn serve_or_wait(&mut self, now: Instant, to: MemberId, wish: Wish) {
-        if self.pace.add(now, to, wish) {
+    pub(super) fn serve_or_wait(&mut self, now: Instant, to: MemberId, request: CatchUpRequest) {
+        if self.rate_limiter.add(now, to, request) {
             self.serve_waiting(now);
         }
     }
 
     /// Serves the waiting requests that are due.
     pub(super) fn serve_waiting(&mut self, now: Instant) {
-        while let Some((to, wish)) = self.pace.next_due(now) {
-            match wish {
-                Wish::Rows(request) => {
-                    let bytes = self.pace.part_bytes(&self.shared.bounds);
+        while let Some((to, request)) = self.rate_limiter.next_due(now) {
+            match request {
+                CatchUpRequest::Rows(request) => {
+                    let bytes = self.rate_limiter.part_bytes(&self.shared.bounds);
                     self.views.open_learn(&mut self.shared, now, bytes, to, request);
                 }
-                Wish::Snapshot(request) => {
-                    self.snapshots.send_part(&mut self.shared, &mut self.pace, now, to, request);
+                CatchUpRequest::Snapshot(request) => {
+                    self.snapshots.send_part(&mut self.shared, &mut self.rate_limiter, now, to, request);
                 }
             }
-            if self.pace.is_busy() && matches!(wish, Wish::Rows(_)) {
+            if self.rate_limiter.is_busy() && matches!(request, CatchUpRequest::Rows(_)) {
                 // Its cost is known only after its rows are read.
                 break;
             }
@@ -181,8 +181,8 @@ impl Node {
 
     /// Limits parts to `bytes`, at least 1: for simulations, whose small snapshots would never need two
     /// parts.
-    pub fn limit_parts(&mut self, bytes: usize) {
-        self.pace.most = Some(bytes.max(1));
+    pub fn set_max_part_bytes(&mut self, bytes: usize) {
+        self.rate_limiter.max_part_bytes = Some(bytes.max(1));
     }
 
     /// Returns the member that a follower far behind should ask: the least busy of those with nearly the

@@ -9,25 +9,24 @@ use core::fmt;
 
 /// Maximum number of values, since each takes more memory than its bytes. Other slots are decoded when they are
 /// applied.
-const MOST: usize = 8;
+const CAPACITY: usize = 8;
 
 /// Decoded values by slot, with the bytes that they were decoded from.
 #[derive(Default)]
-pub(super) struct Decoded(BTreeMap<Slot, (Bytes, Value)>);
+pub(super) struct DecodeCache(BTreeMap<Slot, (Bytes, Value)>);
 
-/// Always the same text: what is kept here changes nothing that a member does, so `synod-search` must not tell members
-/// apart by it.
-impl fmt::Debug for Decoded {
+/// Constant output: the cache does not affect behaviour, so `synod-search` must not distinguish states by it.
+impl fmt::Debug for DecodeCache {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Decoded")
     }
 }
 
-impl Decoded {
-    pub(super) fn keep(&mut self, slot: Slot, bytes: &Bytes, read: Result<Value, DecodeError>) {
+impl DecodeCache {
+    pub(super) fn insert(&mut self, slot: Slot, bytes: &Bytes, read: Result<Value, DecodeError>) {
         let Ok(value) = read else { return };
         self.0.insert(slot, (bytes.clone(), value));
-        if self.0.len() > MOST {
+        if self.0.len() > CAPACITY {
             // The lowest slots are applied first.
             self.0.pop_last();
         }

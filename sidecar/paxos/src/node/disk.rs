@@ -57,7 +57,7 @@ pub(super) struct Disk {
     value_bytes: usize,
     /// What is not durable: in total, the part that is not issued yet, and that of each unfinished write.
     backlog: Backlog,
-    gathered: Backlog,
+    unissued: Backlog,
     in_flight: VecDeque<(u64, Backlog)>,
     /// Size of the last system state or snapshot that was written.
     state_bytes: usize,
@@ -86,7 +86,7 @@ impl Disk {
             system_issued: state.applied,
             system_changed: false,
             backlog: Backlog::default(),
-            gathered: Backlog::default(),
+            unissued: Backlog::default(),
             state_bytes: 0,
             in_flight: VecDeque::new(),
             waiting_since: None,
@@ -142,7 +142,7 @@ impl Disk {
     }
 
     fn count(&mut self, more: Backlog) {
-        for sum in [&mut self.backlog, &mut self.gathered] {
+        for sum in [&mut self.backlog, &mut self.unissued] {
             sum.values += more.values;
             sum.states += more.states;
             sum.items += more.items;
@@ -210,7 +210,7 @@ impl Disk {
 
     /// Returns the pending writes, which are now in progress. The chosen watermark and peers' counters are added to
     /// them. Those are written alone only after a whole heartbeat interval without a write, so that the disks of
-    /// an idle cluster also record them, and before a clean stop. `counts` says whether the member takes part.
+    /// an idle cluster also record them, and before a clean stop. `counts` says whether the member is active.
     pub(super) fn flush(
         &mut self,
         now: Instant,
@@ -226,13 +226,13 @@ impl Disk {
             return None;
         }
         self.gather_accepted();
-        let real = !self.writes.is_empty() || idle;
-        if real {
+        let has_writes = !self.writes.is_empty() || idle;
+        if has_writes {
             // Peers' counters alone do not raise this member's, or idle members would keep each other writing.
             let is_own = lagging || !self.writes.is_empty();
-            self.ride_along(chosen_through, system);
+            self.piggyback(chosen_through, system);
             if is_own && (counts || mutant!(RecoveryCounts)) {
-                // A member that does not take part yet must show the counter with which its disk started. Its
+                // A member that is not active yet must show the counter with which its disk started. Its
                 // writes in the meantime must not hide that the disk was restored from an old copy.
                 self.written = self.written.next();
             }
@@ -242,8 +242,8 @@ impl Disk {
         let sequence = self.next_sequence;
         self.next_sequence += 1;
         self.count(Backlog { items: BATCH_ITEMS, ..Backlog::default() });
-        self.in_flight.push_back((sequence, core::mem::take(&mut self.gathered)));
-        if real {
+        self.in_flight.push_back((sequence, core::mem::take(&mut self.unissued)));
+        if has_writes {
             self.issued_watermarks.push((sequence, self.chosen_issued));
         }
         Some(WriteBatch {
@@ -267,7 +267,7 @@ impl Disk {
         self.accepted = accepted;
     }
 
-    fn ride_along(&mut self, chosen_through: Slot, system: Option<&SystemState>) {
+    fn piggyback(&mut self, chosen_through: Slot, system: Option<&SystemState>) {
         if chosen_through > self.chosen_issued {
             self.chosen_issued = chosen_through;
             self.writes.push(Write::ChosenThrough(chosen_through));
@@ -275,8 +275,8 @@ impl Disk {
         // A large state is written less often, to keep its cost in proportion to that of the values. A start
         // then applies more slots again, up to a bound.
         let behind = chosen_through.0.saturating_sub(self.system_issued.0);
-        let worth = self.value_bytes >= 2 * self.system_bytes;
-        let due = behind >= SYSTEM_EVERY && (worth || behind >= SYSTEM_AT_LEAST_EVERY);
+        let is_worthwhile = self.value_bytes >= 2 * self.system_bytes;
+        let due = behind >= SYSTEM_EVERY && (is_worthwhile || behind >= SYSTEM_AT_LEAST_EVERY);
         if (due || self.system_changed)
             && let Some(system) = system
         {

@@ -35,11 +35,11 @@ impl Node {
     }
 
     /// The response to a heartbeat's chain point: this member's chain there, or at its newest earlier point.
-    pub(super) fn chain_point_for(&self, asked: Option<ChainPoint>) -> Option<ChainPoint> {
+    pub(super) fn chain_point_for(&self, requested: Option<ChainPoint>) -> Option<ChainPoint> {
         let points = &self.shared.system.as_ref()?.chain_points;
-        let asked = asked?.slot;
-        let earlier = points.iter().rev().find(|(slot, _)| *slot <= asked);
-        self.shared.chains.at(asked).or(earlier.map(|&(slot, chain)| ChainPoint { slot, chain }))
+        let requested = requested?.slot;
+        let earlier = points.iter().rev().find(|(slot, _)| *slot <= requested);
+        self.shared.chains.at(requested).or(earlier.map(|&(slot, chain)| ChainPoint { slot, chain }))
     }
 
     /// Compares the leader's chain with this member's, which answers no read while they differ. Returns false if
@@ -48,7 +48,7 @@ impl Node {
         let differed = self.shared.chains.differs();
         let compared = self.shared.chains.expect(leader);
         if differed {
-            self.reads.answer_ready(&mut self.shared);
+            self.reads.complete_ready(&mut self.shared);
         }
         compared
     }
@@ -72,7 +72,7 @@ impl Node {
         self.proposer.as_ref().is_some_and(|proposer| proposer.diverged_since.is_some())
     }
 
-    /// Compares a member's answer with the others for the same slot. A member that differs from an agreeing
+    /// Compares a member's response with the others for the same slot. A member that differs from an agreeing
     /// quorum is fenced, even if it is the leader. Without such a quorum every member stops, and none is
     /// replaced.
     pub(super) fn compare_chains(&mut self, now: Instant, point: ChainPoint) {
@@ -112,7 +112,7 @@ impl Node {
                     }
                 }
             }
-            // More answers may arrive.
+            // More responses may arrive.
             None if groups.len() < 2 || now.since(since) < timeout => {}
             None => {
                 for member in groups.into_values().flatten().filter(|member| *member != me) {
@@ -153,24 +153,24 @@ impl Node {
         );
         self.shared.disk.write(Write::Fenced(why.clone()));
         self.shared.notice(Notice::Diverged { slot: at.slot });
-        self.life = MemberState::Fenced(why);
-        self.end_part("its state differs from a quorum's");
+        self.lifecycle = MemberState::Fenced(why);
+        self.deactivate("its state differs from a quorum's");
     }
 
     fn halt_as_diverged(&mut self, at: ChainPoint) {
         self.shared.notice(Notice::Diverged { slot: at.slot });
-        self.life = MemberState::Halted(format!(
+        self.lifecycle = MemberState::Halted(format!(
             "the members' states differ at slot {} and no quorum agrees: nobody serves; keep all volumes and \
              compare the members' exports",
             at.slot
         ));
-        self.end_part("the members' states differ");
+        self.deactivate("the members' states differ");
         self.halted = true;
     }
 }
 
 /// Whether a member's last response has another chain at the slot of `point`.
 fn differs(proposer: &Proposer, point: ChainPoint) -> bool {
-    let mut answers = proposer.progress.values().filter_map(|progress| progress.chain);
-    answers.any(|held| held.slot == point.slot && held.chain != point.chain)
+    let mut reported = proposer.progress.values().filter_map(|progress| progress.chain);
+    reported.any(|held| held.slot == point.slot && held.chain != point.chain)
 }

@@ -1,8 +1,8 @@
-//! Elections: hearing a leader, pre-vote, prepare, stepping down (docs: protocol.md, "Leader" rules 1, 2 and
+//! Elections: leader contact, pre-vote, prepare, stepping down (docs: protocol.md, "Leader" rules 1, 2 and
 //! 7, "Election under partial connectivity").
 
 use super::Node;
-use super::leader_failure::Evidence;
+use super::leader_failure::FailureEvidence;
 use super::proposer::Proposer;
 use crate::io::{Notice, Output};
 use crate::messages::{Nack, PreVote, PreVoteReply, Prepare};
@@ -22,40 +22,40 @@ pub(super) struct Election {
     heard: Instant,
     /// The ballot of a candidate that is receiving this member's promise in chunks, and until when the last
     /// chunk may take.
-    taken: Option<(Ballot, Instant)>,
+    promise_in_transit: Option<(Ballot, Instant)>,
     /// When it campaigns unless it hears a leader.
     pub(super) deadline: Instant,
     /// The highest round seen in any message.
     round: u64,
-    pre_vote: Option<Count>,
+    pre_vote: Option<PreVoteTally>,
     last_pre_vote: u64,
     /// Set while an announced stop prevents campaigns.
-    barred: Option<Barred>,
+    campaign_ban: Option<CampaignBan>,
     /// Time of the last message from the leader that it follows.
-    spoken: Instant,
+    last_contact: Instant,
     /// Evidence that the process of the last heard leader is gone.
-    pub(super) evidence: Evidence,
+    pub(super) evidence: FailureEvidence,
 }
 
 /// An announced stop of this member's pod.
 #[derive(Clone, Copy, Debug)]
-struct Barred {
+struct CampaignBan {
     since: Instant,
     until: Instant,
 }
 
 /// How long a member does not campaign after its stop was announced: longer than a pod's grace period, after
 /// which the pod is gone.
-const STOP_TIMEOUT: Duration = Duration::from_secs(120);
+const STOP_BAN_DURATION: Duration = Duration::from_secs(120);
 /// An announced stop no longer prevents campaigns after this many election timeouts without a leader: any
 /// other member that could lead would have started an election.
-const STOP_TIMEOUTS: u32 = 4;
+const STOP_BAN_TIMEOUTS: u32 = 4;
 /// Number of silent heartbeat intervals after which calls are held instead of being sent to the leader.
 const SILENT_HEARTBEATS: u32 = 3;
 
 /// This member's pre-vote, and who is willing to promise.
 #[derive(Debug)]
-struct Count {
+struct PreVoteTally {
     id: u64,
     willing: BTreeSet<MemberId>,
 }
@@ -65,14 +65,14 @@ impl Election {
         Election {
             leader: None,
             heard: now,
-            taken: None,
+            promise_in_transit: None,
             deadline: now,
             round: 0,
             pre_vote: None,
             last_pre_vote: incarnation.0 << 40,
-            barred: None,
-            spoken: now,
-            evidence: Evidence::none(),
+            campaign_ban: None,
+            last_contact: now,
+            evidence: FailureEvidence::none(),
         }
     }
 
@@ -88,11 +88,11 @@ impl Node {
     }
 
     /// Records a leader's Accept or heartbeat at `ballot` >= promised. Only a leader with a quorum counts as
-    /// heard: one that cannot reach a quorum must not hold up members that can.
-    pub(super) fn hear(&mut self, now: Instant, ballot: Ballot, has_quorum: bool) {
+    /// heard: one that cannot reach a quorum must not block members that can.
+    pub(super) fn note_leader_contact(&mut self, now: Instant, ballot: Ballot, has_quorum: bool) {
         self.election.note_round(ballot.round);
-        self.election.evidence.note_speaker(ballot, has_quorum);
-        self.election.spoken = now;
+        self.election.evidence.note_leader_message(ballot, has_quorum);
+        self.election.last_contact = now;
         if self.proposer.as_ref().is_some_and(|p| p.ballot < ballot) {
             self.step_down("another member leads under a higher ballot");
         }
@@ -119,10 +119,10 @@ impl Node {
     /// transit. Meanwhile this member neither campaigns nor agrees to other candidates. Otherwise no
     /// candidate would ever finish reading a backlog that takes longer than an election timeout, or two
     /// candidates would interrupt each other forever.
-    pub(super) fn note_taken(&mut self, now: Instant, ballot: Ballot, bytes: usize) {
+    pub(super) fn note_promise_in_transit(&mut self, now: Instant, ballot: Ballot, bytes: usize) {
         if ballot == self.promised {
             let until = now.after(self.shared.settings().timeout + self.shared.bounds.transit(bytes));
-            self.election.taken = Some((ballot, until));
+            self.election.promise_in_transit = Some((ballot, until));
             if !mutant!(LongPromiseOvertaken) {
                 self.wait_for_promise(now, bytes);
             }
@@ -137,36 +137,37 @@ impl Node {
 
     /// Whether a promise is in transit in chunks: from this member to the candidate that it promised, or to
     /// this member as the candidate.
-    fn is_taken_from(&self, now: Instant) -> bool {
-        let takes = |(ballot, until): (Ballot, Instant)| ballot == self.promised && now < until;
-        self.election.taken.is_some_and(takes) || self.takes_promises(now)
+    fn is_promise_in_transit(&self, now: Instant) -> bool {
+        let is_current = |(ballot, until): (Ballot, Instant)| ballot == self.promised && now < until;
+        self.election.promise_in_transit.is_some_and(is_current) || self.is_receiving_promise(now)
     }
 
     /// Whether a leader was heard within an election timeout, without later evidence that it is gone.
-    fn has_heard(&self, now: Instant) -> bool {
-        now.since(self.election.heard) < self.shared.settings().timeout && !self.election.evidence.is_held()
+    fn has_recent_leader(&self, now: Instant) -> bool {
+        now.since(self.election.heard) < self.shared.settings().timeout
+            && !self.election.evidence.is_present()
     }
 
     /// Records that this member's pod is about to stop, so that it leaves campaigning to others for a while.
     pub(super) fn announce_stop(&mut self, now: Instant) {
-        self.election.barred = Some(Barred { since: now, until: now.after(STOP_TIMEOUT) });
+        self.election.campaign_ban = Some(CampaignBan { since: now, until: now.after(STOP_BAN_DURATION) });
     }
 
     /// Whether an announced stop prevents a campaign. This expires, since the stop may have been cancelled.
     /// It also ends after several election timeouts without a leader, when no other member seems able to
     /// lead.
-    fn is_barred(&self, now: Instant) -> bool {
-        let Some(Barred { since, until }) = self.election.barred else { return false };
+    fn is_campaign_banned(&self, now: Instant) -> bool {
+        let Some(CampaignBan { since, until }) = self.election.campaign_ban else { return false };
         let heard = self.election.heard.max(since);
-        let is_over = now >= until || now.since(heard) >= self.shared.settings().timeout * STOP_TIMEOUTS;
+        let is_over = now >= until || now.since(heard) >= self.shared.settings().timeout * STOP_BAN_TIMEOUTS;
         !is_over || mutant!(StopBarsForEver)
     }
 
     /// Whether the leader appears able to take calls. A call that is sent to a dead leader is settled only by
     /// the next LeaderStart, whereas a held call can go to the next leader.
-    pub(super) fn reaches(&self, now: Instant, leader: Ballot) -> bool {
+    pub(super) fn is_leader_reachable(&self, now: Instant, leader: Ballot) -> bool {
         let silence = self.shared.settings().heartbeat * SILENT_HEARTBEATS;
-        let is_silent = now.since(self.election.spoken) >= silence;
+        let is_silent = now.since(self.election.last_contact) >= silence;
         // A superseded leader may still send heartbeats, but its batches are void.
         let is_able = self.shared.connected.contains(&leader.member) && !self.is_superseded(leader);
         (is_able && !is_silent) || mutant!(ForwardedToTheDead)
@@ -176,7 +177,7 @@ impl Node {
     /// conf(chosen_through + 1), and everything chosen is applied.
     pub(super) fn may_campaign(&self, now: Instant, leader_transfer: Option<Ballot>) -> bool {
         self.is_active()
-            && !self.is_barred(now)
+            && !self.is_campaign_banned(now)
             && self.rows.damaged().is_empty()
             && self.lease_wait(now, self.shared.me, leader_transfer).is_none()
             && self.shared.system.as_ref().is_some_and(|s| {
@@ -192,7 +193,7 @@ impl Node {
             Some(_) => self.step_down("phase 1 took too long"),
             None => {}
         }
-        if now.since(self.election.spoken) >= self.shared.settings().timeout {
+        if now.since(self.election.last_contact) >= self.shared.settings().timeout {
             // A member that may not campaign also stops following a leader that is silent.
             self.forget_leader();
         }
@@ -207,7 +208,7 @@ impl Node {
     pub(super) fn pre_vote(&mut self, now: Instant) {
         self.election.last_pre_vote += 1;
         let id = self.election.last_pre_vote;
-        self.election.pre_vote = Some(Count { id, willing: BTreeSet::from([self.shared.me]) });
+        self.election.pre_vote = Some(PreVoteTally { id, willing: BTreeSet::from([self.shared.me]) });
         let ballot = self.next_ballot();
         let from = self.shared.chosen_through.next();
         for voter in self.phase_one_voters() {
@@ -243,17 +244,18 @@ impl Node {
             return;
         }
         let transferred = leader_transfer.is_some() && leader_transfer == self.election.leader;
-        let heard = !transferred && (self.has_heard(now) || self.leads_with_quorum(now));
+        let heard = !transferred && (self.has_recent_leader(now) || self.leads_with_quorum(now));
         let leased = self.lease_wait(now, from, leader_transfer).is_some();
-        let taken = self.is_taken_from(now) && !mutant!(LongPromiseInterrupted);
-        let whole = self.rows.damaged().is_empty() && !self.has_lost(first);
-        let willing = !heard && !leased && !taken && ballot > self.promised && whole;
+        let promise_in_transit = self.is_promise_in_transit(now) && !mutant!(LongPromiseInterrupted);
+        let is_intact = self.rows.damaged().is_empty() && !self.has_lost(first);
+        let willing = !heard && !leased && !promise_in_transit && ballot > self.promised && is_intact;
         // Do not report slots whose rows this member has lost: a candidate would wait for them before it
         // campaigns.
-        let shown = self.wanted.slots().first().map_or(self.shared.chosen_through, |lost| lost.previous());
-        let (promised, chosen_through) = (self.promised, shown);
+        let reported =
+            self.row_repair.slots().first().map_or(self.shared.chosen_through, |lost| lost.previous());
+        let (promised, chosen_through) = (self.promised, reported);
         if willing && first > self.shared.chosen_through {
-            self.election.evidence.give_way(&mut self.shared, now);
+            self.election.evidence.postpone(&mut self.shared, now);
         }
         self.shared.send(from, PreVoteReply { id, willing, promised, chosen_through });
     }
@@ -329,7 +331,7 @@ impl Node {
         if self.election.leader == Some(proposer.ballot) {
             self.forget_leader();
         }
-        self.hand_on_queue(proposer.ballot, proposer.queue);
+        self.return_queue(proposer.ballot, proposer.queue);
         self.reject_leader_reads(proposer.reads);
         self.fail_pending_change(proposer.pending_change);
     }

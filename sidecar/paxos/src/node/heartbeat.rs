@@ -12,9 +12,8 @@ use core::time::Duration;
 /// What a leader knows about one peer.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PeerProgress {
-    /// The later of two times: when the newest answered heartbeat was sent, and when any other answer
-    /// arrived.
-    last_answer: Option<Instant>,
+    /// The later of two times: when the newest answered heartbeat was sent, and when any other response arrived.
+    last_response: Option<Instant>,
     /// The highest sequence number of an answered heartbeat.
     pub(super) sequence: u64,
     pub(super) chosen_through: Slot,
@@ -25,7 +24,7 @@ pub(super) struct PeerProgress {
     pub(super) caught_up: bool,
     /// When its lease expires, by this member's clock.
     pub(super) lease_until: Instant,
-    /// The newest mark whose snapshot is on its disk.
+    /// The newest snapshot point whose snapshot is on its disk.
     pub(super) snapshot_through: Slot,
     /// The chain in its last response.
     pub(super) chain: Option<ChainPoint>,
@@ -36,15 +35,15 @@ pub(super) struct PeerProgress {
 }
 
 impl PeerProgress {
-    pub(super) fn answered(&mut self, at: Instant) {
-        self.last_answer = self.last_answer.max(Some(at));
+    pub(super) fn note_response(&mut self, at: Instant) {
+        self.last_response = self.last_response.max(Some(at));
     }
 
     pub(super) fn silent_for(&self, now: Instant) -> Option<core::time::Duration> {
-        self.last_answer.map(|at| now.since(at))
+        self.last_response.map(|at| now.since(at))
     }
 
-    fn answered_within(&self, now: Instant, span: core::time::Duration) -> bool {
+    fn responded_within(&self, now: Instant, span: core::time::Duration) -> bool {
         self.silent_for(now).is_some_and(|silent| silent < span)
     }
 
@@ -77,28 +76,28 @@ impl Node {
         }
         if self.proposer.as_ref().is_some_and(|p| p.is_leading()) {
             let timeout = self.shared.settings().timeout;
-            let withholds = self.withholds_in_vain(now);
-            let why = if !self.quorum_answered_within(now, timeout) {
+            let is_stuck = self.is_recovery_stuck(now);
+            let why = if !self.quorum_responded_within(now, timeout) {
                 Some("no answers from a quorum")
             } else if self.shared.disk.is_stalled(now, timeout) {
                 Some("its disk does not answer")
-            } else if withholds {
+            } else if is_stuck {
                 Some("it cannot read what others accepted")
             } else {
-                self.wanted
-                    .is_in_vain(&self.shared, now)
+                self.row_repair
+                    .should_step_down(&self.shared, now)
                     .then_some("a row of its own is damaged, and nobody could give it")
             };
             if let Some(why) = why {
                 self.step_down(why);
                 self.reset_election_timer(now);
-                if withholds || !self.wanted.slots().is_empty() {
+                if is_stuck || !self.row_repair.slots().is_empty() {
                     // Let another member lead.
                     self.election.deadline = self.election.deadline.after(timeout * 2);
                 }
                 return;
             }
-            self.leave_slow_disk(now);
+            self.transfer_if_disk_slow(now);
             self.beat_space(now);
             self.send_heartbeats(now);
             self.send_retirements();
@@ -128,7 +127,7 @@ impl Node {
         let Some(proposer) = self.proposer.as_mut() else { return };
         proposer.sequence += 1;
         let (ballot, sequence) = (proposer.ballot, proposer.sequence);
-        let lease = self.leases.wanted(&self.shared, ballot);
+        let lease = self.leases.requested_duration(&self.shared, ballot);
         proposer.sent.insert(sequence, (now, lease));
         // Reads start thousands of rounds a second, so only the expired ones are visited.
         while proposer.sent.first_key_value().is_some_and(|(_, (sent, _))| now.since(*sent) > timeout) {
@@ -170,7 +169,7 @@ impl Node {
             return self.shared.send(from, Nack { ballot, promised: self.promised });
         }
         self.catch_up.note_source(beat.source);
-        self.hear(now, ballot, beat.has_quorum);
+        self.note_leader_contact(now, ballot, beat.has_quorum);
         if self.election.leader == Some(ballot) {
             self.shared.space.quorum_full = beat.quorum_full;
         }
@@ -180,7 +179,7 @@ impl Node {
             self.expect_chain(point);
         }
         let granted = self.leases.grant(&mut self.shared, now, ballot, beat.lease);
-        let answer = HeartbeatReply {
+        let reply = HeartbeatReply {
             ballot,
             sequence: beat.sequence,
             chosen_through: self.shared.chosen_through,
@@ -189,52 +188,57 @@ impl Node {
             snapshot_through: self.snapshots.durable_through(),
             chain: self.chain_point_for(beat.chain),
             format_level: self.readable_level,
-            load: self.pace.load(),
+            load: self.rate_limiter.load(),
         };
-        self.shared.send(from, answer);
+        self.shared.send(from, reply);
     }
 
-    pub(super) fn handle_heartbeat_reply(&mut self, now: Instant, from: MemberId, answer: HeartbeatReply) {
+    pub(super) fn handle_heartbeat_reply(&mut self, now: Instant, from: MemberId, reply: HeartbeatReply) {
         let (timeout, chosen) = (self.shared.settings().timeout, self.shared.chosen_through);
         let drift = self.shared.state().settings.clock_drift_percent;
-        let Some(proposer) = self.proposer.as_mut().filter(|p| p.ballot == answer.ballot) else { return };
+        let Some(proposer) = self.proposer.as_mut().filter(|p| p.ballot == reply.ballot) else { return };
         // Contact counts from when the heartbeat was sent, since a late response proves no more than that. The
         // same applies to a lease.
-        let sent = proposer.sent.get(&answer.sequence).copied();
+        let sent = proposer.sent.get(&reply.sequence).copied();
         let progress = proposer.progress.entry(from).or_default();
         if let Some((sent, lease)) = sent {
-            progress.answered(sent);
-            if answer.granted {
+            progress.note_response(sent);
+            if reply.granted {
                 let from = if mutant!(LeaseFromReceipt) { now } else { sent };
-                progress.lease_until = progress.lease_until.max(from.after(lease::counted(lease, drift)));
+                progress.lease_until =
+                    progress.lease_until.max(from.after(lease::effective_duration(lease, drift)));
             }
         }
-        progress.sequence = progress.sequence.max(answer.sequence);
-        progress.chosen_through = progress.chosen_through.max(answer.chosen_through);
-        progress.snapshot_through = progress.snapshot_through.max(answer.snapshot_through);
-        progress.format_level = answer.format_level;
-        progress.load = answer.load;
-        progress.chain = answer.chain;
-        progress.note_durable(now, answer.durable_through, chosen, timeout);
-        self.note_held(now, from, answer.chosen_through);
-        self.catch_up.note_chosen(from, answer.chosen_through);
-        if let Some(point) = answer.chain {
+        progress.sequence = progress.sequence.max(reply.sequence);
+        progress.chosen_through = progress.chosen_through.max(reply.chosen_through);
+        progress.snapshot_through = progress.snapshot_through.max(reply.snapshot_through);
+        progress.format_level = reply.format_level;
+        progress.load = reply.load;
+        progress.chain = reply.chain;
+        progress.note_durable(now, reply.durable_through, chosen, timeout);
+        self.note_held(now, from, reply.chosen_through);
+        self.catch_up.note_chosen(from, reply.chosen_through);
+        if let Some(point) = reply.chain {
             self.compare_chains(now, point);
         }
     }
 
-    fn quorum_answered_within(&self, now: Instant, span: core::time::Duration) -> bool {
+    fn quorum_responded_within(&self, now: Instant, span: core::time::Duration) -> bool {
         let Some(proposer) = &self.proposer else { return false };
-        let mut answered: BTreeSet<MemberId> =
-            proposer.progress.iter().filter(|(_, p)| p.answered_within(now, span)).map(|(m, _)| *m).collect();
-        answered.insert(self.shared.me);
-        self.shared.state().configurations.at(self.shared.chosen_through.next()).has_quorum(&answered)
+        let mut responders: BTreeSet<MemberId> = proposer
+            .progress
+            .iter()
+            .filter(|(_, p)| p.responded_within(now, span))
+            .map(|(m, _)| *m)
+            .collect();
+        responders.insert(self.shared.me);
+        self.shared.state().configurations.at(self.shared.chosen_through.next()).has_quorum(&responders)
     }
 
     /// Whether heartbeats and Accepts claim a quorum. This becomes false well before the leader steps down.
     pub(super) fn leads_with_quorum(&self, now: Instant) -> bool {
         let leading = self.proposer.as_ref().is_some_and(|p| p.is_leading());
-        leading && self.quorum_answered_within(now, self.shared.settings().timeout / 2)
+        leading && self.quorum_responded_within(now, self.shared.settings().timeout / 2)
     }
 
     /// Records that this member's own watermark is durable; the leader counts it like those of its peers.

@@ -19,7 +19,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 /// Number of election timeouts that a start waits for voters that do not answer.
-const TIMEOUT: u32 = 2;
+const HANDSHAKE_WAIT_TIMEOUTS: u32 = 2;
 
 /// What this member has learnt from its peers since it started.
 #[derive(Debug, Default)]
@@ -29,7 +29,7 @@ pub(super) struct Handshake {
     /// Whether the wait for voters that do not answer is over.
     has_waited: bool,
     /// Peers that answered the nonce of this start.
-    answered: BTreeSet<MemberId>,
+    responders: BTreeSet<MemberId>,
     /// Peers that have the same genesis.
     agreed: BTreeSet<MemberId>,
     /// Peers that were asked over a connection, including members of configurations that this member does not
@@ -60,13 +60,13 @@ impl Peers {
 
     fn remember(&mut self, shared: &mut Shared, member: MemberId, counters: Counters) {
         let known = self.0.entry(member).or_default();
-        let most = Counters {
+        let highest = Counters {
             incarnation: known.incarnation.max(counters.incarnation),
             written: known.written.max(counters.written),
         };
-        if *known != most {
-            *known = most;
-            shared.disk.note_peer(member, most);
+        if *known != highest {
+            *known = highest;
+            shared.disk.note_peer(member, highest);
         }
     }
 }
@@ -111,13 +111,13 @@ impl Node {
         self.advance();
     }
 
-    pub(super) fn start_life(&mut self, removed: bool, fenced: Option<String>) {
+    pub(super) fn init_lifecycle(&mut self, removed: bool, fenced: Option<String>) {
         self.handshake.nonce = self.shared.random.next();
         if self.halted {
             // The member halted while its rows were loaded, at a value that it cannot read.
             return;
         }
-        self.life = match (&self.genesis, fenced) {
+        self.lifecycle = match (&self.genesis, fenced) {
             _ if removed && !mutant!(TombstoneIgnored) => MemberState::Removed,
             (_, Some(why)) => MemberState::Fenced(why),
             (None, None) if self.joined.is_some() => MemberState::Joining,
@@ -131,7 +131,7 @@ impl Node {
     pub(super) fn initialize(&mut self, request: RequestId, genesis: Genesis) {
         let digest = genesis.digest();
         let outcome = match (&self.genesis, genesis.validate()) {
-            (Some(held), _) if held.founds_the_same(&genesis) => Ok(AdminOutcome::Initialized(held.digest())),
+            (Some(held), _) if held.is_same_cluster(&genesis) => Ok(AdminOutcome::Initialized(held.digest())),
             (_, Err(error)) => Err(Rejection::Genesis(error)),
             (Some(_), Ok(())) => Err(Rejection::OtherGenesis),
             (None, Ok(())) if !genesis.members.contains_key(&self.shared.me) => {
@@ -142,7 +142,7 @@ impl Node {
             }
             (None, Ok(())) => {
                 self.adopt_genesis(genesis);
-                self.life = MemberState::Joining;
+                self.lifecycle = MemberState::Joining;
                 self.handshake.wait_again(self.clock);
                 for peer in self.shared.connected.clone() {
                     self.send_hello(peer);
@@ -151,7 +151,7 @@ impl Node {
                 Ok(AdminOutcome::Initialized(digest))
             }
         };
-        self.answer_when_durable(request, outcome);
+        self.reply_when_durable(request, outcome);
     }
 
     pub(super) fn join(&mut self, request: RequestId, cluster: ClusterId, digest: Digest) {
@@ -164,17 +164,17 @@ impl Node {
                 self.joined = Some((cluster, digest));
                 self.shared.cluster = Some(cluster);
                 self.shared.disk.write(Write::Joined { cluster, digest });
-                self.life = MemberState::Joining;
+                self.lifecycle = MemberState::Joining;
                 for peer in self.shared.connected.clone() {
                     self.send_hello(peer);
                 }
                 Ok(AdminOutcome::Joined)
             }
         };
-        self.answer_when_durable(request, outcome);
+        self.reply_when_durable(request, outcome);
     }
 
-    fn answer_when_durable(&mut self, request: RequestId, outcome: Result<AdminOutcome, Rejection>) {
+    fn reply_when_durable(&mut self, request: RequestId, outcome: Result<AdminOutcome, Rejection>) {
         match outcome {
             Ok(outcome) => self.shared.disk.gate(Gated::Admin(request, outcome)),
             Err(_) => self.shared.output(Output::AdminReply { request, outcome }),
@@ -229,8 +229,8 @@ impl Node {
         {
             let genesis = genesis.digest();
             match challenge {
-                Some(nonce) => self.send_held(to, Hello { nonce, genesis, needs_genesis: false }),
-                None => self.send_held(to, self.welcome(to, 0, genesis)),
+                Some(nonce) => self.send_after_genesis(to, Hello { nonce, genesis, needs_genesis: false }),
+                None => self.send_after_genesis(to, self.welcome(to, 0, genesis)),
             }
         }
     }
@@ -245,7 +245,7 @@ impl Node {
     pub(super) fn note_gossip(&mut self, from: MemberId, gossip: &[(MemberId, Counters)]) {
         for &(member, counters) in gossip {
             if member == self.shared.me {
-                self.fence_if_less(from, counters);
+                self.fence_if_behind(from, counters);
             } else {
                 self.peers.remember(&mut self.shared, member, counters);
             }
@@ -253,7 +253,7 @@ impl Node {
     }
 
     fn wants_handshake(&self) -> bool {
-        matches!(self.life, MemberState::Recovering | MemberState::Joining)
+        matches!(self.lifecycle, MemberState::Recovering | MemberState::Joining)
     }
 
     pub(super) fn send_hello(&mut self, to: MemberId) {
@@ -264,13 +264,14 @@ impl Node {
         let Some(genesis) = digest else { return };
         self.handshake.joining_peers.insert(to);
         let needs_genesis = self.genesis.is_none();
-        self.send_held(to, Hello { nonce: self.handshake.nonce, genesis, needs_genesis });
+        self.send_after_genesis(to, Hello { nonce: self.handshake.nonce, genesis, needs_genesis });
     }
 
     /// Sends a message that tells a peer that this member holds the genesis. Before that is on disk, the message waits
     /// for it: a crash would make it false, and the peer may vote because of it.
-    fn send_held(&mut self, to: MemberId, message: impl Into<Message>) {
-        if self.life == MemberState::Joining && self.genesis.is_some() && !self.shared.disk.is_settled() {
+    fn send_after_genesis(&mut self, to: MemberId, message: impl Into<Message>) {
+        if self.lifecycle == MemberState::Joining && self.genesis.is_some() && !self.shared.disk.is_settled()
+        {
             self.shared.disk.gate(Gated::Send(to, message.into()));
         } else {
             self.shared.send(to, message);
@@ -280,7 +281,7 @@ impl Node {
     pub(super) fn resend_hello(&mut self, now: Instant) {
         self.handshake.superseded.clear();
         let waited = now.since(self.handshake.began);
-        self.handshake.has_waited |= waited >= self.shared.settings().timeout * TIMEOUT;
+        self.handshake.has_waited |= waited >= self.shared.settings().timeout * HANDSHAKE_WAIT_TIMEOUTS;
         // The members whose responses are needed may have changed: a recovering member learns newer
         // configurations.
         self.try_activate();
@@ -294,9 +295,9 @@ impl Node {
         }
         peers.remove(&self.shared.me);
         for peer in peers {
-            let done = match self.life {
+            let done = match self.lifecycle {
                 MemberState::Joining => self.handshake.agreed.contains(&peer),
-                _ => self.handshake.answered.contains(&peer) && !self.asks_every_voter(),
+                _ => self.handshake.responders.contains(&peer) && !self.is_polling_voters(),
             };
             if !done {
                 self.send_hello(peer);
@@ -318,7 +319,7 @@ impl Node {
             self.try_activate();
         }
         let welcome = Welcome { full_genesis, ..self.welcome(from, nonce, digest) };
-        self.send_held(from, welcome);
+        self.send_after_genesis(from, welcome);
     }
 
     fn welcome(&self, to: MemberId, nonce: u64, genesis: Digest) -> Welcome {
@@ -339,7 +340,7 @@ impl Node {
         self.catch_up.note_chosen(from, chosen_through);
         if nonce != self.handshake.nonce {
             if remembered.incarnation > self.shared.incarnation {
-                self.fence_if_less(from, remembered);
+                self.fence_if_behind(from, remembered);
             }
             return;
         }
@@ -349,11 +350,11 @@ impl Node {
                 Ok(full) if full.digest() == digest => {
                     let is_bootstrap_member = full.members.contains_key(&self.shared.me);
                     self.adopt_genesis(full);
-                    // A bootstrap member that was told to join still has to know that every other bootstrap member holds the genesis:
-                    // others conclude that from its vote.
+                    // A bootstrap member that was told to join still has to know that every other bootstrap member
+                    // holds the genesis: others conclude that from its vote.
                     if !is_bootstrap_member {
                         self.confirm_genesis();
-                        self.life = MemberState::Active;
+                        self.lifecycle = MemberState::Active;
                     }
                 }
                 _ => return,
@@ -362,47 +363,48 @@ impl Node {
         if self.genesis.as_ref().map(Genesis::digest) != Some(genesis) {
             return;
         }
-        self.fence_if_less(from, remembered);
+        self.fence_if_behind(from, remembered);
         self.note_gossip(from, &welcome.gossip);
         self.note_voter_state(from, &welcome);
         self.handshake.agreed.insert(from);
-        self.handshake.answered.insert(from);
+        self.handshake.responders.insert(from);
         self.try_activate();
     }
 
-    /// Fences this member if a live answer remembers higher counters than this disk shows. The disk was then
+    /// Fences this member if a live peer remembers higher counters than this disk shows. The disk was then
     /// restored from an old copy and has forgotten promises, so it must never vote again.
-    fn fence_if_less(&mut self, by: MemberId, remembered: Counters) {
-        let shown =
+    fn fence_if_behind(&mut self, by: MemberId, remembered: Counters) {
+        let own =
             Counters { incarnation: self.shared.incarnation, written: self.shared.disk.durable_written() };
-        let less = remembered.incarnation > shown.incarnation || remembered.written > shown.written;
-        let out = matches!(self.life, MemberState::Fenced(_) | MemberState::Halted(_) | MemberState::Removed);
-        if !less || out || mutant!(IncarnationUnchecked) {
+        let is_behind = remembered.incarnation > own.incarnation || remembered.written > own.written;
+        let is_inactive =
+            matches!(self.lifecycle, MemberState::Fenced(_) | MemberState::Halted(_) | MemberState::Removed);
+        if !is_behind || is_inactive || mutant!(IncarnationUnchecked) {
             return;
         }
-        let cause = match self.life == MemberState::Active && remembered.incarnation > shown.incarnation {
+        let cause = match self.lifecycle == MemberState::Active && remembered.incarnation > own.incarnation {
             true => "it has a duplicate identity, was superseded by a running copy of its volume,",
             false => "it was restored from an older copy",
         };
         let why = format!(
             "this disk shows boot {} and write {}, but {by} remembers boot {} and write {}: {cause} and is \
              fenced; replace this member",
-            shown.incarnation, shown.written, remembered.incarnation, remembered.written
+            own.incarnation, own.written, remembered.incarnation, remembered.written
         );
         self.shared.disk.write(Write::Fenced(why.clone()));
         self.shared.notice(Notice::Fenced(why.clone()));
-        self.life = MemberState::Fenced(why);
-        self.end_part("fenced");
+        self.lifecycle = MemberState::Fenced(why);
+        self.deactivate("fenced");
     }
 
     /// Ends the wait of a bootstrap member that has waited for a while and hears a candidate or a leader. That member
     /// knows that every bootstrap member has this genesis, and a bootstrap member that has not answered yet may be lost
     /// permanently. This disk may be an old copy, so the member continues as after a restart.
-    pub(super) fn hear_voter(&mut self, from: MemberId) {
-        let waits = self.life == MemberState::Joining && self.genesis.is_some();
+    pub(super) fn note_voter_contact(&mut self, from: MemberId) {
+        let waits = self.lifecycle == MemberState::Joining && self.genesis.is_some();
         if waits && self.handshake.has_waited && self.handshake.agreed.contains(&from) {
             self.confirm_genesis();
-            self.life = MemberState::Recovering;
+            self.lifecycle = MemberState::Recovering;
             // The peer that remembers the highest counters of this disk may be slower than a quorum.
             self.handshake.wait_again(self.clock);
             self.try_activate();
@@ -422,27 +424,27 @@ impl Node {
     /// disk's highest counters may be slower than a quorum (docs: decisions/0008).
     fn try_activate(&mut self) {
         let Some(genesis) = &self.genesis else { return };
-        match self.life {
+        match self.lifecycle {
             MemberState::Joining => {
                 let mut agreed = self.handshake.agreed.clone();
                 agreed.insert(self.shared.me);
                 if genesis.members.keys().all(|m| agreed.contains(m)) {
                     self.confirm_genesis();
-                    self.life = MemberState::Active;
+                    self.lifecycle = MemberState::Active;
                 }
             }
             MemberState::Recovering => {
-                let mut answered = self.handshake.answered.clone();
-                answered.insert(self.shared.me);
+                let mut responders = self.handshake.responders.clone();
+                responders.insert(self.shared.me);
                 let next = self.shared.chosen_through.next();
                 let configurations = &self.shared.state().configurations;
                 let waits = !self.handshake.has_waited && !mutant!(StartDoesNotWait);
                 let suffices = |c: &Configuration| match waits {
-                    true => c.voters().all(|voter| answered.contains(&voter)),
-                    false => c.has_quorum(&answered),
+                    true => c.voters().all(|voter| responders.contains(&voter)),
+                    false => c.has_quorum(&responders),
                 };
                 if configurations.from(next).all(suffices) && self.try_adopt_promise() {
-                    self.life = MemberState::Active;
+                    self.lifecycle = MemberState::Active;
                 }
             }
             MemberState::Uninitialized
@@ -479,17 +481,17 @@ impl Node {
             return;
         }
         self.shared.disk.write(Write::Tombstone { version, slot });
-        self.life = MemberState::Removed;
+        self.lifecycle = MemberState::Removed;
         self.shared.notice(Notice::Removed);
-        self.end_part("removed");
+        self.deactivate("removed");
     }
 
     /// Ends every role of this member and answers all waiting requests.
-    pub(super) fn end_part(&mut self, why: &'static str) {
+    pub(super) fn deactivate(&mut self, why: &'static str) {
         self.step_down(why);
         self.forget_leader();
-        self.appends.reject_all(&mut self.shared, &self.life);
-        self.reads.reject_all(&mut self.shared, &self.life);
-        self.membership.reject_all(&mut self.shared, &self.life);
+        self.appends.reject_all(&mut self.shared, &self.lifecycle);
+        self.reads.reject_all(&mut self.shared, &self.lifecycle);
+        self.membership.reject_all(&mut self.shared, &self.lifecycle);
     }
 }

@@ -1,7 +1,7 @@
 //! What a node does with each input: every message goes to the part of the node that handles it.
 
 use super::Node;
-use super::catch_up_rate::Wish;
+use super::catch_up_rate::CatchUpRequest;
 use crate::io::{AdminCommand, Input, Output, Rejection};
 use crate::messages::{Incoming, Message};
 use crate::status::MemberState;
@@ -22,7 +22,7 @@ impl Node {
             Input::PeerDisconnected(member) => {
                 self.shared.connected.remove(&member);
                 self.views.close_promises_to(&mut self.shared, member);
-                self.pace.forget_served(member);
+                self.rate_limiter.forget_served(member);
                 self.catch_up.note_disconnected(member);
             }
             Input::PeerGone { member, incarnation } => self.handle_peer_gone(now, member, incarnation),
@@ -31,7 +31,7 @@ impl Node {
             Input::Damaged(slot) => self.handle_damaged(slot),
             Input::DamagedSnapshot(slot) => self.snapshots.handle_damaged(&mut self.shared, now, slot),
             Input::SnapshotRead { slot, state } => {
-                self.snapshots.handle_read(&mut self.shared, &mut self.pace, now, slot, state);
+                self.snapshots.handle_read(&mut self.shared, &mut self.rate_limiter, now, slot, state);
             }
             Input::FullDisks(members) => self.shared.space.full_peers = members,
             Input::Volume(volume) => self.shared.space.note_volume(volume),
@@ -49,7 +49,7 @@ impl Node {
         self.shared.connected.insert(member);
         self.election.evidence.withdraw(member);
         self.views.close_promises_to(&mut self.shared, member);
-        self.pace.forget_served(member);
+        self.rate_limiter.forget_served(member);
         self.send_hello(member);
         if let Some(proposer) = &mut self.proposer {
             if proposer.diverged_since.is_none() {
@@ -68,7 +68,7 @@ impl Node {
         if Some(cluster) != self.shared.cluster || to != self.shared.me || from == self.shared.me {
             return;
         }
-        if matches!(self.life, MemberState::Fenced(_) | MemberState::Halted(_) | MemberState::Removed) {
+        if matches!(self.lifecycle, MemberState::Fenced(_) | MemberState::Halted(_) | MemberState::Removed) {
             return;
         }
         if !self.note_counters(from, counters, &message) {
@@ -84,7 +84,7 @@ impl Node {
             return self.send_chosen_position(from);
         }
         if matches!(message, Message::PreVote { .. } | Message::Heartbeat { .. }) {
-            self.hear_voter(from);
+            self.note_voter_contact(from);
         }
         self.route(now, from, message);
     }
@@ -109,7 +109,9 @@ impl Node {
             Message::HeartbeatReply(reply) => self.handle_heartbeat_reply(now, from, reply),
             Message::LearnRequest(request) => self.handle_learn_request(now, from, request),
             Message::Learned(learned) => self.handle_learned(now, from, learned),
-            Message::SnapshotRequest(request) => self.serve_or_wait(now, from, Wish::Snapshot(request)),
+            Message::SnapshotRequest(request) => {
+                self.serve_or_wait(now, from, CatchUpRequest::Snapshot(request))
+            }
             Message::SnapshotChunk(chunk) => self.handle_snapshot_chunk(now, from, chunk),
             Message::Diverged(diverged) => self.handle_diverged(diverged),
             Message::Forward(forward) => self.handle_forward(from, forward),
@@ -137,7 +139,7 @@ impl Node {
         for gated in gated {
             self.release(now, gated);
         }
-        self.note_own_disk(now);
+        self.note_write_completed(now);
         self.learn_more(now);
     }
 
@@ -170,7 +172,7 @@ impl Node {
 
     /// Rejects every request after a halt.
     fn reject_halted(&mut self, input: Input) {
-        let why = || Rejection::NotActive(self.life.clone());
+        let why = || Rejection::NotActive(self.lifecycle.clone());
         match input {
             Input::Call { request, .. } => {
                 self.shared.output(Output::CallReply { request, outcome: Err(why()) });

@@ -10,14 +10,14 @@ use core::time::Duration;
 
 /// Evidence that the process of the last heard leader is gone.
 #[derive(Debug)]
-pub(super) struct Evidence {
+pub(super) struct FailureEvidence {
     /// The highest ballot whose leader has sent a message.
-    speaker: Ballot,
-    gone: Option<Gone>,
+    last_leader: Ballot,
+    suspicion: Option<Suspicion>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Gone {
+struct Suspicion {
     /// The leader's ballot.
     ballot: Ballot,
     /// When this member pre-votes next because of the evidence; `None` leaves that to the election timer.
@@ -34,74 +34,74 @@ const STAGGER: u32 = 8;
 /// doubles each time, up to an election timeout.
 const FIRST_PAUSE: u32 = 4;
 
-impl Evidence {
-    pub(super) fn none() -> Evidence {
-        Evidence { speaker: Ballot::ZERO, gone: None }
+impl FailureEvidence {
+    pub(super) fn none() -> FailureEvidence {
+        FailureEvidence { last_leader: Ballot::ZERO, suspicion: None }
     }
 
     /// Records a message from the leader of `ballot`, which withdraws evidence against it and earlier
     /// leaders. A leader with a quorum withdraws any evidence: a later one may have failed before this member
     /// promised it anything.
-    pub(super) fn note_speaker(&mut self, ballot: Ballot, has_quorum: bool) {
-        self.speaker = self.speaker.max(ballot);
+    pub(super) fn note_leader_message(&mut self, ballot: Ballot, has_quorum: bool) {
+        self.last_leader = self.last_leader.max(ballot);
         if !mutant!(EvidenceOutlives) {
-            self.gone = self.gone.filter(|gone| ballot < gone.ballot && !has_quorum);
+            self.suspicion = self.suspicion.filter(|suspicion| ballot < suspicion.ballot && !has_quorum);
         }
     }
 
     /// Withdraws the evidence against `member`, which can be reached again.
     pub(super) fn withdraw(&mut self, member: MemberId) {
-        self.gone = self.gone.filter(|gone| gone.ballot.member != member);
+        self.suspicion = self.suspicion.filter(|suspicion| suspicion.ballot.member != member);
     }
 
     /// Whether the last heard leader appears to be gone.
-    pub(super) fn is_held(&self) -> bool {
-        self.gone.is_some()
+    pub(super) fn is_present(&self) -> bool {
+        self.suspicion.is_some()
     }
 
     /// When a pre-vote is due because of evidence.
     pub(super) fn due(&self) -> Option<Instant> {
-        self.gone.and_then(|gone| gone.due)
+        self.suspicion.and_then(|suspicion| suspicion.due)
     }
 
     /// Records that the process of `member` is gone, if that is the last heard leader.
     fn add(&mut self, shared: &mut Shared, now: Instant, member: MemberId, promised: Ballot) {
-        let (leader, heartbeat) = (self.speaker, shared.settings().heartbeat);
+        let (leader, heartbeat) = (self.last_leader, shared.settings().heartbeat);
         let is_leader = leader.member == member || mutant!(EvidenceOfAnother);
-        if !is_leader || self.gone.is_some_and(|gone| gone.ballot == leader) {
+        if !is_leader || self.suspicion.is_some_and(|suspicion| suspicion.ballot == leader) {
             return;
         }
         // Give a candidate that was promised since then a chance.
         let due = (promised <= leader).then(|| now.after(shared.random.up_to(heartbeat / STAGGER)));
-        self.gone = Some(Gone { ballot: leader, due, pause: heartbeat / FIRST_PAUSE });
+        self.suspicion = Some(Suspicion { ballot: leader, due, pause: heartbeat / FIRST_PAUSE });
     }
 
     /// Schedules the pre-vote after one that is due now. If the dead leader has a lease, it is repeated once
     /// that has expired.
-    fn repeat(&mut self, shared: &mut Shared, now: Instant, lease: Option<Duration>) {
-        let Some(gone) = &mut self.gone else { return };
+    fn schedule_retry(&mut self, shared: &mut Shared, now: Instant, lease: Option<Duration>) {
+        let Some(suspicion) = &mut self.suspicion else { return };
         if let Some(wait) = lease {
             let stagger = shared.settings().heartbeat / STAGGER;
-            gone.due = Some(now.after(wait + shared.random.up_to(stagger)));
+            suspicion.due = Some(now.after(wait + shared.random.up_to(stagger)));
         } else {
-            let again = now.after(gone.pause + shared.random.up_to(gone.pause));
-            gone.due = (gone.pause < shared.settings().timeout).then_some(again);
-            gone.pause *= 2;
+            let again = now.after(suspicion.pause + shared.random.up_to(suspicion.pause));
+            suspicion.due = (suspicion.pause < shared.settings().timeout).then_some(again);
+            suspicion.pause *= 2;
         }
     }
 
     /// Postpones this member's pre-vote by a heartbeat interval, because it is willing to promise to another
     /// candidate.
-    pub(super) fn give_way(&mut self, shared: &mut Shared, now: Instant) {
+    pub(super) fn postpone(&mut self, shared: &mut Shared, now: Instant) {
         let heartbeat = shared.settings().heartbeat;
-        if let Some(due) = self.gone.as_mut().and_then(|gone| gone.due.as_mut()) {
+        if let Some(due) = self.suspicion.as_mut().and_then(|suspicion| suspicion.due.as_mut()) {
             *due = now.after(heartbeat + shared.random.up_to(heartbeat)).max(*due);
         }
     }
 
     /// Leaves the next pre-vote to the election timer, because this member has promised a candidate.
-    pub(super) fn rest(&mut self) {
-        self.gone = self.gone.map(|gone| Gone { due: None, ..gone });
+    pub(super) fn defer_to_timer(&mut self) {
+        self.suspicion = self.suspicion.map(|suspicion| Suspicion { due: None, ..suspicion });
     }
 }
 
@@ -115,10 +115,10 @@ impl Node {
         }
     }
 
-    /// Canvasses because of evidence, if this member may campaign now.
+    /// Starts a pre-vote because of failure evidence, if this member may campaign now.
     pub(super) fn pre_vote_on_evidence(&mut self, now: Instant) {
         let lease = self.lease_wait(now, self.shared.me, None);
-        self.election.evidence.repeat(&mut self.shared, now, lease);
+        self.election.evidence.schedule_retry(&mut self.shared, now, lease);
         if self.proposer.is_none() && self.may_campaign(now, None) {
             self.pre_vote(now);
         }

@@ -1,7 +1,7 @@
 //! Learning which slots are chosen, and applying them (docs: protocol.md, "Leader" rule 6).
 
 use super::Node;
-use super::proposer::Start;
+use super::proposer::Phase;
 use crate::io::{Applied, Notice, Output};
 use crate::status::MemberState;
 use crate::system::Effect;
@@ -31,7 +31,7 @@ impl Node {
     }
 
     fn apply(&mut self, slot: Slot, bytes: Bytes) {
-        let read = self.decoded.take(slot, &bytes).map_or_else(|| self.read_value(&bytes), Ok);
+        let read = self.decode_cache.take(slot, &bytes).map_or_else(|| self.read_value(&bytes), Ok);
         let Some(system) = self.shared.system.as_mut() else { return };
         let effect = match read {
             Ok(value) => system.apply_decoded(slot, &bytes, value),
@@ -39,7 +39,7 @@ impl Node {
                 // Guessing would make this member diverge, so it halts and reports why.
                 self.step_down("an undecodable value was chosen");
                 self.halted = true;
-                self.life = MemberState::Halted(
+                self.lifecycle = MemberState::Halted(
                     "it met a chosen entry that it cannot read: run the version that wrote it, or a newer one".into(),
                 );
                 return self.shared.notice(Notice::Undecodable { slot });
@@ -48,12 +48,12 @@ impl Node {
         self.shared.chosen_through = slot;
         self.shared.record_chain();
         self.catch_up.note_progress();
-        self.pace.note_applied(
+        self.rate_limiter.note_applied(
             bytes.len(),
             matches!(&effect, Effect::Batch { entries, .. } if !entries.is_empty()),
         );
         if let Some(proposer) = self.proposer.as_mut() {
-            proposer.land(slot);
+            proposer.remove_in_flight(slot);
         }
         let (mut first, mut time, mut entries, mut skipped) = (Index(0), None, Vec::new(), Vec::new());
         match effect {
@@ -64,15 +64,15 @@ impl Node {
                 self.shared.disk.note_applied(added.len());
                 (first, time, entries, skipped) = (index, at, added, not_added);
                 for call in calls {
-                    self.conclude_call(call);
+                    self.complete_call(call);
                 }
             }
             Effect::Configuration { operation, result } => self.apply_configuration(operation, result),
-            Effect::Mark => self.snapshots.take(&mut self.shared, slot),
-            Effect::Trim(mark) => self.snapshots.trim(&mut self.shared, mark),
+            Effect::SnapshotPoint => self.snapshots.take(&mut self.shared, slot),
+            Effect::Trim(point) => self.snapshots.trim(&mut self.shared, point),
         }
         self.shared.output(Output::Applied(Applied { slot, first, time, entries, skipped }));
-        self.reads.answer_ready(&mut self.shared);
+        self.reads.complete_ready(&mut self.shared);
     }
 
     /// LeaderStart settles every earlier ballot: what was proposed under one and is not applied by now never
@@ -80,12 +80,12 @@ impl Node {
     fn apply_leader_start(&mut self, slot: Slot, ballot: Ballot) {
         self.shared.disk.note_system_changed();
         let serving =
-            self.proposer.as_mut().filter(|p| p.ballot == ballot && p.start == Start::Proposed(slot));
+            self.proposer.as_mut().filter(|p| p.ballot == ballot && p.phase == Phase::Proposed(slot));
         if let Some(proposer) = serving {
-            proposer.start = Start::Serving(slot);
+            proposer.phase = Phase::Serving(slot);
             proposer.probe = None;
             // Count the time since the last leader's newest batch, as far as this member saw it pass.
-            proposer.stamped = proposer.stamped.or(self.log_time_seen);
+            proposer.last_batch_at = proposer.last_batch_at.or(self.log_time_seen);
             let epoch = self.shared.state().fencing_epoch();
             self.shared.notice(Notice::Leading { ballot, epoch });
         }

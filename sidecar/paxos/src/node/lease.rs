@@ -71,7 +71,7 @@ impl Leases {
     }
 
     /// The length of the lease that the leader of `ballot` asks for with a heartbeat; zero for none.
-    pub(super) fn wanted(&self, shared: &Shared, ballot: Ballot) -> Duration {
+    pub(super) fn requested_duration(&self, shared: &Shared, ballot: Ballot) -> Duration {
         let given_up = self.given_up == Some(ballot) && !mutant!(LeaseAfterLeaderTransfer);
         let wanted = shared.state().settings.leases && !given_up;
         if wanted { shared.settings().timeout } else { Duration::ZERO }
@@ -84,7 +84,7 @@ impl Leases {
 }
 
 /// Returns how long a lease of `span` lasts for its holder if clock rates differ by at most `drift` percent.
-pub(super) fn counted(span: Duration, drift: u32) -> Duration {
+pub(super) fn effective_duration(span: Duration, drift: u32) -> Duration {
     span.saturating_sub(span * drift / 100)
 }
 
@@ -97,7 +97,7 @@ impl Node {
         candidate: MemberId,
         leader_transfer: Option<Ballot>,
     ) -> Option<Duration> {
-        let overridden = mutant!(EvidenceOverLease) && self.election.evidence.is_held();
+        let overridden = mutant!(EvidenceOverLease) && self.election.evidence.is_present();
         self.leases.wait(now, candidate, leader_transfer).filter(|_| !overridden)
     }
 
@@ -105,7 +105,7 @@ impl Node {
     /// when the answered heartbeat was *sent*, and is shortened by the drift between two clocks.
     pub(super) fn has_lease(&self, now: Instant) -> bool {
         let Some(proposer) = self.proposer.as_ref().filter(|p| p.is_serving()) else { return false };
-        if self.leases.wanted(&self.shared, proposer.ballot).is_zero() {
+        if self.leases.requested_duration(&self.shared, proposer.ballot).is_zero() {
             return false;
         }
         let me = self.shared.me;

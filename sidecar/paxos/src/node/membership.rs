@@ -27,7 +27,7 @@ struct Transfer {
     to: MemberId,
     deadline: Instant,
     /// Whether the target was asked to take over.
-    told: bool,
+    requested: bool,
     /// Whether the heartbeat was sent that tells the target what is chosen.
     announced: bool,
 }
@@ -37,9 +37,9 @@ struct Transfer {
 pub(super) struct Membership {
     leader_transfer: Option<Transfer>,
     /// The waiting requests, and whether each announced a stop.
-    transfer: Vec<(RequestId, bool)>,
-    /// Requests that this member lead, which its leader must agree to, and the time until which they wait.
-    wanted: Option<(Instant, Vec<RequestId>)>,
+    transfer_requests: Vec<(RequestId, bool)>,
+    /// Requests to make this member the leader, which the current leader must agree to, and their deadline.
+    takeover_requests: Option<(Instant, Vec<RequestId>)>,
 }
 
 impl Membership {
@@ -47,55 +47,56 @@ impl Membership {
     fn leader_transfer(&mut self, shared: &Shared, now: Instant, ballot: Ballot, to: MemberId) {
         if self.leader_transfer.as_ref().is_none_or(|h| h.ballot != ballot || h.to != to) {
             let deadline = now.after(shared.settings().timeout);
-            self.leader_transfer = Some(Transfer { ballot, to, deadline, told: false, announced: false });
+            self.leader_transfer =
+                Some(Transfer { ballot, to, deadline, requested: false, announced: false });
         }
     }
 
     /// Ends requests that have timed out. Returns whether a leadership transfer did.
     fn beat(&mut self, shared: &mut Shared, now: Instant) -> bool {
-        if self.wanted.as_ref().is_some_and(|(until, _)| now >= *until) {
-            self.answer_wanted(shared, &Err(Rejection::NotTransferred));
+        if self.takeover_requests.as_ref().is_some_and(|(until, _)| now >= *until) {
+            self.reply_to_takeovers(shared, &Err(Rejection::NotTransferred));
         }
         let Some(leader_transfer) = self.leader_transfer.as_mut() else { return false };
-        leader_transfer.told = false;
+        leader_transfer.requested = false;
         leader_transfer.announced = false;
         if now >= leader_transfer.deadline {
             self.leader_transfer = None;
-            self.answer_transfer(shared, |_| Err(Rejection::NotTransferred));
+            self.reply_to_transfers(shared, |_| Err(Rejection::NotTransferred));
         }
         self.leader_transfer.is_none()
     }
 
-    /// Answers every request for the leadership transfer; `outcome` gets whether the asker is stopping.
-    fn answer_transfer(
+    /// Answers every request for the leadership transfer; `outcome` gets whether the requester announced a stop.
+    fn reply_to_transfers(
         &mut self,
         shared: &mut Shared,
         outcome: impl Fn(bool) -> Result<AdminOutcome, Rejection>,
     ) {
-        for (request, stopping) in core::mem::take(&mut self.transfer) {
+        for (request, stopping) in core::mem::take(&mut self.transfer_requests) {
             shared.output(Output::AdminReply { request, outcome: outcome(stopping) });
         }
     }
 
-    fn answer_wanted(&mut self, shared: &mut Shared, outcome: &Result<AdminOutcome, Rejection>) {
-        for request in self.wanted.take().map(|(_, requests)| requests).unwrap_or_default() {
+    fn reply_to_takeovers(&mut self, shared: &mut Shared, outcome: &Result<AdminOutcome, Rejection>) {
+        for request in self.takeover_requests.take().map(|(_, requests)| requests).unwrap_or_default() {
             shared.output(Output::AdminReply { request, outcome: outcome.clone() });
         }
     }
 
-    /// Rejects every request, because this member no longer takes part.
-    pub(super) fn reject_all(&mut self, shared: &mut Shared, life: &MemberState) {
-        self.answer_wanted(shared, &Err(Rejection::NotActive(life.clone())));
-        self.answer_transfer(shared, |_| Err(Rejection::NotActive(life.clone())));
+    /// Rejects every request, because this member is no longer active.
+    pub(super) fn reject_all(&mut self, shared: &mut Shared, lifecycle: &MemberState) {
+        self.reply_to_takeovers(shared, &Err(Rejection::NotActive(lifecycle.clone())));
+        self.reply_to_transfers(shared, |_| Err(Rejection::NotActive(lifecycle.clone())));
     }
 
     /// Completes a leadership transfer when the next member leads.
     pub(super) fn note_leader(&mut self, shared: &mut Shared, leader: MemberId) {
         if leader == shared.me {
-            return self.answer_wanted(shared, &Ok(AdminOutcome::Transferred(leader)));
+            return self.reply_to_takeovers(shared, &Ok(AdminOutcome::Transferred(leader)));
         }
         self.leader_transfer = None;
-        self.answer_transfer(shared, |stopping| {
+        self.reply_to_transfers(shared, |stopping| {
             Ok(if stopping { AdminOutcome::StopPrepared } else { AdminOutcome::Transferred(leader) })
         });
     }
@@ -125,14 +126,15 @@ impl Node {
         cluster: ClusterId,
         entry: ConfigurationEntry,
     ) -> Result<(), Option<Rejection>> {
-        let Some(system) = self.shared.system.as_ref().filter(|_| self.life == MemberState::Active) else {
-            return Err(Some(Rejection::NotActive(self.life.clone())));
+        let Some(system) = self.shared.system.as_ref().filter(|_| self.lifecycle == MemberState::Active)
+        else {
+            return Err(Some(Rejection::NotActive(self.lifecycle.clone())));
         };
         if let Some(actual) = self.shared.cluster.filter(|actual| *actual != cluster) {
             return Err(Some(Rejection::OtherCluster { actual }));
         }
-        if let Some(made) = system.configurations.made_by(&entry.operation) {
-            let outcome = Ok(self.changed(made.clone()));
+        if let Some(created) = system.configurations.created_by(&entry.operation) {
+            let outcome = Ok(self.changed(created.clone()));
             self.shared.output(Output::AdminReply { request, outcome });
             return Err(None);
         }
@@ -151,7 +153,7 @@ impl Node {
         }
         system
             .configurations
-            .judge(next.max(proposer.next_slot), &entry)
+            .check_change(next.max(proposer.next_slot), &entry)
             .map_err(|e| Some(Rejection::Change(e)))?;
         if let Change::Promote { member } = &entry.change {
             let progress = proposer.progress.get(member);
@@ -199,7 +201,7 @@ impl Node {
             if mutant!(RemovedStopsEarly)
                 && configuration.removed.as_ref().is_some_and(|r| r.0 == self.shared.me)
             {
-                self.life = MemberState::Removed;
+                self.lifecycle = MemberState::Removed;
             }
         }
         let Some(proposer) = self.proposer.as_mut() else { return };
@@ -214,7 +216,7 @@ impl Node {
         self.shared.output(Output::AdminReply { request: pending.request, outcome });
     }
 
-    /// Answers a change that was not applied when the leadership ended. A repeat of the request gets the
+    /// Answers a change that was not applied when the leadership ended. A retry of the request gets the
     /// outcome from the log.
     pub(super) fn fail_pending_change(&mut self, pending: Option<PendingChange>) {
         let Some(pending) = pending else { return };
@@ -268,7 +270,7 @@ impl Node {
             _ if self.proposer.as_ref().is_some_and(|p| p.is_leading()) => None,
             _ => match self.election.leader.filter(|_| to == Some(self.shared.me)) {
                 Some(leader) if leader.member != self.shared.me => {
-                    return self.want_to_lead(now, request, leader);
+                    return self.request_takeover(now, request, leader);
                 }
                 _ => Some(self.not_leading()),
             },
@@ -289,21 +291,22 @@ impl Node {
         elsewhere.map_or(Rejection::NoLeader, |leader| Rejection::NotLeader { leader })
     }
 
-    /// Asks the leader to hand over to this member. Whoever requests this may be unable to reach the leader.
-    fn want_to_lead(&mut self, now: Instant, request: RequestId, leader: Ballot) {
+    /// Asks the leader to transfer leadership to this member. Whoever requests this may be unable to reach the leader.
+    fn request_takeover(&mut self, now: Instant, request: RequestId, leader: Ballot) {
         if !self.may_campaign(now, Some(leader)) {
             let outcome = Err(Rejection::NotTransferred);
             return self.shared.output(Output::AdminReply { request, outcome });
         }
         // The leader gives its successor one election timeout, and may first have to finish its slots.
         let until = now.after(self.shared.settings().timeout * 2);
-        let (timeout, requests) = self.membership.wanted.get_or_insert_with(|| (until, Vec::new()));
+        let (timeout, requests) =
+            self.membership.takeover_requests.get_or_insert_with(|| (until, Vec::new()));
         *timeout = until;
         requests.push(request);
         self.shared.send(leader.member, LeaderTransfer { ballot: leader });
     }
 
-    /// Handles an announced stop: this member does not campaign for a while, and hands leadership over if it
+    /// Handles an announced stop: this member does not campaign for a while, and transfers leadership if it
     /// leads.
     pub(super) fn prepare_stop(&mut self, now: Instant, request: RequestId) {
         self.announce_stop(now);
@@ -318,19 +321,19 @@ impl Node {
         &mut self,
         now: Instant,
         to: Option<MemberId>,
-        asker: Option<(RequestId, bool)>,
+        requester: Option<(RequestId, bool)>,
     ) {
         let target = to
             .filter(|m| self.can_take_over(*m))
             .or_else(|| if to.is_some() { None } else { self.best_successor(|_| true) });
         let Some(to) = target else {
-            if let Some((request, _)) = asker {
+            if let Some((request, _)) = requester {
                 self.shared.output(Output::AdminReply { request, outcome: Err(Rejection::NotTransferred) });
             }
             return;
         };
         let Some(ballot) = self.proposer.as_ref().map(|p| p.ballot) else { return };
-        self.membership.transfer.extend(asker);
+        self.membership.transfer_requests.extend(requester);
         // For the rest of this ballot, the leader must not rely on leases that its successor may override.
         self.leases.give_up(ballot);
         self.membership.leader_transfer(&self.shared, now, ballot, to);
@@ -341,13 +344,13 @@ impl Node {
         member != self.shared.me && self.shared.state().configurations.from(next).all(|c| c.is_voter(member))
     }
 
-    /// Of the connected voters that `which` selects, one that keeps up, if possible with space on its disk, and then the
-    /// one that knows the most.
-    pub(super) fn best_successor(&self, which: impl Fn(MemberId) -> bool) -> Option<MemberId> {
+    /// Of the connected voters that `is_eligible` selects, one that keeps up, if possible with space on its disk, and
+    /// then the one that knows the most.
+    pub(super) fn best_successor(&self, is_eligible: impl Fn(MemberId) -> bool) -> Option<MemberId> {
         let proposer = self.proposer.as_ref()?;
         let voters = self.shared.state().configurations.latest().voters();
         let able =
-            voters.filter(|m| which(*m) && self.can_take_over(*m) && self.shared.connected.contains(m));
+            voters.filter(|m| is_eligible(*m) && self.can_take_over(*m) && self.shared.connected.contains(m));
         able.max_by_key(|m| {
             let progress = proposer.progress.get(m);
             let has_space = !self.shared.space.full_peers.contains(m);
@@ -375,8 +378,8 @@ impl Node {
         }
         let knows =
             proposer.progress.get(&leader_transfer.to).is_some_and(|p| p.chosen_through >= chosen_through);
-        if knows && !leader_transfer.told {
-            leader_transfer.told = true;
+        if knows && !leader_transfer.requested {
+            leader_transfer.requested = true;
             let to = leader_transfer.to;
             self.shared.send(to, LeaderTransfer { ballot });
         } else if !knows && !leader_transfer.announced {
@@ -397,9 +400,9 @@ impl Node {
         }
     }
 
-    /// Hands leadership over, because this leader is not a voter of the next slot's configuration and has
+    /// Transfers leadership, because this leader is not a voter of the next slot's configuration and has
     /// finished its own slots.
-    pub(super) fn leader_transfer_when_removed(&mut self, now: Instant) {
+    pub(super) fn transfer_leadership_when_removed(&mut self, now: Instant) {
         if !self.is_transferring() {
             self.begin_leader_transfer(now, None, None);
         }

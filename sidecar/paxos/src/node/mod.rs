@@ -8,31 +8,31 @@
 //! | module | rules of docs: protocol.md |
 //! |---|---|
 //! | `identity` | genesis, handshake, fencing, tombstones |
-//! | `successors` | a peer's restart, or a copy beside it |
-//! | `undecided` | a WAL whose last record is unreadable |
+//! | `incarnations` | a peer's restart, or a copy beside it |
+//! | `wal_recovery` | a WAL whose last record is unreadable |
 //! | `acceptor` | promises and votes |
 //! | `rows` | the votes and learnt values above the chosen prefix |
 //! | `views` | reading promises and chosen values from the disk |
-//! | `election` | hearing, pre-vote, prepare, stepping down |
-//! | `evidence` | a leader whose process is gone |
-//! | `phase_one` | collecting promises, asking again |
+//! | `election` | leader contact, pre-vote, prepare, stepping down |
+//! | `leader_failure` | a leader whose process is gone |
+//! | `phase_one` | collecting promises, retries |
 //! | `proposer` | recovery, LeaderStart, the steady state |
 //! | `batches` | calls that wait at the leader, and batches of them |
 //! | `pipeline` | how much is in progress to each follower |
-//! | `heartbeat` | a leader's life signs and what it knows of its peers |
+//! | `heartbeat` | a leader's heartbeats and the progress of its peers |
 //! | `learner` | what is chosen, and applying it |
 //! | `catch_up` | fetching chosen values |
-//! | `wanted` | fetching rows that this disk has lost |
-//! | `pace` | whom to fetch from, and how fast they are served beside appends |
+//! | `row_repair` | fetching rows that this disk has lost |
+//! | `catch_up_rate` | whom to fetch from, and how fast they are served beside appends |
 //! | `appends` | clients' calls, forwarded or proposed |
 //! | `reads` | read rounds |
 //! | `lease` | grants, and reading under them |
 //! | `snapshots` | taking, serving, fetching, installing |
-//! | `retention` | marks and trims |
+//! | `retention` | snapshot points and trims |
 //! | `chains` | the chain at recent slots |
 //! | `divergence` | comparing chains |
 //! | `membership` | changes, retirement, leadership transfer |
-//! | `own_disk` | a leader that leaves its slow disk |
+//! | `slow_disk` | leadership transfer away from a slow disk |
 //! | `space` | full disks: rejecting appends, and what a member without space stores |
 //! | `disk` | the persist-before-send gate |
 //! | `shared` | what all modules use: identity, applied state, outputs and writes |
@@ -94,7 +94,7 @@ pub struct Node {
     /// What all modules use.
     shared: shared::Shared,
 
-    life: MemberState,
+    lifecycle: MemberState,
     genesis: Option<Genesis>,
     joined: Option<(ClusterId, Digest)>,
     genesis_confirmed: bool,
@@ -103,13 +103,12 @@ pub struct Node {
     /// Set while this disk may have forgotten its last promises and votes.
     undecided: Option<wal_recovery::Undecided>,
 
-    /// The highest promised ballot; this member answers no lower one. It is durable before any answer is
-    /// sent.
+    /// The highest promised ballot; this member answers no lower one. It is durable before any response is sent.
     promised: Ballot,
     rows: rows::Rows,
-    decoded: decode_cache::Decoded,
+    decode_cache: decode_cache::DecodeCache,
     /// Damaged rows of applied slots, which are fetched again from other members.
-    wanted: row_repair::Wanted,
+    row_repair: row_repair::RowRepair,
     views: views::Views,
     leases: lease::Leases,
     snapshots: snapshots::Snapshots,
@@ -125,13 +124,13 @@ pub struct Node {
     readable_level: u32,
     /// The newest proposal that got no vote because this member could not apply it.
     unreadable: Option<(Ballot, Slot)>,
-    /// Whether a chosen value could not be decoded; then this member no longer takes part.
+    /// Whether a chosen value could not be decoded; then this member is no longer active.
     halted: bool,
 
     election: election::Election,
     proposer: Option<proposer::Proposer>,
     catch_up: catch_up::CatchUp,
-    pace: catch_up_rate::Pace,
+    rate_limiter: catch_up_rate::RateLimiter,
     appends: appends::Appends,
     reads: reads::Reads,
     membership: membership::Membership,
@@ -148,7 +147,7 @@ impl Node {
     pub fn new(disk: DurableState, now: Instant, seed: u64) -> Result<Node, DecodeError> {
         let mut node = Node {
             shared: shared::Shared::new(&disk, seed)?,
-            life: MemberState::Uninitialized,
+            lifecycle: MemberState::Uninitialized,
             joined: disk.joined,
             genesis_confirmed: disk.genesis_confirmed,
             handshake: identity::Handshake::new(now),
@@ -156,8 +155,8 @@ impl Node {
             undecided: None,
             promised: if mutant!(PromiseForgotten) { Ballot::ZERO } else { disk.promised },
             rows: rows::Rows::default(),
-            decoded: decode_cache::Decoded::default(),
-            wanted: row_repair::Wanted::default(),
+            decode_cache: decode_cache::DecodeCache::default(),
+            row_repair: row_repair::RowRepair::default(),
             views: views::Views::default(),
             leases: lease::Leases::new(now, disk.lease),
             snapshots: snapshots::Snapshots::new(disk.snapshots, disk.fetched),
@@ -170,7 +169,7 @@ impl Node {
             election: election::Election::new(now, disk.incarnation),
             proposer: None,
             catch_up: catch_up::CatchUp::default(),
-            pace: catch_up_rate::Pace::default(),
+            rate_limiter: catch_up_rate::RateLimiter::default(),
             appends: appends::Appends::default(),
             reads: reads::Reads::new(disk.incarnation),
             membership: membership::Membership::default(),
@@ -183,7 +182,7 @@ impl Node {
         if disk.undecided {
             node.start_undecided();
         }
-        node.start_life(disk.tombstone.is_some(), disk.fenced);
+        node.init_lifecycle(disk.tombstone.is_some(), disk.fenced);
         node.reset_election_timer(now);
         Ok(node)
     }
@@ -204,8 +203,8 @@ impl Node {
     /// Halts a member before its first input: it sends nothing, writes nothing more, and rejects requests with `why`. A
     /// member that is already fenced, halted or removed keeps that state.
     pub fn halt(&mut self, why: alloc::string::String) {
-        if matches!(self.life, MemberState::Joining | MemberState::Recovering | MemberState::Active) {
-            self.life = MemberState::Halted(why);
+        if matches!(self.lifecycle, MemberState::Joining | MemberState::Recovering | MemberState::Active) {
+            self.lifecycle = MemberState::Halted(why);
             self.halted = true;
         }
     }
@@ -218,7 +217,7 @@ impl Node {
 
     /// Makes this member read nothing above `level`, as an older version would: for tests of rolling
     /// upgrades.
-    pub fn read_up_to(&mut self, level: u32) {
+    pub fn set_readable_level(&mut self, level: u32) {
         self.readable_level = level.min(Settings::FORMAT_LEVEL);
     }
 
@@ -254,14 +253,18 @@ impl Node {
         if self.halted {
             return None;
         }
-        match self.life {
+        match self.lifecycle {
             MemberState::Fenced(_)
             | MemberState::Halted(_)
             | MemberState::Removed
             | MemberState::Uninitialized => None,
             _ => {
                 let next = self.next_beat.min(self.election.deadline);
-                [self.pace.deadline(), self.election.evidence.due()].into_iter().flatten().chain([next]).min()
+                [self.rate_limiter.deadline(), self.election.evidence.due()]
+                    .into_iter()
+                    .flatten()
+                    .chain([next])
+                    .min()
             }
         }
     }
@@ -299,12 +302,12 @@ impl Node {
         self.appends.resend_late(&mut self.shared, now, self.election.leader);
         self.reads.beat(&self.shared, now, self.election.leader);
         self.shared.disk.note_beat();
-        self.pace.note_beat(self.shared.take_sent());
+        self.rate_limiter.note_beat(self.shared.take_sent());
     }
 
     /// Whether this member may vote: its genesis is confirmed and its handshake answered.
     fn is_active(&self) -> bool {
-        self.life == MemberState::Active && !self.halted
+        self.lifecycle == MemberState::Active && !self.halted
     }
 
     /// Issues the pending writes.

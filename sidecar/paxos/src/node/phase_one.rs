@@ -2,7 +2,7 @@
 //! rules 2 and 3).
 
 use super::Node;
-use super::proposer::{Proposer, Start};
+use super::proposer::{Phase, Proposer};
 use crate::messages::{Prepare, Promise, PromiseMore, ViewId};
 use crate::row::Row;
 use crate::storage::Gated;
@@ -16,7 +16,7 @@ pub(super) struct PartialPromise {
     view: ViewId,
     next_chunk: u32,
     rows: Vec<Row>,
-    touched: Instant,
+    last_activity: Instant,
     /// The largest expected size of the next chunk's values, in bytes.
     expected: usize,
 }
@@ -41,17 +41,18 @@ impl Node {
             return;
         }
         if chunk == 0 && proposer.partial.get(&from).is_none_or(|partial| partial.view != view) {
-            let partial = PartialPromise { view, next_chunk: 0, rows: Vec::new(), touched: now, expected: 0 };
+            let partial =
+                PartialPromise { view, next_chunk: 0, rows: Vec::new(), last_activity: now, expected: 0 };
             proposer.partial.insert(from, partial);
         }
         let Some(partial) = proposer.partial.get_mut(&from) else { return };
         // Only the first and the last chunk of a promise may be empty.
-        let in_vain = rows.is_empty() && chunk > 0 && !last;
-        if partial.view != view || partial.next_chunk != chunk || in_vain {
+        let is_empty_middle = rows.is_empty() && chunk > 0 && !last;
+        if partial.view != view || partial.next_chunk != chunk || is_empty_middle {
             return;
         }
         partial.next_chunk += 1;
-        partial.touched = now;
+        partial.last_activity = now;
         let bytes = rows.iter().map(|row| row.value.len()).sum::<usize>();
         // An empty chunk announces large ones.
         let expected = if rows.is_empty() || bytes > bounds.small_chunk { bounds.chunk } else { bytes };
@@ -75,20 +76,20 @@ impl Node {
     }
 
     /// Whether this member is a candidate that is receiving a promise in chunks.
-    pub(super) fn takes_promises(&self, now: Instant) -> bool {
+    pub(super) fn is_receiving_promise(&self, now: Instant) -> bool {
         let timeout = self.shared.settings().timeout;
         let preparing = self.proposer.as_ref().filter(|p| !p.is_leading());
         preparing.is_some_and(|p| {
-            p.partial
-                .values()
-                .any(|part| now.since(part.touched) < timeout + self.shared.bounds.transit(part.expected))
+            p.partial.values().any(|part| {
+                now.since(part.last_activity) < timeout + self.shared.bounds.transit(part.expected)
+            })
         })
     }
 
     /// Records that a complete promise may lack forgotten votes. That matters only until LeaderStart is proposed,
     /// since later reports are not used.
     fn note_promise_flag(&mut self, from: MemberId, ballot: Ballot, undecided: bool) {
-        let recovers = |p: &Proposer| matches!(p.start, Start::Preparing | Start::Recovering);
+        let recovers = |p: &Proposer| matches!(p.phase, Phase::Preparing | Phase::Recovering);
         if let Some(proposer) = self.proposer.as_mut().filter(|p| p.ballot == ballot && recovers(p))
             && undecided
             && !mutant!(UndecidedPromiseCounts)
@@ -114,10 +115,10 @@ impl Node {
         // Once LeaderStart is proposed, every configuration that an earlier ballot could have proposed in has
         // promised. What a later promise reports was not chosen, and adopting it would contradict what
         // LeaderStart settled (docs: decisions/0002).
-        let recovers = match proposer.start {
-            Start::Preparing => true,
-            Start::Recovering => !mutant!(LaterReportsIgnored),
-            Start::Proposed(_) | Start::Serving(_) => mutant!(LateReport),
+        let recovers = match proposer.phase {
+            Phase::Preparing => true,
+            Phase::Recovering => !mutant!(LaterReportsIgnored),
+            Phase::Proposed(_) | Phase::Serving(_) => mutant!(LateReport),
         };
         if recovers {
             for slot in unreadable {
@@ -125,26 +126,26 @@ impl Node {
             }
             proposer.report(rows);
         }
-        proposer.progress.entry(from).or_default().answered(now);
+        proposer.progress.entry(from).or_default().note_response(now);
         self.catch_up.note_chosen(from, chosen_through);
     }
 
     /// Asks `member` again for its promise and sends unanswered Accepts again, because its connection is new.
     pub(super) fn resend_to(&mut self, now: Instant, member: MemberId) {
-        self.ask_promise(now, member);
+        self.request_promise(now, member);
         self.restart_pipeline(now, member);
     }
 
     /// Asks for a promise that is needed and has not begun to arrive. The acceptor does not restart a promise
     /// that it is already sending.
-    fn ask_promise(&mut self, now: Instant, member: MemberId) {
+    fn request_promise(&mut self, now: Instant, member: MemberId) {
         let from = self.shared.chosen_through.next();
         let Some(proposer) = &self.proposer else { return };
         let ballot = proposer.ballot;
         let timeout = self.shared.settings().heartbeat * 2;
         // Do not interrupt a promise whose chunks are still arriving.
-        let coming = proposer.partial.get(&member).is_some_and(|p| now.since(p.touched) < timeout);
-        let asks = !coming && !proposer.has_promise_of(member) && self.needs_promise_of(member);
+        let is_arriving = proposer.partial.get(&member).is_some_and(|p| now.since(p.last_activity) < timeout);
+        let asks = !is_arriving && !proposer.has_promise_of(member) && self.needs_promise_of(member);
         if asks && self.disk_has_own_promise() {
             let from = if proposer.is_leading() { from } else { proposer.from };
             // This candidate's own promise is on disk, so the Prepare waits only for the order of writes.
@@ -167,7 +168,7 @@ impl Node {
         voter || (caught_up && configurations.latest().members.contains_key(&member))
     }
 
-    /// Repeats unanswered requests, on a timer. A new connection also repeats them.
+    /// Resends unanswered requests on a timer. A new connection also resends them.
     pub(super) fn resend_unanswered(&mut self, now: Instant) {
         if self.proposer.is_none() {
             return;
@@ -177,7 +178,7 @@ impl Node {
         peers.extend(self.phase_one_voters());
         peers.remove(&self.shared.me);
         for peer in peers {
-            self.ask_promise(now, peer);
+            self.request_promise(now, peer);
             self.resend_late(now, peer);
         }
     }

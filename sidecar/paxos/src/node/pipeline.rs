@@ -21,8 +21,8 @@ pub(super) struct Pipeline {
 }
 
 impl Pipeline {
-    fn takes(&self, bytes: usize, most: usize) -> bool {
-        self.sent.is_empty() || self.bytes + bytes <= most
+    fn has_capacity(&self, bytes: usize, limit: usize) -> bool {
+        self.sent.is_empty() || self.bytes + bytes <= limit
     }
 
     fn note_sent(&mut self, now: Instant, slot: Slot, bytes: usize) {
@@ -47,8 +47,8 @@ impl Pipeline {
 
 impl Node {
     /// Sends `member` its waiting Accepts, as far as its pipeline has room.
-    pub(super) fn feed(&mut self, now: Instant, member: MemberId) {
-        let most = self.shared.bounds.pipeline;
+    pub(super) fn fill_pipeline(&mut self, now: Instant, member: MemberId) {
+        let limit = self.shared.bounds.pipeline;
         while let Some(proposer) = self.proposer.as_mut() {
             let pipeline = proposer.pipelines.entry(member).or_default();
             let Some((&slot, flight)) = proposer.in_flight.range(pipeline.next..).next() else { return };
@@ -58,7 +58,7 @@ impl Node {
             let Some(proposer) = self.proposer.as_mut() else { return };
             let pipeline = proposer.pipelines.entry(member).or_default();
             if let Some(row) = &wanted {
-                if !pipeline.takes(row.value.len(), most) && !mutant!(PipelineUnbounded) {
+                if !pipeline.has_capacity(row.value.len(), limit) && !mutant!(PipelineUnbounded) {
                     return;
                 }
                 pipeline.note_sent(now, slot, row.value.len());
@@ -76,7 +76,7 @@ impl Node {
         if let Some(pipeline) = proposer.pipelines.get_mut(&member) {
             slots.iter().for_each(|slot| pipeline.note_answered(*slot));
         }
-        self.feed(now, member);
+        self.fill_pipeline(now, member);
     }
 
     /// Records that `member` holds every slot up to `through`, from whatever source.
@@ -85,21 +85,21 @@ impl Node {
         if let Some(pipeline) = proposer.pipelines.get_mut(&member) {
             pipeline.note_held(through);
         }
-        self.feed(now, member);
+        self.fill_pipeline(now, member);
     }
 
     /// Starts the pipeline over, because a new connection has nothing in flight.
     pub(super) fn restart_pipeline(&mut self, now: Instant, member: MemberId) {
         let Some(proposer) = self.proposer.as_mut() else { return };
         proposer.pipelines.insert(member, Pipeline::default());
-        self.feed(now, member);
+        self.fill_pipeline(now, member);
     }
 
-    /// Repeats Accepts that the slowest link would have delivered by now, with time for the response.
+    /// Resends Accepts that the slowest link would have delivered by now, with time for the response.
     pub(super) fn resend_late(&mut self, now: Instant, member: MemberId) {
         let timeout = self.shared.settings().heartbeat * 2;
         let Some(proposer) = self.proposer.as_mut() else { return };
-        let Some(pipeline) = proposer.pipelines.get(&member) else { return self.feed(now, member) };
+        let Some(pipeline) = proposer.pipelines.get(&member) else { return self.fill_pipeline(now, member) };
         let timeout = timeout + self.shared.bounds.transit(pipeline.bytes);
         let late = pipeline.sent.iter().filter(|(_, (sent, _))| now.since(*sent) >= timeout);
         let late: Vec<Slot> = late.map(|(slot, _)| *slot).collect();
@@ -117,6 +117,6 @@ impl Node {
                 None => pipeline.note_answered(slot),
             }
         }
-        self.feed(now, member);
+        self.fill_pipeline(now, member);
     }
 }

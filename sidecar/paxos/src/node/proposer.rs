@@ -7,8 +7,8 @@ use super::heartbeat::{PeerProgress, SentHeartbeats};
 use super::phase_one::PartialPromise;
 use super::pipeline::Pipeline;
 use super::reads::LeaderReads;
-use super::retention::{Holders, Housekeeping};
-use super::slow_disk::OwnDisk;
+use super::retention::{Housekeeping, TrimContext};
+use super::slow_disk::DiskMonitor;
 use crate::configuration::Configuration;
 use crate::messages::{Accept, ChainPoint};
 use crate::row::{self, Row};
@@ -21,7 +21,7 @@ use bytes::Bytes;
 
 /// Progress of a proposer up to its first new entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Start {
+pub(super) enum Phase {
     /// Phase 1 is not complete.
     Preparing,
     /// Phase 1 is complete, and slots are being recovered.
@@ -45,10 +45,10 @@ pub(super) struct InFlight {
 pub(super) struct Proposer {
     pub(super) ballot: Ballot,
     pub(super) from: Slot,
-    /// The ballot of the leader that handed over to this member, if one did.
+    /// The ballot of the leader that transferred leadership to this member, if one did.
     pub(super) leader_transfer: Option<Ballot>,
     pub(super) since: Instant,
-    pub(super) start: Start,
+    pub(super) phase: Phase,
     pub(super) partial: BTreeMap<MemberId, PartialPromise>,
     /// Members whose promise is complete, with their trim points.
     pub(super) promised: BTreeMap<MemberId, Slot>,
@@ -71,7 +71,7 @@ pub(super) struct Proposer {
     pub(super) pipelines: BTreeMap<MemberId, Pipeline>,
     pub(super) queue: Queue,
     /// The forwarded calls that were taken from each peer's incarnation.
-    pub(super) taken: BTreeMap<(MemberId, crate::types::Incarnation), super::appends::Taken>,
+    pub(super) taken: BTreeMap<(MemberId, crate::types::Incarnation), super::appends::ReceivedForwards>,
     pub(super) progress: BTreeMap<MemberId, PeerProgress>,
     pub(super) sequence: u64,
     /// When recent heartbeats were sent.
@@ -81,14 +81,14 @@ pub(super) struct Proposer {
     pub(super) pending_change: Option<super::membership::PendingChange>,
     pub(super) housekeeping: Housekeeping,
     /// When the previous batch was formed: the next one advances log time by the time since then.
-    pub(super) stamped: Option<Instant>,
+    pub(super) last_batch_at: Option<Instant>,
     /// The time of the newest entries proposed under this ballot.
     pub(super) entry_time: Time,
     /// When and at which slot the members' chains were first seen to differ, until a quorum agrees.
     pub(super) diverged_since: Option<(Instant, Slot)>,
     /// The recent chain that heartbeats ask members to compare, and when it was picked.
     pub(super) probe: Option<(Instant, ChainPoint)>,
-    pub(super) own_disk: OwnDisk,
+    pub(super) disk_monitor: DiskMonitor,
 }
 
 impl Proposer {
@@ -98,7 +98,7 @@ impl Proposer {
             from,
             leader_transfer,
             since: now,
-            start: Start::Preparing,
+            phase: Phase::Preparing,
             partial: BTreeMap::new(),
             promised: BTreeMap::new(),
             undecided: BTreeSet::new(),
@@ -119,21 +119,21 @@ impl Proposer {
             reads: LeaderReads::default(),
             pending_change: None,
             housekeeping: Housekeeping::default(),
-            stamped: None,
+            last_batch_at: None,
             entry_time: Time(0),
             diverged_since: None,
             probe: None,
-            own_disk: OwnDisk::new(now),
+            disk_monitor: DiskMonitor::new(now),
         }
     }
 
     /// Whether phase 1 is complete for the next slot.
     pub(super) fn is_leading(&self) -> bool {
-        self.start != Start::Preparing
+        self.phase != Phase::Preparing
     }
 
     pub(super) fn is_serving(&self) -> bool {
-        matches!(self.start, Start::Serving(_))
+        matches!(self.phase, Phase::Serving(_))
     }
 
     /// Members whose promise counts: it is complete, and the candidate's chosen prefix reaches that member's
@@ -153,13 +153,13 @@ impl Proposer {
     }
 
     /// Records that a slot is proposed.
-    fn depart(&mut self, slot: Slot, bytes: usize) {
+    fn add_in_flight(&mut self, slot: Slot, bytes: usize) {
         self.in_flight_bytes += bytes;
         self.in_flight.insert(slot, InFlight { votes: BTreeSet::new(), bytes });
     }
 
     /// Records that a slot is known to be chosen.
-    pub(super) fn land(&mut self, slot: Slot) {
+    pub(super) fn remove_in_flight(&mut self, slot: Slot) {
         if let Some(flight) = self.in_flight.remove(&slot) {
             self.in_flight_bytes -= flight.bytes;
         }
@@ -218,7 +218,7 @@ impl Node {
         if !proposer.is_promised_by(system.configurations.at(next), self.shared.chosen_through) {
             return;
         }
-        proposer.start = Start::Recovering;
+        proposer.phase = Phase::Recovering;
         proposer.since = now;
         let ballot = proposer.ballot;
         self.election.leader = Some(ballot);
@@ -240,14 +240,14 @@ impl Node {
         proposer.reports = reports_below;
         let Some(system) = &self.shared.system else { return false };
         // The alpha-window: no proposal in slot j before every slot up to j - alpha is chosen.
-        let unchecked = mutant!(AlphaUnchecked) && proposer.start == Start::Recovering;
+        let unchecked = mutant!(AlphaUnchecked) && proposer.phase == Phase::Recovering;
         if slot.0 > chosen_through.0 + system.configurations.alpha() && !unchecked {
             return false;
         }
         if !system.configurations.at(slot).is_voter(self.shared.me) {
-            // A removed leader finishes what it may propose, then hands over. It does not wait for promises
+            // A removed leader finishes what it may propose, then transfers leadership. It does not wait for promises
             // here: members that know of its removal give none.
-            self.leader_transfer_when_removed(now);
+            self.transfer_leadership_when_removed(now);
             return false;
         }
         // Phase 1 for a slot needs a quorum of the slot's own configuration.
@@ -263,7 +263,7 @@ impl Node {
                 self.learn(report);
                 return true;
             }
-            let Some(value) = self.adopted(slot, report.value) else { return false };
+            let Some(value) = self.value_to_adopt(slot, report.value) else { return false };
             self.propose(now, value);
             return true;
         }
@@ -282,9 +282,9 @@ impl Node {
     fn drive_new_slot(&mut self, now: Instant, slot: Slot) -> bool {
         let Some(proposer) = self.proposer.as_mut() else { return false };
         let Some(system) = &self.shared.system else { return false };
-        match proposer.start {
-            Start::Preparing | Start::Proposed(_) => false,
-            Start::Recovering => {
+        match proposer.phase {
+            Phase::Preparing | Phase::Proposed(_) => false,
+            Phase::Recovering => {
                 // LeaderStart settles the calls of every earlier ballot. So everything that recovery proposed
                 // must be applied first, and every known configuration must have promised.
                 let chosen_through = self.shared.chosen_through;
@@ -293,7 +293,7 @@ impl Node {
                 if slot != self.shared.chosen_through.next() || !covered {
                     return false;
                 }
-                proposer.start = Start::Proposed(slot);
+                proposer.phase = Phase::Proposed(slot);
                 proposer.reports.clear();
                 proposer.unreadable.clear();
                 proposer.undecided.clear();
@@ -301,7 +301,7 @@ impl Node {
                 self.propose(now, Value::LeaderStart { ballot }.encode());
                 true
             }
-            Start::Serving(_) => self.drive_serving_slot(now, slot),
+            Phase::Serving(_) => self.drive_serving_slot(now, slot),
         }
     }
 
@@ -328,7 +328,8 @@ impl Node {
         }
         if !transferring && let Some(value) = proposer.housekeeping.take() {
             let own_snapshot = self.snapshots.durable_through();
-            if (Holders { progress: &proposer.progress, own_snapshot }).still_allow(&self.shared, &value) {
+            if (TrimContext { progress: &proposer.progress, own_snapshot }).is_still_due(&self.shared, &value)
+            {
                 proposer.housekeeping.note_proposed(slot);
                 self.propose(now, value.encode());
             }
@@ -356,10 +357,10 @@ impl Node {
         proposer.next_slot = slot.next();
         assert!(ballot == self.promised, "proposing under {ballot:?} but promised {:?}", self.promised);
         let checksum = row::checksum(cluster, slot, ballot, &value);
-        proposer.depart(slot, value.len());
+        proposer.add_in_flight(slot, value.len());
         self.rows.accept(&mut self.shared, Row { slot, ballot, chosen: false, value, checksum });
         for to in self.followers_of(slot) {
-            self.feed(now, to);
+            self.fill_pipeline(now, to);
         }
         if mutant!(SelfVoteBeforeSync) {
             return self.handle_accepted(now, self.shared.me, ballot, &[slot]);
@@ -397,16 +398,16 @@ impl Node {
         let Some(proposer) = self.proposer.as_mut().filter(counts) else { return };
         let Some(system) = &self.shared.system else { return };
         if from != me {
-            proposer.progress.entry(from).or_default().answered(now);
+            proposer.progress.entry(from).or_default().note_response(now);
         }
         for slot in slots {
             let Some(flight) = proposer.in_flight.get_mut(slot) else { continue };
             flight.votes.insert(from);
             if system.configurations.at(*slot).has_quorum(&flight.votes) {
                 let votes = core::mem::take(&mut flight.votes);
-                proposer.land(*slot);
+                proposer.remove_in_flight(*slot);
                 if proposer.in_flight.is_empty() && !votes.contains(&me) {
-                    proposer.own_disk.note_chosen_without(now, votes);
+                    proposer.disk_monitor.note_chosen_without(now, votes);
                 }
                 self.rows.note_quorum(*slot, ballot);
             }
@@ -426,7 +427,7 @@ impl Node {
         }
         let own = self.rows.get(row.slot);
         if own.is_some_and(|own| own.value == row.value) || mutant!(LeaderAdopts) {
-            proposer.land(row.slot);
+            proposer.remove_in_flight(row.slot);
         } else {
             self.step_down("another batch was chosen in a slot of ours");
         }

@@ -20,11 +20,11 @@ use alloc::vec::Vec;
 #[derive(Debug, Default)]
 pub(super) struct Reads {
     /// Reads that wait for the next request to the leader.
-    fresh: BTreeSet<RequestId>,
-    /// The current request to the leader: its id, when it was sent, and under which ballot. `asking` are its
+    queued: BTreeSet<RequestId>,
+    /// The current request to the leader: its id, when it was sent, and under which ballot. `outstanding_reads` are its
     /// reads.
-    asked: Option<(RequestId, Instant, Ballot)>,
-    asking: BTreeSet<RequestId>,
+    outstanding: Option<(RequestId, Instant, Ballot)>,
+    outstanding_reads: BTreeSet<RequestId>,
     /// Reads that wait until their read point is applied, in the order of the points and by request.
     ready_at: BTreeSet<(Slot, RequestId)>,
     points: BTreeMap<RequestId, Slot>,
@@ -46,64 +46,64 @@ impl Reads {
     }
 
     fn add(&mut self, shared: &mut Shared, now: Instant, request: RequestId, consistency: Consistency) {
-        if let (Consistency::StaleBounded(bound), Some((point, asked))) = (consistency, self.known)
-            && now.since(asked) <= bound
+        if let (Consistency::StaleBounded(bound), Some((point, outstanding))) = (consistency, self.known)
+            && now.since(outstanding) <= bound
             && point <= shared.chosen_through
         {
             // The leader read this point after it was requested. Only this member's clock is needed to tell
             // how long ago that was.
             self.wait_for(point, request);
-            return self.answer_ready(shared);
+            return self.complete_ready(shared);
         }
-        self.fresh.insert(request);
+        self.queued.insert(request);
     }
 
     /// Begins a request to the leader, for all reads that have arrived.
-    fn ask(&mut self, now: Instant, leader: Ballot) -> RequestId {
+    fn begin_request(&mut self, now: Instant, leader: Ballot) -> RequestId {
         self.last_request += 1;
         let request = RequestId(self.last_request);
-        self.asking.append(&mut self.fresh);
-        self.asked = Some((request, now, leader));
+        self.outstanding_reads.append(&mut self.queued);
+        self.outstanding = Some((request, now, leader));
         request
     }
 
     /// Puts the reads of a rejected or lost request into the next one.
-    fn ask_again(&mut self) {
-        self.asked = None;
+    fn retry(&mut self) {
+        self.outstanding = None;
         self.last_request += 1;
-        let mut reads = core::mem::take(&mut self.asking);
-        reads.extend(core::mem::take(&mut self.fresh));
-        self.fresh = reads;
+        let mut reads = core::mem::take(&mut self.outstanding_reads);
+        reads.extend(core::mem::take(&mut self.queued));
+        self.queued = reads;
     }
 
-    /// Repeats a request whose leader has changed, or that is unanswered for too long.
+    /// Retries a request whose leader has changed, or that is unanswered for too long.
     pub(super) fn beat(&mut self, shared: &Shared, now: Instant, leader: Option<Ballot>) {
-        let Some((_, sent, ballot)) = self.asked else { return };
+        let Some((_, sent, ballot)) = self.outstanding else { return };
         let timeout = shared.settings().heartbeat * 3;
         if leader != Some(ballot) || (ballot.member != shared.me && now.since(sent) >= timeout) {
-            self.ask_again();
+            self.retry();
         }
     }
 
-    pub(super) fn handle_read_point(&mut self, shared: &mut Shared, answer: ReadPoint) {
-        if self.asked.is_none_or(|(asked, _, _)| asked != answer.request) {
+    pub(super) fn handle_read_point(&mut self, shared: &mut Shared, reply: ReadPoint) {
+        if self.outstanding.is_none_or(|(outstanding, _, _)| outstanding != reply.request) {
             return;
         }
-        match answer.slot {
+        match reply.slot {
             Some(slot) => self.note_point(shared, slot),
-            None => self.ask_again(),
+            None => self.retry(),
         }
     }
 
     /// Makes the reads of the answered request wait until `point` is applied.
     fn note_point(&mut self, shared: &mut Shared, point: Slot) {
-        if let Some((_, asked, _)) = self.asked.take() {
-            self.known = Some((point, asked));
+        if let Some((_, outstanding, _)) = self.outstanding.take() {
+            self.known = Some((point, outstanding));
         }
-        for request in core::mem::take(&mut self.asking) {
+        for request in core::mem::take(&mut self.outstanding_reads) {
             self.wait_for(point, request);
         }
-        self.answer_ready(shared);
+        self.complete_ready(shared);
     }
 
     fn wait_for(&mut self, point: Slot, request: RequestId) {
@@ -112,7 +112,7 @@ impl Reads {
     }
 
     /// Answers the reads whose read point is applied.
-    pub(super) fn answer_ready(&mut self, shared: &mut Shared) {
+    pub(super) fn complete_ready(&mut self, shared: &mut Shared) {
         if shared.chains.differs() && !mutant!(ChainNotCompared) {
             return;
         }
@@ -126,10 +126,10 @@ impl Reads {
         }
     }
 
-    /// Drops a read that its client gave up.
+    /// Drops a read that its client cancelled.
     pub(super) fn cancel(&mut self, shared: &mut Shared, request: RequestId, leader: Option<Ballot>) {
-        let found = self.fresh.remove(&request)
-            || self.asking.remove(&request)
+        let found = self.queued.remove(&request)
+            || self.outstanding_reads.remove(&request)
             || self.points.remove(&request).is_some_and(|point| self.ready_at.remove(&(point, request)));
         if found {
             let rejection = if leader.is_some() { Rejection::NotConfirmed } else { Rejection::NoLeader };
@@ -137,15 +137,15 @@ impl Reads {
         }
     }
 
-    /// Answers all reads, because this member no longer takes part.
-    pub(super) fn reject_all(&mut self, shared: &mut Shared, life: &MemberState) {
-        let mut all = core::mem::take(&mut self.fresh);
-        all.append(&mut self.asking);
+    /// Answers all reads, because this member is no longer active.
+    pub(super) fn reject_all(&mut self, shared: &mut Shared, lifecycle: &MemberState) {
+        let mut all = core::mem::take(&mut self.queued);
+        all.append(&mut self.outstanding_reads);
         all.extend(core::mem::take(&mut self.points).into_keys());
         self.ready_at.clear();
-        self.asked = None;
+        self.outstanding = None;
         for request in all {
-            let outcome = Err(Rejection::NotActive(life.clone()));
+            let outcome = Err(Rejection::NotActive(lifecycle.clone()));
             shared.output(Output::ReadReady { request, outcome });
         }
     }
@@ -174,7 +174,7 @@ impl LeaderReads {
         ready
     }
 
-    /// Whether a read waits for a heartbeat after the `newest`, and none that others wait for is unanswered.
+    /// Whether to start a round: a read needs a heartbeat after `newest`, and no round for other reads is in flight.
     fn want_round(&self, confirmed: u64, newest: u64) -> bool {
         let wants = self.0.front().is_some_and(|(first, _, _)| *first > newest);
         let in_flight = confirmed < newest && self.0.iter().any(|(first, _, _)| *first <= newest);
@@ -195,22 +195,22 @@ impl Proposer {
             // A single voter confirms every round by itself.
             return u64::MAX;
         }
-        let mut answered: Vec<u64> = configuration
+        let mut sequences: Vec<u64> = configuration
             .voters()
             .map(|voter| match self.progress.get(&voter) {
                 _ if voter == me => self.sequence,
                 progress => progress.map_or(0, |p| p.sequence),
             })
             .collect();
-        answered.sort_unstable_by(|a, b| b.cmp(a));
-        answered.get(configuration.quorum() - 1).copied().unwrap_or(0)
+        sequences.sort_unstable_by(|a, b| b.cmp(a));
+        sequences.get(configuration.quorum() - 1).copied().unwrap_or(0)
     }
 }
 
 impl Node {
     pub(super) fn handle_read(&mut self, now: Instant, request: RequestId, consistency: Consistency) {
         if !self.is_active() {
-            let why = Rejection::NotActive(self.life.clone());
+            let why = Rejection::NotActive(self.lifecycle.clone());
             return self.shared.output(Output::ReadReady { request, outcome: Err(why) });
         }
         self.reads.add(&mut self.shared, now, request, consistency);
@@ -218,22 +218,22 @@ impl Node {
 
     /// Sends waiting reads to the leader: all that have arrived share one request or round.
     pub(super) fn drive_reads(&mut self, now: Instant) {
-        if self.reads.asked.is_none() && !self.reads.fresh.is_empty() {
-            self.ask_read_point(now);
+        if self.reads.outstanding.is_none() && !self.reads.queued.is_empty() {
+            self.request_read_point(now);
         }
         self.confirm_reads(now);
     }
 
-    fn ask_read_point(&mut self, now: Instant) {
+    fn request_read_point(&mut self, now: Instant) {
         let Some(leader) = self.election.leader else { return };
         if leader.member != self.shared.me {
-            let request = self.reads.ask(now, leader);
+            let request = self.reads.begin_request(now, leader);
             return self.shared.send(leader.member, ReadPointRequest { request, ballot: leader });
         }
         let leased = self.has_lease(now) && !self.is_chain_disputed();
         let ready = |p: &&mut Proposer| p.is_serving() || mutant!(ReadBeforeStart);
         let Some(proposer) = self.proposer.as_mut().filter(ready) else { return };
-        self.reads.ask(now, leader);
+        self.reads.begin_request(now, leader);
         let point = self.shared.chosen_through;
         if leased {
             // The lease was checked after the reads arrived, so no other leader can have got anything chosen
@@ -302,8 +302,8 @@ impl Node {
         for (to, request) in peers {
             self.shared.send(to, ReadPoint { request, slot: None, chain: None });
         }
-        if self.reads.asked.is_some_and(|(_, _, ballot)| ballot.member == self.shared.me) {
-            self.reads.ask_again();
+        if self.reads.outstanding.is_some_and(|(_, _, ballot)| ballot.member == self.shared.me) {
+            self.reads.retry();
         }
     }
 }

@@ -8,7 +8,7 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 /// Time without a completed write after which a disk is reported as hanging. A disk that is only busy answers sooner.
-const DISK_HANGS: core::time::Duration = core::time::Duration::from_secs(5);
+const DISK_HANG_TIMEOUT: core::time::Duration = core::time::Duration::from_secs(5);
 
 impl Node {
     /// The state of the core, for status calls and metrics.
@@ -17,7 +17,7 @@ impl Node {
         Status {
             member: self.shared.me,
             incarnation: self.shared.incarnation,
-            state: self.life.clone(),
+            state: self.lifecycle.clone(),
             cluster: self.shared.cluster,
             genesis: self.genesis.as_ref().map(Genesis::digest).or(self.joined.map(|(_, digest)| digest)),
             role: self.role(),
@@ -36,16 +36,16 @@ impl Node {
             reads_under_lease: self.reads.under_lease(),
             snapshot_through: self.snapshots.durable_through(),
             session_rows: system.map_or(0, |s| s.sessions.rows()),
-            marks: system.map_or(0, |s| s.marks.len()),
+            snapshot_points: system.map_or(0, |s| s.snapshot_points.len()),
             chain: system.map_or(0, |s| s.chain),
             caught_up_once: self.catch_up.caught_up_once()
                 || self.proposer.as_ref().is_some_and(|p| p.is_serving()),
-            damaged: self.wanted.slots().union(self.rows.damaged()).copied().collect(),
+            damaged: self.row_repair.slots().union(self.rows.damaged()).copied().collect(),
             peers: self.peer_statuses(now),
             removed: self.removed_members(),
             waiting_appends: self.appends.len(),
             unwritten_bytes: self.shared.disk.backlog(),
-            disk_hangs: self.shared.disk.is_stalled(now, DISK_HANGS),
+            disk_hangs: self.shared.disk.is_stalled(now, DISK_HANG_TIMEOUT),
             undecided: self.awaited_voters(),
         }
     }
@@ -53,9 +53,9 @@ impl Node {
     /// The first index whose row this member has not deleted.
     fn first_index(&self) -> Index {
         let Some(system) = &self.shared.system else { return Index(1) };
-        // An installed snapshot is at a mark; the trim to it is applied a few slots later.
-        let mark = system.marks.iter().find(|mark| mark.slot == self.shared.trim_through);
-        mark.map_or(system.trim.index, |mark| mark.index).next()
+        // An installed snapshot is at a snapshot point; the trim to it is applied a few slots later.
+        let point = system.snapshot_points.iter().find(|point| point.slot == self.shared.trim_through);
+        point.map_or(system.trim.index, |point| point.index).next()
     }
 
     /// The end of the prefix that is on disk and durably known to be chosen. Cheaper than [`Node::status`].
@@ -80,7 +80,7 @@ impl Node {
 
     /// The member's state. Cheaper than [`Node::status`].
     pub fn member_state(&self) -> &MemberState {
-        &self.life
+        &self.lifecycle
     }
 
     /// The highest promised ballot. Cheaper than [`Node::status`].
@@ -95,7 +95,8 @@ impl Node {
 
     /// The member's role in its configuration. Cheaper than [`Node::status`].
     pub fn role(&self) -> Role {
-        let Some(system) = self.shared.system.as_ref().filter(|_| self.life == MemberState::Active) else {
+        let Some(system) = self.shared.system.as_ref().filter(|_| self.lifecycle == MemberState::Active)
+        else {
             return Role::None;
         };
         match &self.proposer {

@@ -35,7 +35,7 @@ impl Rows {
         self.rows.range(slots)
     }
 
-    /// The hash of the value that was applied in a slot, if that was lately.
+    /// The hash of the value that was applied in a slot, if that slot is recent.
     pub(super) fn applied(&self, slot: Slot) -> Option<u128> {
         self.recent.get(&slot).copied()
     }
@@ -54,7 +54,7 @@ impl Rows {
         self.rows.insert(row.slot, row);
     }
 
-    /// Records a vote, which replaces a row of a lower ballot. A repeat needs no write: its response waits for
+    /// Records a vote, which replaces a row of a lower ballot. A duplicate needs no write: its response waits for
     /// the first one's.
     pub(super) fn accept(&mut self, shared: &mut Shared, mut row: Row) {
         let slot = row.slot;

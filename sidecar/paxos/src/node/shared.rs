@@ -52,11 +52,11 @@ impl Shared {
             (Some(genesis), true) => Some(SystemState::new(genesis)),
             (Some(_), false) => Some(SystemState::decode(disk.system.clone())?),
         };
-        let founded = disk.genesis.as_ref().map(|genesis| genesis.cluster);
+        let from_genesis = disk.genesis.as_ref().map(|genesis| genesis.cluster);
         Ok(Shared {
             me: disk.member,
             incarnation: disk.incarnation,
-            cluster: founded.or(disk.joined.map(|(cluster, _)| cluster)),
+            cluster: from_genesis.or(disk.joined.map(|(cluster, _)| cluster)),
             connected: BTreeSet::new(),
             space: Space::default(),
             chosen_through: system.as_ref().map_or(Slot(0), |s| s.applied),

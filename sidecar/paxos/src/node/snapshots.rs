@@ -1,4 +1,4 @@
-//! Snapshots: taken at marks, fetched by a member that is behind the trim, installed in one step (docs:
+//! Snapshots: taken at snapshot points, fetched by a member that is behind the trim, installed in one step (docs:
 //! protocol.md, "Snapshots, checkpoints, trim").
 //!
 //! All members take snapshots at the same slots, so a snapshot has the same bytes everywhere and an
@@ -6,13 +6,13 @@
 //! so the receiver can then learn every slot that is not trimmed.
 
 use super::Node;
-use super::catch_up_rate::{Pace, Wish};
+use super::catch_up_rate::{CatchUpRequest, RateLimiter};
 use super::shared::Shared;
 use crate::io::{Notice, Output, Rejection};
 use crate::limits;
 use crate::messages::{SnapshotChunk, SnapshotRequest};
 use crate::storage::{Gated, Write};
-use crate::system::{Mark, SystemState};
+use crate::system::{SnapshotPoint, SystemState};
 use crate::types::{Instant, MemberId, Slot};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -23,7 +23,7 @@ use xxhash_rust::xxh3::xxh3_128;
 /// Number of heartbeat intervals after which an unused snapshot is dropped from memory.
 const IDLE_BEATS: u32 = 20;
 /// How often each peer is asked for a damaged snapshot.
-const ROUNDS: usize = 3;
+const REPAIR_ROUNDS: usize = 3;
 
 /// The snapshots of this disk, and the one that is being fetched. However many there are, at most one is kept
 /// in memory, while it is served (docs: reliability.md, "Bounds").
@@ -33,16 +33,16 @@ pub(super) struct Snapshots {
     held: BTreeMap<Slot, Option<u128>>,
     /// The newest snapshot that is on disk.
     durable: Slot,
-    loaded: Option<Loaded>,
+    loaded: Option<CachedSnapshot>,
     /// The snapshot that is being read from disk, and the offset that each waiting member asked for.
     reading: Option<(Slot, BTreeMap<MemberId, u64>)>,
-    healing: Option<Healing>,
+    repair: Option<Repair>,
     fetch: Option<Fetch>,
 }
 
 /// The snapshot in memory.
 #[derive(Debug, Clone)]
-struct Loaded {
+struct CachedSnapshot {
     slot: Slot,
     digest: u128,
     state: Bytes,
@@ -52,14 +52,14 @@ struct Loaded {
 /// A damaged snapshot that is being fetched from a peer, since all members have the same bytes for the same
 /// slot.
 #[derive(Debug, Clone)]
-struct Healing {
+struct Repair {
     slot: Slot,
     bytes: Vec<u8>,
-    asked: Instant,
+    requested_at: Instant,
     /// Number of requests since the last received part.
     tries: usize,
     /// Number of complete copies that were not the right bytes.
-    wrong: usize,
+    bad_copies: usize,
 }
 
 /// The consecutive parts of one snapshot from its first byte on. All but the last are on disk or being
@@ -68,7 +68,7 @@ struct Healing {
 struct Fetch {
     parts: Vec<SnapshotChunk>,
     /// When the next part was requested, and since when no part arrived; both since this start.
-    asked: Option<Instant>,
+    requested_at: Option<Instant>,
     since: Option<Instant>,
 }
 
@@ -79,7 +79,7 @@ impl Fetch {
 
     /// Whether a part belongs to the same snapshot.
     fn is_of(&self, part: &SnapshotChunk) -> bool {
-        self.parts.last().is_some_and(|last| part.is_of_one_with(last))
+        self.parts.last().is_some_and(|last| part.is_same_snapshot(last))
     }
 
     /// The offset of the next part.
@@ -98,7 +98,7 @@ impl Snapshots {
     /// Takes the contents of a disk: its snapshots, and the parts of one that was being fetched.
     pub(super) fn new(held: BTreeMap<Slot, Bytes>, parts: Vec<SnapshotChunk>) -> Snapshots {
         let durable = held.last_key_value().map_or(Slot(0), |(slot, _)| *slot);
-        let fetch = (!parts.is_empty()).then_some(Fetch { parts, asked: None, since: None });
+        let fetch = (!parts.is_empty()).then_some(Fetch { parts, requested_at: None, since: None });
         // A snapshot without bytes is only listed: it was not read.
         let digest = |state: Bytes| (!state.is_empty()).then(|| xxh3_128(&state));
         let held = held.into_iter().map(|(slot, state)| (slot, digest(state))).collect();
@@ -108,20 +108,20 @@ impl Snapshots {
     /// Bytes of the snapshots in memory, without the one that is being fetched.
     pub(super) fn bytes(&self) -> usize {
         let loaded = self.loaded.as_ref().map_or(0, |loaded| loaded.state.len());
-        loaded + self.healing.as_ref().map_or(0, |healing| healing.bytes.len())
+        loaded + self.repair.as_ref().map_or(0, |repair| repair.bytes.len())
     }
 
     pub(super) fn durable_through(&self) -> Slot {
         self.durable
     }
 
-    /// Writes a snapshot of the system state at a mark that was just applied.
+    /// Writes a snapshot of the system state at a snapshot point that was just applied.
     pub(super) fn take(&mut self, shared: &mut Shared, slot: Slot) {
         let Some(system) = &shared.system else { return };
         let state = system.encode();
         let digest = Some(xxh3_128(&state));
         if self.held.get(&slot) == Some(&digest) {
-            // The mark is applied again after a start; its snapshot is already on disk.
+            // The snapshot point is applied again after a start; its snapshot is already on disk.
             return;
         }
         self.held.insert(slot, digest);
@@ -136,26 +136,28 @@ impl Snapshots {
             return;
         };
         let loaded = self.loaded.as_ref();
-        let whole = loaded.filter(|l| l.slot == slot && digest.is_none_or(|digest| digest == l.digest));
-        if let Some(state) = whole.map(|loaded| loaded.state.clone()) {
+        let intact = loaded.filter(|l| l.slot == slot && digest.is_none_or(|digest| digest == l.digest));
+        if let Some(state) = intact.map(|loaded| loaded.state.clone()) {
             shared.notice(Notice::DamagedSnapshot { slot, healed: true });
             return shared.disk.write(Write::Snapshot { slot, state });
         }
-        if self.healing.is_none() {
-            self.healing = Some(Healing { slot, bytes: Vec::new(), asked: now, tries: 0, wrong: 0 });
-            self.ask_to_heal(shared, now);
+        if self.repair.is_none() {
+            self.repair =
+                Some(Repair { slot, bytes: Vec::new(), requested_at: now, tries: 0, bad_copies: 0 });
+            self.request_repair(shared, now);
         }
     }
 
     /// Asks the next peer for the missing part of a damaged snapshot.
-    fn ask_to_heal(&mut self, shared: &mut Shared, now: Instant) {
-        let Some(healing) = &mut self.healing else { return };
-        let (slot, offset, turn) = (healing.slot, healing.bytes.len() as u64, healing.tries + healing.wrong);
+    fn request_repair(&mut self, shared: &mut Shared, now: Instant) {
+        let Some(repair) = &mut self.repair else { return };
+        let (slot, offset, turn) = (repair.slot, repair.bytes.len() as u64, repair.tries + repair.bad_copies);
         let peers = shared.connected.len();
-        let in_vain = healing.tries >= peers * ROUNDS || healing.wrong >= peers * ROUNDS;
-        (healing.asked, healing.tries) = (now, healing.tries + 1);
-        if in_vain || slot < shared.trim_through {
-            self.healing = None;
+        let is_exhausted =
+            repair.tries >= peers * REPAIR_ROUNDS || repair.bad_copies >= peers * REPAIR_ROUNDS;
+        (repair.requested_at, repair.tries) = (now, repair.tries + 1);
+        if is_exhausted || slot < shared.trim_through {
+            self.repair = None;
             return shared.notice(Notice::DamagedSnapshot { slot, healed: false });
         }
         if let Some(to) = shared.connected.iter().nth(turn % peers).copied() {
@@ -164,7 +166,7 @@ impl Snapshots {
     }
 
     /// Handles a part of a snapshot that is damaged on this disk.
-    fn handle_healing_part(
+    fn handle_repair_part(
         &mut self,
         shared: &mut Shared,
         now: Instant,
@@ -172,27 +174,27 @@ impl Snapshots {
         part: &SnapshotChunk,
     ) {
         let SnapshotChunk { total, offset, ref bytes, .. } = *part;
-        let Some(healing) = &mut self.healing else { return };
-        let slot = healing.slot;
-        if offset != healing.bytes.len() as u64 || total > limits::SNAPSHOT_BYTES || bytes.is_empty() {
+        let Some(repair) = &mut self.repair else { return };
+        let slot = repair.slot;
+        if offset != repair.bytes.len() as u64 || total > limits::SNAPSHOT_BYTES || bytes.is_empty() {
             return;
         }
-        healing.bytes.extend_from_slice(bytes);
-        (healing.asked, healing.tries) = (now, 0);
-        let end = healing.bytes.len() as u64;
+        repair.bytes.extend_from_slice(bytes);
+        (repair.requested_at, repair.tries) = (now, 0);
+        let end = repair.bytes.len() as u64;
         if end < total {
             return shared.send(from, SnapshotRequest { slot, offset: end });
         }
-        let state: Bytes = core::mem::take(&mut healing.bytes).into();
+        let state: Bytes = core::mem::take(&mut repair.bytes).into();
         let digest = xxh3_128(&state);
         let known = self.held.get(&slot).copied().flatten();
-        let right = known.is_none_or(|known| known == digest)
+        let is_valid = known.is_none_or(|known| known == digest)
             && SystemState::decode(state.clone()).is_ok_and(|system| system.applied == slot);
-        if !right {
-            healing.wrong += 1;
-            return self.ask_to_heal(shared, now);
+        if !is_valid {
+            repair.bad_copies += 1;
+            return self.request_repair(shared, now);
         }
-        self.healing = None;
+        self.repair = None;
         self.held.insert(slot, Some(digest));
         shared.notice(Notice::DamagedSnapshot { slot, healed: true });
         shared.disk.write(Write::Snapshot { slot, state });
@@ -203,8 +205,8 @@ impl Snapshots {
         self.loaded.iter_mut().for_each(|loaded| loaded.idle += 1);
         self.loaded = self.loaded.take().filter(|loaded| loaded.idle < IDLE_BEATS);
         let timeout = shared.settings().heartbeat * 3;
-        if self.healing.as_ref().is_some_and(|healing| now.since(healing.asked) >= timeout) {
-            self.ask_to_heal(shared, now);
+        if self.repair.as_ref().is_some_and(|repair| now.since(repair.requested_at) >= timeout) {
+            self.request_repair(shared, now);
         }
     }
 
@@ -212,12 +214,12 @@ impl Snapshots {
     pub(super) fn handle_read(
         &mut self,
         shared: &mut Shared,
-        pace: &mut Pace,
+        rate_limiter: &mut RateLimiter,
         now: Instant,
         slot: Slot,
         state: Option<Bytes>,
     ) {
-        if self.reading.as_ref().is_none_or(|(asked, _)| *asked != slot) {
+        if self.reading.as_ref().is_none_or(|(reading, _)| *reading != slot) {
             return;
         }
         let Some((_, waiting)) = self.reading.take() else { return };
@@ -227,9 +229,9 @@ impl Snapshots {
         if *held.get_or_insert(digest) != digest {
             return self.handle_damaged(shared, now, slot);
         }
-        self.loaded = Some(Loaded { slot, digest, state, idle: 0 });
+        self.loaded = Some(CachedSnapshot { slot, digest, state, idle: 0 });
         for (member, offset) in waiting {
-            self.send_part(shared, pace, now, member, SnapshotRequest { slot, offset });
+            self.send_part(shared, rate_limiter, now, member, SnapshotRequest { slot, offset });
         }
     }
 
@@ -237,16 +239,16 @@ impl Snapshots {
         self.durable = self.durable.max(slot);
     }
 
-    /// Applies a trim to `mark`. This member deletes only what its own snapshot covers.
-    pub(super) fn trim(&mut self, shared: &mut Shared, mark: Mark) {
-        if mark.slot <= shared.trim_through || !self.held.contains_key(&mark.slot) {
+    /// Applies a trim to `point`. This member deletes only what its own snapshot covers.
+    pub(super) fn trim(&mut self, shared: &mut Shared, point: SnapshotPoint) {
+        if point.slot <= shared.trim_through || !self.held.contains_key(&point.slot) {
             return;
         }
-        shared.trim_through = mark.slot;
-        self.held.retain(|slot, _| *slot >= mark.slot);
-        shared.disk.write(Write::Trim { through: mark.slot });
+        shared.trim_through = point.slot;
+        self.held.retain(|slot, _| *slot >= point.slot);
+        shared.disk.write(Write::Trim { through: point.slot });
         shared.disk.note_system_changed();
-        shared.output(Output::Trimmed { slot: mark.slot, index: mark.index });
+        shared.output(Output::Trimmed { slot: point.slot, index: point.index });
     }
 
     /// Asks for a snapshot, one at a time, because `from` cannot serve the log from this member's position. A
@@ -256,14 +258,16 @@ impl Snapshots {
         let limit = shared.settings().timeout * 2;
         let bounds = shared.bounds;
         let transit = |fetch: &Fetch| bounds.transit(fetch.parts.last().map_or(0, |part| part.bytes.len()));
-        let stands =
+        let is_alive =
             |fetch: &Fetch| fetch.since.is_none_or(|since| now.since(since) < limit + transit(fetch));
-        self.fetch = self.fetch.take().filter(stands);
+        self.fetch = self.fetch.take().filter(is_alive);
         let timeout = shared.settings().heartbeat * 3 + self.fetch.as_ref().map_or(Duration::ZERO, transit);
         let (slot, offset) = match &mut self.fetch {
-            Some(Fetch { asked: Some(asked), .. }) if now.since(*asked) < timeout => return,
+            Some(Fetch { requested_at: Some(requested_at), .. }) if now.since(*requested_at) < timeout => {
+                return;
+            }
             Some(fetch) => {
-                fetch.asked = Some(now);
+                fetch.requested_at = Some(now);
                 fetch.since.get_or_insert(now);
                 (fetch.slot(), fetch.end())
             }
@@ -277,27 +281,27 @@ impl Snapshots {
     pub(super) fn send_part(
         &mut self,
         shared: &mut Shared,
-        pace: &mut Pace,
+        rate_limiter: &mut RateLimiter,
         now: Instant,
         to: MemberId,
         request: SnapshotRequest,
     ) {
         let SnapshotRequest { slot, offset } = request;
         // Only a member whose own copy is damaged asks for another snapshot.
-        let asked = slot > shared.trim_through && self.held.contains_key(&slot);
-        let serves = if asked { slot } else { shared.trim_through };
+        let is_repair = slot > shared.trim_through && self.held.contains_key(&slot);
+        let serves = if is_repair { slot } else { shared.trim_through };
         let offset = if slot == serves { offset } else { 0 };
         if !self.held.contains_key(&serves) {
             return;
         }
         let loaded = self.loaded.as_mut().filter(|loaded| loaded.slot == serves);
-        let Some(Loaded { digest, state, idle, .. }) = loaded else {
+        let Some(CachedSnapshot { digest, state, idle, .. }) = loaded else {
             return self.read(shared, serves, to, offset);
         };
         *idle = 0;
         let (digest, state) = (*digest, state.clone());
         let begin = usize::try_from(offset).unwrap_or(usize::MAX).min(state.len());
-        let end = begin.saturating_add(pace.part_bytes(&shared.bounds)).min(state.len());
+        let end = begin.saturating_add(rate_limiter.part_bytes(&shared.bounds)).min(state.len());
         let chunk = SnapshotChunk {
             slot: serves,
             total: state.len() as u64,
@@ -306,8 +310,8 @@ impl Snapshots {
             bytes: state.slice(begin..end),
         };
         shared.send(to, chunk);
-        pace.note_served(&shared.bounds, now, to, Wish::Snapshot(request), end - begin);
-        pace.pay(shared, now, end - begin, 0);
+        rate_limiter.note_served(&shared.bounds, now, to, CatchUpRequest::Snapshot(request), end - begin);
+        rate_limiter.charge(shared, now, end - begin, 0);
     }
 
     /// Reads a snapshot from the disk, one at a time. A member that waits for another one has to ask again.
@@ -335,8 +339,8 @@ impl Snapshots {
         part: SnapshotChunk,
     ) -> Option<(SystemState, Bytes)> {
         let SnapshotChunk { slot, total, digest, offset, .. } = part;
-        if self.healing.as_ref().is_some_and(|healing| healing.slot == slot) {
-            self.handle_healing_part(shared, now, from, &part);
+        if self.repair.as_ref().is_some_and(|repair| repair.slot == slot) {
+            self.handle_repair_part(shared, now, from, &part);
             return None;
         }
         if slot <= shared.chosen_through || total > limits::SNAPSHOT_BYTES {
@@ -349,18 +353,17 @@ impl Snapshots {
         let begins = offset == 0;
         let next = match &mut self.fetch {
             Some(fetch) if fetch.parts.last().is_some_and(|last| part.follows(last)) => fetch,
-            // A newer snapshot replaces the one that is being fetched. Parts of an older one and repeats are
-            // late.
+            // A newer snapshot replaces the one that is being fetched. Parts of an older one and duplicates are late.
             Some(fetch) if !begins || fetch.slot() > slot || fetch.is_of(&part) => return None,
             None if !begins => return None,
-            other => other.insert(Fetch { parts: Vec::new(), asked: None, since: None }),
+            other => other.insert(Fetch { parts: Vec::new(), requested_at: None, since: None }),
         };
         if part.end() > total {
             return None;
         }
         let end = part.end();
         next.parts.push(part.clone());
-        (next.asked, next.since) = (Some(now), Some(now));
+        (next.requested_at, next.since) = (Some(now), Some(now));
         if end < total {
             shared.disk.write(Write::SnapshotPart(part));
             shared.send(from, SnapshotRequest { slot, offset: end });
@@ -429,7 +432,7 @@ impl Node {
         self.shared.output(Output::Installed { slot, index });
         // The outcomes of calls in the skipped slots cannot be determined here.
         self.appends.reject_in_flight(&mut self.shared, &Rejection::OutcomeUnknown);
-        self.reads.answer_ready(&mut self.shared);
+        self.reads.complete_ready(&mut self.shared);
         self.advance();
     }
 }

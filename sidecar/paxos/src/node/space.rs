@@ -54,7 +54,7 @@ impl Space {
     }
 }
 
-/// Whether a row carries entries of clients. Trims, marks and configurations are needed on a full disk, too.
+/// Whether a row carries entries of clients. Trims, snapshot points and configurations are needed on a full disk, too.
 fn has_entries(row: &Row) -> bool {
     match Value::decode(row.value.clone()) {
         Ok(Value::Batch { calls, .. }) => calls.iter().any(|call| call.operation.as_append().is_some()),
@@ -116,15 +116,15 @@ impl Node {
         needed && self.shared.space.spend(row, &self.shared.bounds)
     }
 
-    /// A peer's log begins after `through`, so a trim to that mark is chosen. A spent member carries it out at once: it has
-    /// no space for the entries that precede the trim in the log.
+    /// A peer's log begins after `through`, so a trim to that snapshot point is chosen. A spent member carries it out
+    /// at once: it has no space for the entries that precede the trim in the log.
     pub(super) fn note_peer_trimmed(&mut self, through: Slot) {
         if !self.is_spent() || mutant!(SpentMemberIgnoresTrims) {
             return;
         }
-        let mark = self.shared.state().marks.iter().find(|mark| mark.slot == through).copied();
-        if let Some(mark) = mark {
-            self.snapshots.trim(&mut self.shared, mark);
+        let point = self.shared.state().snapshot_points.iter().find(|point| point.slot == through).copied();
+        if let Some(point) = point {
+            self.snapshots.trim(&mut self.shared, point);
         }
     }
 
@@ -136,7 +136,7 @@ impl Node {
             self.shared.notice(Notice::Space(event));
         }
         if self.shared.space.room >= Room::Full && !quorum_full {
-            self.leave_full_disk(now);
+            self.transfer_from_full_disk(now);
         }
     }
 
@@ -170,7 +170,7 @@ impl Node {
     }
 
     /// Transfers leadership to a voter that has space and keeps up; after a failed attempt, to another one if there is one.
-    fn leave_full_disk(&mut self, now: Instant) {
+    fn transfer_from_full_disk(&mut self, now: Instant) {
         let Some(proposer) = self.proposer.as_ref().filter(|p| p.is_serving()) else { return };
         let space = &self.shared.space;
         let interval = self.shared.settings().timeout * TRANSFER_INTERVAL;

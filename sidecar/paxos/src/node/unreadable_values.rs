@@ -11,7 +11,7 @@ impl Node {
     /// read it. A value that it cannot read would get no votes here. While it may have been chosen, nothing
     /// is proposed instead (`None`). A no-op follows once others' promises show that too few members can have
     /// voted for it.
-    pub(super) fn adopted(&mut self, slot: Slot, value: Bytes) -> Option<Bytes> {
+    pub(super) fn value_to_adopt(&mut self, slot: Slot, value: Bytes) -> Option<Bytes> {
         if self.read_value(&value).is_ok() || mutant!(UndecodableProposed) {
             return Some(value);
         }
@@ -35,7 +35,7 @@ impl Node {
 
     /// Whether recovery has waited for two election timeouts at a slot whose value this member cannot read. A
     /// member that can read it should lead instead.
-    pub(super) fn withholds_in_vain(&mut self, now: Instant) -> bool {
+    pub(super) fn is_recovery_stuck(&mut self, now: Instant) -> bool {
         let (timeout, next) = (self.shared.settings().timeout, self.shared.chosen_through.next());
         let Some(proposer) = self.proposer.as_mut() else { return false };
         if proposer.withheld < next {

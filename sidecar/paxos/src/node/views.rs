@@ -12,7 +12,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 /// The purpose of an open storage view.
 #[derive(Debug)]
-pub(super) enum ViewUse {
+pub(super) enum ViewPurpose {
     /// Sends the chunks of a promise.
     Promise {
         to: MemberId,
@@ -34,9 +34,9 @@ pub(super) enum ViewUse {
 /// An open view of the disk.
 #[derive(Debug)]
 struct View {
-    purpose: ViewUse,
+    purpose: ViewPurpose,
     /// When the view was opened or last read.
-    touched: Instant,
+    last_activity: Instant,
     /// Bytes of values in the last message sent from it, which may still be in transit on a slow link.
     sent: usize,
     /// The durable watermark when the view was opened. A row at or below it has the chosen value. Above it,
@@ -52,13 +52,13 @@ pub(super) struct Views {
 }
 
 impl Views {
-    pub(super) fn learning(&self, member: MemberId) -> bool {
-        self.open.values().any(|view| matches!(view.purpose, ViewUse::Learn { to, .. } if to == member))
+    pub(super) fn is_serving_learn(&self, member: MemberId) -> bool {
+        self.open.values().any(|view| matches!(view.purpose, ViewPurpose::Learn { to, .. } if to == member))
     }
 
     /// Whether chunks of this promise, or of one from an earlier slot, may still be in transit on the slowest
     /// link.
-    fn is_promise_coming(
+    fn is_sending_promise(
         &self,
         shared: &Shared,
         now: Instant,
@@ -69,23 +69,23 @@ impl Views {
         let timeout = shared.settings().heartbeat * 2;
         !mutant!(PromiseStartedOver)
             && self.open.values().any(|view| {
-                let fresh = now.since(view.touched) < timeout + shared.bounds.transit(view.sent);
+                let fresh = now.since(view.last_activity) < timeout + shared.bounds.transit(view.sent);
                 let (to, ballot, from) = match &view.purpose {
-                    ViewUse::Promise { to, ballot, from, .. } => (*to, *ballot, *from),
-                    ViewUse::Learn { .. } => return false,
+                    ViewPurpose::Promise { to, ballot, from, .. } => (*to, *ballot, *from),
+                    ViewPurpose::Learn { .. } => return false,
                 };
                 fresh && (to, ballot) == (candidate, under) && from <= slot
             })
     }
 
     /// Opens a view and reads its first `bytes` of rows from slot `from` on.
-    fn open(&mut self, shared: &mut Shared, now: Instant, from: Slot, bytes: usize, purpose: ViewUse) {
+    fn open(&mut self, shared: &mut Shared, now: Instant, from: Slot, bytes: usize, purpose: ViewPurpose) {
         self.last_id += 1;
         let view = ViewId(self.last_id);
         shared.output(Output::OpenView { view });
         shared.output(Output::ReadView { view, from, bytes });
         let chosen = shared.disk.chosen_durable();
-        self.open.insert(view, View { purpose, touched: now, sent: 0, chosen });
+        self.open.insert(view, View { purpose, last_activity: now, sent: 0, chosen });
     }
 
     /// Opens a view to answer a learn request.
@@ -97,28 +97,27 @@ impl Views {
         to: MemberId,
         request: LearnRequest,
     ) {
-        self.open(shared, now, request.from, bytes, ViewUse::Learn { to, request });
+        self.open(shared, now, request.from, bytes, ViewPurpose::Learn { to, request });
     }
 
-    /// Reads the next chunk of a promise at the candidate's request. Returns false if it was not asked for in
-    /// turn.
+    /// Reads the next chunk of a promise at the candidate's request. Returns false if the request is out of order.
     fn read_more(
         &mut self,
         shared: &mut Shared,
         now: Instant,
         candidate: MemberId,
-        asked: PromiseMore,
+        request: PromiseMore,
     ) -> bool {
-        let view = asked.view;
+        let view = request.view;
         let Some(open) = self.open.get_mut(&view) else { return false };
-        let ViewUse::Promise { to, ballot, chunk, next, reading, .. } = &mut open.purpose else {
+        let ViewPurpose::Promise { to, ballot, chunk, next, reading, .. } = &mut open.purpose else {
             return false;
         };
-        if *to != candidate || *ballot != asked.ballot || *chunk != asked.chunk || *reading {
+        if *to != candidate || *ballot != request.ballot || *chunk != request.chunk || *reading {
             return false;
         }
         *reading = true;
-        (open.touched, open.sent) = (now, 0);
+        (open.last_activity, open.sent) = (now, 0);
         shared.output(Output::ReadView { view, from: *next, bytes: shared.bounds.chunk });
         true
     }
@@ -128,21 +127,24 @@ impl Views {
         shared.output(Output::CloseView(view));
     }
 
-    fn close_all(&mut self, shared: &mut Shared, which: impl Fn(&View) -> bool) {
+    fn close_all(&mut self, shared: &mut Shared, predicate: impl Fn(&View) -> bool) {
         let closing: Vec<ViewId> =
-            self.open.iter().filter(|(_, view)| which(view)).map(|(id, _)| *id).collect();
+            self.open.iter().filter(|(_, view)| predicate(view)).map(|(id, _)| *id).collect();
         closing.into_iter().for_each(|view| self.close(shared, view));
     }
 
     /// Drops the promises that were being sent to `member`, because its connection is new or broken.
     pub(super) fn close_promises_to(&mut self, shared: &mut Shared, member: MemberId) {
-        self.close_all(shared, |view| matches!(view.purpose, ViewUse::Promise { to, .. } if to == member));
+        self.close_all(
+            shared,
+            |view| matches!(view.purpose, ViewPurpose::Promise { to, .. } if to == member),
+        );
     }
 
     /// Closes views that are no longer read: a candidate that went away must not keep one open.
     pub(super) fn expire(&mut self, shared: &mut Shared, now: Instant) {
         let (timeout, bounds) = (shared.settings().timeout * 8, shared.bounds);
-        self.close_all(shared, |view| now.since(view.touched) > timeout + bounds.transit(view.sent));
+        self.close_all(shared, |view| now.since(view.last_activity) > timeout + bounds.transit(view.sent));
     }
 }
 
@@ -159,21 +161,21 @@ impl Node {
     ) {
         if self.promised != ballot
             || !self.is_active()
-            || self.views.is_promise_coming(&self.shared, now, to, ballot, from)
+            || self.views.is_sending_promise(&self.shared, now, to, ballot, from)
         {
             return;
         }
         self.views.close_promises_to(&mut self.shared, to);
         let undecided = self.undecided.is_some();
         let purpose =
-            ViewUse::Promise { to, ballot, from, chosen, chunk: 0, next: from, reading: true, undecided };
+            ViewPurpose::Promise { to, ballot, from, chosen, chunk: 0, next: from, reading: true, undecided };
         let bytes = self.shared.bounds.chunk;
         self.views.open(&mut self.shared, now, from, bytes, purpose);
     }
 
     pub(super) fn handle_promise_more(&mut self, now: Instant, from: MemberId, more: PromiseMore) {
         if self.views.read_more(&mut self.shared, now, from, more) {
-            self.note_taken(now, more.ballot, 0);
+            self.note_promise_in_transit(now, more.ballot, 0);
         }
     }
 
@@ -190,11 +192,11 @@ impl Node {
         }
         let durable = open.chosen;
         match open.purpose {
-            ViewUse::Promise { .. } => self.send_promise_chunk(now, view, rows, end),
-            ViewUse::Learn { to, request } => {
+            ViewPurpose::Promise { .. } => self.send_promise_chunk(now, view, rows, end),
+            ViewPurpose::Learn { to, request } => {
                 self.views.close(&mut self.shared, view);
                 let bytes = rows.iter().map(|row| row.value.len()).sum();
-                self.pace.pay(&self.shared, now, bytes, request.retries);
+                self.rate_limiter.charge(&self.shared, now, bytes, request.retries);
                 self.note_missing(request.from, &rows, end, durable);
                 self.send_learned(now, to, request, rows);
             }
@@ -251,11 +253,11 @@ impl Node {
         let trim_through = self.shared.trim_through;
         let still_promised = self.promised;
         let open = self.views.open.get(&view).map(|view| &view.purpose);
-        let Some(&ViewUse::Promise { next, chosen, ballot, undecided, .. }) = open else { return };
+        let Some(&ViewPurpose::Promise { next, chosen, ballot, undecided, .. }) = open else { return };
         let missing = self.first_missing(next, &rows, last, chosen);
         let missing = missing.or_else(|| self.lost_vote(next, &rows, last, ballot));
         let Some(open) = self.views.open.get_mut(&view) else { return };
-        let ViewUse::Promise { to, ballot, from, chosen, chunk, next, reading, .. } = &mut open.purpose
+        let ViewPurpose::Promise { to, ballot, from, chosen, chunk, next, reading, .. } = &mut open.purpose
         else {
             return;
         };
@@ -266,7 +268,7 @@ impl Node {
             (rows, last) = (Vec::new(), false);
         }
         let sent = bytes(&rows);
-        (open.touched, open.sent) = (now, sent);
+        (open.last_activity, open.sent) = (now, sent);
         *chunk += 1;
         *reading = false;
         *next = rows.last().map_or(*next, |row| row.slot.next());
@@ -274,14 +276,14 @@ impl Node {
             self.views.close(&mut self.shared, view);
         }
         if let Some(slot) = damaged {
-            return self.heal_or_mark(slot);
+            return self.repair_or_flag_row(slot);
         }
         if ballot != still_promised {
             return;
         }
         if !last && number > 0 {
             // The candidate asked for this chunk, and cannot ask for the next before this one arrives.
-            self.note_taken(now, ballot, sent);
+            self.note_promise_in_transit(now, ballot, sent);
         }
         let chunk = number;
         self.shared.emit(

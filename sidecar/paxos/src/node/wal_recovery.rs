@@ -20,7 +20,7 @@ use alloc::vec::Vec;
 #[derive(Debug)]
 pub(super) enum Undecided {
     /// The member collects what each other voter holds.
-    Asking(BTreeMap<MemberId, VoterState>),
+    Polling(BTreeMap<MemberId, VoterState>),
     /// A forgotten vote that matters has at most this ballot and this slot.
     Bounded { ballot: Ballot, last_slot: Slot },
     /// The write that clears the flag on the disk is in progress.
@@ -36,10 +36,10 @@ pub(super) struct VoterState {
 }
 
 impl Node {
-    /// Handles the flag on the disk at a start.
+    /// Handles the durable `undecided` flag at startup.
     pub(super) fn start_undecided(&mut self) {
         if self.genesis_confirmed && !mutant!(UndecidedIgnored) {
-            self.undecided = Some(Undecided::Asking(BTreeMap::new()));
+            self.undecided = Some(Undecided::Polling(BTreeMap::new()));
             self.shared.notice(Notice::Undecided);
         } else {
             // A member that has not confirmed its genesis has never promised or voted.
@@ -58,18 +58,18 @@ impl Node {
         slots.fold(self.shared.chosen_through, Slot::max)
     }
 
-    /// Whether this member still collects answers. It asks again and again, since a voter that restarts may know
+    /// Whether this member still collects responses. It polls repeatedly, since a voter that restarts may know
     /// fewer chosen slots than it reported.
-    pub(super) fn asks_every_voter(&self) -> bool {
-        matches!(self.undecided, Some(Undecided::Asking(_)))
+    pub(super) fn is_polling_voters(&self) -> bool {
+        matches!(self.undecided, Some(Undecided::Polling(_)))
     }
 
-    /// Records a voter's answer. Each response is a valid bound, so the lowest slots count: those of a busy log
+    /// Records a voter's response. Each response is a valid bound, so the lowest slots count: those of a busy log
     /// would never be reached otherwise.
     pub(super) fn note_voter_state(&mut self, from: MemberId, welcome: &Welcome) {
-        let Some(Undecided::Asking(answers)) = &mut self.undecided else { return };
+        let Some(Undecided::Polling(responses)) = &mut self.undecided else { return };
         let Welcome { promised, chosen_through, last_slot, .. } = *welcome;
-        let known = answers.entry(from).or_insert(VoterState { promised, chosen_through, last_slot });
+        let known = responses.entry(from).or_insert(VoterState { promised, chosen_through, last_slot });
         known.promised = known.promised.max(promised);
         known.chosen_through = known.chosen_through.min(chosen_through);
         known.last_slot = known.last_slot.min(last_slot);
@@ -78,17 +78,17 @@ impl Node {
     /// Adopts the highest promise once every voter has answered. Returns whether this member may vote. It must
     /// have learnt what they know to be chosen, or it might not know all voters.
     pub(super) fn try_adopt_promise(&mut self) -> bool {
-        let Some(Undecided::Asking(answers)) = &self.undecided else { return true };
+        let Some(Undecided::Polling(responses)) = &self.undecided else { return true };
         let voters = self.phase_one_voters();
         let is_settled = |voter| {
-            answers.get(voter).is_some_and(|state| state.chosen_through <= self.shared.chosen_through)
+            responses.get(voter).is_some_and(|state| state.chosen_through <= self.shared.chosen_through)
         };
         if !voters.iter().all(is_settled) {
             return false;
         }
         // A candidate's own promise is durable before it sends a Prepare, so one of the responses covers it.
-        let ballot = answers.values().map(|state| state.promised).fold(self.promised, Ballot::max);
-        let last_slot = answers.values().map(|state| state.last_slot).max().unwrap_or_default();
+        let ballot = responses.values().map(|state| state.promised).fold(self.promised, Ballot::max);
+        let last_slot = responses.values().map(|state| state.last_slot).max().unwrap_or_default();
         if ballot > self.promised {
             self.promise(self.clock, ballot);
         }
@@ -120,8 +120,8 @@ impl Node {
     /// The voters that this member waits for, with their names; `None` unless it is undecided.
     pub(super) fn awaited_voters(&self) -> Option<Vec<(MemberId, String)>> {
         let present: BTreeSet<MemberId> = match self.undecided.as_ref()? {
-            _ if !matches!(self.life, MemberState::Recovering | MemberState::Active) => return None,
-            Undecided::Asking(answers) => answers.keys().copied().collect(),
+            _ if !matches!(self.lifecycle, MemberState::Recovering | MemberState::Active) => return None,
+            Undecided::Polling(responses) => responses.keys().copied().collect(),
             Undecided::Bounded { .. } | Undecided::Clearing => self.shared.connected.clone(),
         };
         let configurations = self.shared.state().configurations.from(self.shared.chosen_through.next());

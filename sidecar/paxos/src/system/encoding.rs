@@ -1,6 +1,6 @@
 //! The encoding of the system state, as it is stored and as a snapshot contains it.
 
-use super::{CHAIN_POINTS, LEADERS, Mark, SystemState};
+use super::{CHAIN_POINTS, LEADERS, SnapshotPoint, SystemState};
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::configuration::ConfigurationHistory;
 use crate::limits;
@@ -59,8 +59,8 @@ impl SystemState {
         w.length(self.checkpoints.len());
         self.checkpoints.iter().for_each(|checkpoint| checkpoint.write(&mut w));
         self.trim.write(&mut w);
-        w.length(self.marks.len());
-        self.marks.iter().for_each(|mark| mark.write(&mut w));
+        w.length(self.snapshot_points.len());
+        self.snapshot_points.iter().for_each(|point| point.write(&mut w));
         self.sessions.write(&mut w, self.settings.format_level);
         w.finish()
     }
@@ -108,10 +108,10 @@ impl SystemState {
         for _ in 0..r.length("checkpoints", limits::CHECKPOINTS, 48)? {
             checkpoints.push(Checkpoint::read(&mut r)?);
         }
-        let trim = Mark::read(&mut r)?;
-        let mut marks = Vec::new();
-        for _ in 0..r.length("marks", limits::MARKS, 32)? {
-            marks.push(Mark::read(&mut r)?);
+        let trim = SnapshotPoint::read(&mut r)?;
+        let mut snapshot_points = Vec::new();
+        for _ in 0..r.length("marks", limits::SNAPSHOT_POINTS, 32)? {
+            snapshot_points.push(SnapshotPoint::read(&mut r)?);
         }
         let sessions = Sessions::read(&mut r, settings.format_level)?;
         r.end()?;
@@ -130,18 +130,18 @@ impl SystemState {
             consumers,
             consumer_expiry,
             checkpoints,
-            marks,
+            snapshot_points,
             trim,
             chain,
             chain_points,
         };
         // Each state has only one valid encoding: a repeated session or key would make its tables
         // inconsistent.
-        if state.encode() == bytes { Ok(state) } else { Err(DecodeError::Disordered) }
+        if state.encode() == bytes { Ok(state) } else { Err(DecodeError::OutOfOrder) }
     }
 }
 
-impl Mark {
+impl SnapshotPoint {
     fn write(&self, w: &mut Writer) {
         w.u64(self.slot.0);
         w.u64(self.index.0);
@@ -149,8 +149,8 @@ impl Mark {
         w.u64(crate::settings::nanos(self.log_time));
     }
 
-    fn read(r: &mut Reader) -> Result<Mark, DecodeError> {
-        Ok(Mark {
+    fn read(r: &mut Reader) -> Result<SnapshotPoint, DecodeError> {
+        Ok(SnapshotPoint {
             slot: Slot(r.u64()?),
             index: Index(r.u64()?),
             payload_bytes: r.u64()?,

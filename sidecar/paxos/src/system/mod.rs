@@ -1,7 +1,7 @@
 //! The replicated state of the core: what changes when a slot is applied.
 //!
 //! It is a pure function of the chosen values, so all members that have applied the same prefix hold the same
-//! bytes. A snapshot is this state, encoded at a mark.
+//! bytes. A snapshot is this state, encoded at a snapshot point.
 
 mod encoding;
 mod epoch;
@@ -14,7 +14,7 @@ use crate::codec::{DecodeError, Writer};
 use crate::configuration::ConfigurationHistory;
 use crate::genesis::Genesis;
 use crate::limits;
-use crate::sessions::{Lookup, Outcome, Rules, Sessions};
+use crate::sessions::{Lookup, Outcome, SessionRules, Sessions};
 use crate::settings::Settings;
 use crate::types::{Ballot, Index, MemberId, Slot, Time};
 use crate::value::{Append, Call, CallError, Checkpoint, Entry, Identity, Operation, Value};
@@ -32,7 +32,7 @@ const CHAIN_POINTS: usize = 8;
 
 /// A slot at which every member takes a snapshot, with the position of the log there.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Mark {
+pub struct SnapshotPoint {
     /// The slot.
     pub slot: Slot,
     /// The last index at that slot.
@@ -76,10 +76,10 @@ pub struct SystemState {
     pub consumer_expiry: BTreeMap<String, (Duration, Duration)>,
     /// The application's newest checkpoints, ascending by index.
     pub checkpoints: Vec<Checkpoint>,
-    /// Marks to which the log may be trimmed: ascending, above `trim`.
-    pub marks: Vec<Mark>,
-    /// The mark to which the log was trimmed.
-    pub trim: Mark,
+    /// Snapshot points to which the log may be trimmed: ascending, above `trim`.
+    pub snapshot_points: Vec<SnapshotPoint>,
+    /// The snapshot point to which the log was trimmed.
+    pub trim: SnapshotPoint,
     /// chain(applied): a hash of the previous chain, slot, chosen bytes, first index and outcomes (docs:
     /// protocol.md, "Integrity").
     pub chain: u128,
@@ -105,8 +105,8 @@ impl SystemState {
             consumers: BTreeMap::new(),
             consumer_expiry: BTreeMap::new(),
             checkpoints: Vec::new(),
-            marks: Vec::new(),
-            trim: Mark::default(),
+            snapshot_points: Vec::new(),
+            trim: SnapshotPoint::default(),
             chain: 0,
             chain_points: Vec::new(),
         }
@@ -146,7 +146,7 @@ impl SystemState {
                 operation: entry.operation,
                 result: self.configurations.apply(slot, &entry).cloned(),
             },
-            Value::Mark => self.apply_mark(slot),
+            Value::SnapshotPoint => self.apply_snapshot_point(slot),
             Value::Trim { through } => self.apply_trim(through),
             Value::Recovered { members } => {
                 self.recoveries += 1;
@@ -189,15 +189,15 @@ impl SystemState {
         self.sessions.expire(self.log_time, &self.settings.limits);
         self.expire_consumers();
         let first = self.last_index.next();
-        let (mut entries, mut skipped, mut answers) =
+        let (mut entries, mut skipped, mut call_outcomes) =
             (Vec::new(), Vec::new(), Vec::with_capacity(calls.len()));
-        for (place, Call { origin, operation }) in (0..).zip(calls) {
+        for (position, Call { origin, operation }) in (0..).zip(calls) {
             let result = match operation {
                 Operation::Append(append) => {
                     let before = entries.len();
                     let result = self.apply_append(append, None, &mut entries);
                     if entries.len() == before {
-                        skipped.push(place);
+                        skipped.push(position);
                     }
                     result
                 }
@@ -205,19 +205,19 @@ impl SystemState {
                     let before = entries.len();
                     let result = self.apply_append(append, Some(fence), &mut entries);
                     if entries.len() == before {
-                        skipped.push(place);
+                        skipped.push(position);
                     }
                     result
                 }
                 other => self.apply_operation(other),
             };
             note_outcome(&result, outcomes);
-            answers.push(CallOutcome { origin, result });
+            call_outcomes.push(CallOutcome { origin, result });
         }
-        Effect::Batch { first, time, entries, skipped, calls: answers }
+        Effect::Batch { first, time, entries, skipped, calls: call_outcomes }
     }
 
-    /// The lookup comes before `expected_index`, so that a repeat gets the first response (docs: protocol.md,
+    /// The lookup comes before `expected_index`, so that a duplicate gets the first response (docs: protocol.md,
     /// "Sessions").
     fn apply_append(
         &mut self,
@@ -238,12 +238,12 @@ impl SystemState {
             return Err(CallRejected::UnexpectedIndex { tail });
         }
         self.sessions.touch(&append.identity, self.log_time);
-        let found = match self.sessions.look_up(&append, digest) {
-            Ok(Lookup::Repeat(_)) if mutant!(DedupWhenProposing) => Ok(Lookup::New),
+        let found = match self.sessions.lookup(&append, digest) {
+            Ok(Lookup::Duplicate(_)) if mutant!(DedupWhenProposing) => Ok(Lookup::New),
             found => found,
         };
         let (outcome, repeat) = match found? {
-            Lookup::Repeat(outcome) => (outcome, true),
+            Lookup::Duplicate(outcome) => (outcome, true),
             Lookup::New => {
                 let (identity, rules) = (append.identity.clone(), self.session_rules());
                 // Such a key would pass the check for evicted keys, and a retry could append it twice.
@@ -264,13 +264,13 @@ impl SystemState {
         }
     }
 
-    /// The earlier response to an append, if it repeats one that is remembered. Changes nothing.
-    pub fn repeat_of(&self, append: &Append) -> Option<Reply> {
-        match self.sessions.look_up(append, append.digest()) {
-            Ok(Lookup::Repeat(Outcome::Appended { first, last })) => {
+    /// The earlier response to an append, if it is a duplicate whose outcome is cached. Changes nothing.
+    pub fn duplicate_reply(&self, append: &Append) -> Option<Reply> {
+        match self.sessions.lookup(append, append.digest()) {
+            Ok(Lookup::Duplicate(Outcome::Appended { first, last })) => {
                 Some(Reply::Appended { first, last, repeat: true })
             }
-            Ok(Lookup::Repeat(Outcome::UnexpectedIndex { .. }) | Lookup::New) | Err(_) => None,
+            Ok(Lookup::Duplicate(Outcome::UnexpectedIndex { .. }) | Lookup::New) | Err(_) => None,
         }
     }
 
@@ -340,15 +340,15 @@ impl SystemState {
                 let before = self.settings.format_level;
                 let changed = self.settings.change(expected_version, settings)?;
                 if before < 2 && changed.format_level >= 2 {
-                    self.sessions.begin_ages(self.log_time);
+                    self.sessions.start_key_ages(self.log_time);
                 }
                 Ok(Reply::SettingsChanged(changed))
             }
         }
     }
 
-    fn session_rules(&self) -> Rules {
-        Rules { limits: self.settings.limits, level: self.settings.format_level, now: self.log_time }
+    fn session_rules(&self) -> SessionRules {
+        SessionRules { limits: self.settings.limits, level: self.settings.format_level, now: self.log_time }
     }
 
     fn set_consumer(&mut self, name: String, index: Index) -> Result<Reply, CallRejected> {
@@ -356,9 +356,9 @@ impl SystemState {
             return Err(CallRejected::BeyondTail { tail: self.last_index });
         }
         self.touch_consumer(&name);
-        if let Some(held) = self.consumers.get_mut(&name) {
-            *held = index.max(*held);
-            return Ok(Reply::ConsumerSet(*held));
+        if let Some(stored) = self.consumers.get_mut(&name) {
+            *stored = index.max(*stored);
+            return Ok(Reply::ConsumerSet(*stored));
         }
         if index < self.trim.index {
             return Err(CallRejected::Compacted { first: self.trim.index.next() });
@@ -367,7 +367,7 @@ impl SystemState {
             return Err(CallRejected::TooManyConsumers);
         }
         self.consumers.insert(name, index);
-        Ok(Reply::ConsumerNew(index))
+        Ok(Reply::ConsumerCreated(index))
     }
 
     /// Moves a consumer forward or back, to any index that the log has.
@@ -379,8 +379,8 @@ impl SystemState {
             return Err(CallRejected::Compacted { first: self.trim.index.next() });
         }
         self.touch_consumer(name);
-        if let Some(held) = self.consumers.get_mut(name) {
-            *held = index;
+        if let Some(stored) = self.consumers.get_mut(name) {
+            *stored = index;
         }
         Ok(Reply::ConsumerSet(index))
     }
@@ -410,10 +410,10 @@ impl SystemState {
             return Err(CallRejected::Compacted { first: self.trim.index.next() });
         }
         let differs =
-            self.checkpoints.iter().any(|held| held.index == checkpoint.index && *held != checkpoint);
-        self.checkpoints.retain(|held| held.index != checkpoint.index);
+            self.checkpoints.iter().any(|stored| stored.index == checkpoint.index && *stored != checkpoint);
+        self.checkpoints.retain(|stored| stored.index != checkpoint.index);
         self.checkpoints.push(checkpoint);
-        self.checkpoints.sort_by_key(|held| held.index);
+        self.checkpoints.sort_by_key(|stored| stored.index);
         if self.checkpoints.len() > limits::CHECKPOINTS {
             self.checkpoints.remove(0);
         }
@@ -427,27 +427,27 @@ impl SystemState {
         self.checkpoints.last().map_or(consumer, |newest| newest.index.min(consumer))
     }
 
-    fn apply_mark(&mut self, slot: Slot) -> Effect {
-        if self.marks.len() >= limits::MARKS {
+    fn apply_snapshot_point(&mut self, slot: Slot) -> Effect {
+        if self.snapshot_points.len() >= limits::SNAPSHOT_POINTS {
             return Effect::None;
         }
         let (index, payload_bytes, log_time) = (self.last_index, self.payload_bytes, self.log_time);
-        self.marks.push(Mark { slot, index, payload_bytes, log_time });
-        Effect::Mark
+        self.snapshot_points.push(SnapshotPoint { slot, index, payload_bytes, log_time });
+        Effect::SnapshotPoint
     }
 
-    /// Trims the log, only to a mark and never past a consumer or the newest checkpoint, whatever the proposer
+    /// Trims the log, only to a snapshot point and never past a consumer or the newest checkpoint, whatever the proposer
     /// assumed.
     fn apply_trim(&mut self, through: Slot) -> Effect {
-        let Some(mark) = self.marks.iter().find(|mark| mark.slot == through).copied() else {
+        let Some(point) = self.snapshot_points.iter().find(|point| point.slot == through).copied() else {
             return Effect::None;
         };
-        if self.trim_limit() < mark.index && !mutant!(TrimPastConsumer) {
+        if self.trim_limit() < point.index && !mutant!(TrimPastConsumer) {
             return Effect::None;
         }
-        self.trim = mark;
-        self.marks.retain(|mark| mark.slot > through);
-        Effect::Trim(mark)
+        self.trim = point;
+        self.snapshot_points.retain(|point| point.slot > through);
+        Effect::Trim(point)
     }
 
     fn next_chain(&self, slot: Slot, bytes: &Bytes, first: Index, outcomes: &[u8]) -> u128 {

@@ -5,7 +5,7 @@ use crate::configuration::{ChangeRejected, Configuration, OperationId};
 use crate::limits;
 use crate::sessions::IdentityRejected;
 use crate::settings::{Settings, SettingsError};
-use crate::system::Mark;
+use crate::system::SnapshotPoint;
 use crate::types::{Ballot, Index, SessionId, Slot, Time};
 use crate::value::{CallError, Entry, Origin};
 use alloc::string::String;
@@ -20,7 +20,7 @@ pub enum Reply {
         first: Index,
         /// The index of the last entry.
         last: Index,
-        /// Whether the call repeats an earlier one, which appended the entries.
+        /// Whether the call is a duplicate of an earlier one, which appended the entries.
         repeat: bool,
     },
     /// The session is open.
@@ -30,7 +30,7 @@ pub enum Reply {
     /// A registered consumer is at this index.
     ConsumerSet(Index),
     /// A new consumer is registered at this index.
-    ConsumerNew(Index),
+    ConsumerCreated(Index),
     /// The consumer is removed.
     ConsumerRemoved,
     /// The new settings, which are in force.
@@ -125,9 +125,9 @@ pub enum Effect {
         result: Result<Configuration, ChangeRejected>,
     },
     /// Every member takes a snapshot at this slot.
-    Mark,
-    /// The log now begins after this mark.
-    Trim(Mark),
+    SnapshotPoint,
+    /// The log now begins after this snapshot point.
+    Trim(SnapshotPoint),
 }
 
 /// Adds an outcome to the input of the chain: enough to make the chains of members differ if they decided
@@ -144,7 +144,7 @@ pub(super) fn note_outcome(result: &Result<Reply, CallRejected>, w: &mut Writer)
             w.u8(1);
             w.u64(session.0);
         }
-        Ok(Reply::ConsumerSet(index) | Reply::ConsumerNew(index)) => {
+        Ok(Reply::ConsumerSet(index) | Reply::ConsumerCreated(index)) => {
             w.u8(2);
             w.u64(index.0);
         }

@@ -1,4 +1,4 @@
-//! Clients' calls, their operations, and how a repeat is told from a new call.
+//! Clients' calls, their operations, and how duplicates are detected.
 
 mod encoding;
 
@@ -120,7 +120,7 @@ pub struct Checkpoint {
 /// Entries that share a slot and get consecutive indexes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Append {
-    /// How a repeat of this call is told from a new one.
+    /// How duplicates of this call are detected.
     pub identity: Identity,
     /// The last index that the client expects before the call, if any; checked at apply.
     pub expected_index: Option<Index>,
@@ -128,10 +128,10 @@ pub struct Append {
     pub entries: Vec<Entry>,
 }
 
-/// How a repeat is told from a new call (docs: protocol.md, "Sessions: exactly once").
+/// How duplicate calls are detected (docs: protocol.md, "Sessions: exactly once").
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Identity {
-    /// A repeat cannot be recognised, so Synod never sends such a call again.
+    /// A duplicate cannot be detected, so Synod never sends such a call again.
     #[default]
     None,
     /// By its sequence number in a session.
@@ -189,7 +189,7 @@ impl Append {
         self.entries.iter().map(Entry::size).sum()
     }
 
-    /// Distinguishes a repeat from other content under the same key or number: the xxh3-128 of the condition,
+    /// Distinguishes a duplicate from other content under the same key or number: the xxh3-128 of the condition,
     /// the payloads with their lengths, and the optional fields without [`TRACE`](super::TRACE).
     pub fn digest(&self) -> u128 {
         let mut hash = Xxh3::new();
@@ -199,7 +199,7 @@ impl Append {
             hash.update(&entry.payload);
         }
         let compared: Vec<Fields> = match self.has_fields() {
-            true => self.entries.iter().map(Entry::compared).collect(),
+            true => self.entries.iter().map(Entry::comparable_fields).collect(),
             false => Vec::new(),
         };
         if compared.iter().any(|fields| !fields.is_empty()) {

@@ -13,7 +13,7 @@ const HEADERS: u8 = 1;
 /// Tag of a batch's time.
 const TIME: u8 = 1;
 
-/// The header with the caller's trace span. A repeated append has another span, so this header does not count
+/// The header with the caller's trace span. A retried append has another span, so this header does not count
 /// when content is compared.
 pub const TRACE: &str = "traceparent";
 
@@ -27,7 +27,7 @@ pub struct Entry {
 
 /// An entry as it is read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Logged {
+pub struct LogEntry {
     /// When the entry was proposed, never before the preceding entry. `None` if it is older than the format
     /// level that has times.
     pub time: Option<Time>,
@@ -93,16 +93,16 @@ impl Entry {
                 return Err(HeaderError::Value { name: name.clone(), bytes: value.len() });
             }
         }
-        Ok(Entry { payload, fields: Fields::one(HEADERS, &written(headers)) })
+        Ok(Entry { payload, fields: Fields::one(HEADERS, &encode_headers(headers)) })
     }
 
     /// The optional fields that count when content is compared: all but the trace span.
-    pub(super) fn compared(&self) -> Fields {
+    pub(super) fn comparable_fields(&self) -> Fields {
         let mut headers = self.headers();
         if headers.remove(TRACE).is_none() {
             return self.fields.clone();
         }
-        let headers = (!headers.is_empty()).then(|| written(&headers));
+        let headers = (!headers.is_empty()).then(|| encode_headers(&headers));
         self.fields.with(HEADERS, headers.as_deref())
     }
 
@@ -151,7 +151,7 @@ fn is_name(name: &str) -> bool {
         && name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
 }
 
-fn written(headers: &BTreeMap<String, String>) -> Bytes {
+fn encode_headers(headers: &BTreeMap<String, String>) -> Bytes {
     let mut w = Writer::default();
     for (name, value) in headers {
         w.short_bytes(name.as_bytes());
@@ -160,14 +160,14 @@ fn written(headers: &BTreeMap<String, String>) -> Bytes {
     w.finish()
 }
 
-/// Decodes headers. Each set has only one valid encoding: ordered by name, without repeats.
+/// Decodes headers. Each set has only one valid encoding: ordered by name, without duplicates.
 fn read_headers(bytes: Bytes) -> Result<BTreeMap<String, String>, DecodeError> {
     let mut r = Reader::new(bytes);
     let mut headers = BTreeMap::new();
     while !r.is_at_end() {
         let name = r.short_text("header's name", limits::HEADER_NAME_BYTES)?;
-        let behind = headers.last_key_value().is_none_or(|(last, _)| name > *last);
-        if !is_name(&name) || !behind || headers.len() == limits::HEADERS {
+        let is_ascending = headers.last_key_value().is_none_or(|(last, _)| name > *last);
+        if !is_name(&name) || !is_ascending || headers.len() == limits::HEADERS {
             return Err(DecodeError::OutOfBounds { what: "header", found: headers.len() as u64 });
         }
         headers.insert(name, r.short_text("header's value", limits::HEADER_VALUE_BYTES)?);

@@ -83,7 +83,7 @@ impl Fields {
         w.short_bytes(&self.0);
     }
 
-    /// Decodes fields of at most `bound` bytes. Tags must be ascending, without repeats.
+    /// Decodes fields of at most `bound` bytes. Tags must be ascending, without duplicates.
     pub(super) fn read(r: &mut Reader, bound: usize) -> Result<Fields, DecodeError> {
         let fields = Fields(r.short_bytes("optional fields", bound)?);
         let mut inner = Reader::new(fields.0.clone());

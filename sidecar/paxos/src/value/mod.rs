@@ -5,7 +5,7 @@ mod entry;
 mod fields;
 
 pub use call::{Append, Call, CallError, Checkpoint, Identity, Operation, Origin};
-pub use entry::{Entry, HeaderError, Logged, TRACE};
+pub use entry::{Entry, HeaderError, LogEntry, TRACE};
 pub use fields::Fields;
 
 use crate::codec::{DecodeError, Reader, Writer};
@@ -27,7 +27,7 @@ const NO_OP: u8 = 0;
 const LEADER_START: u8 = 1;
 const BATCH: u8 = 2;
 const CONFIGURATION: u8 = 3;
-const MARK: u8 = 4;
+const SNAPSHOT_POINT: u8 = 4;
 const TRIM: u8 = 5;
 const RECOVERED: u8 = 6;
 
@@ -61,10 +61,10 @@ pub enum Value {
     /// A membership change.
     Configuration(ConfigurationEntry),
     /// Every member takes a snapshot of its system state at this slot, to which the log may be trimmed later.
-    Mark,
-    /// Slots up to a mark may be deleted.
+    SnapshotPoint,
+    /// Slots up to a snapshot point may be deleted.
     Trim {
-        /// The mark's slot.
+        /// The slot of the snapshot point.
         through: Slot,
     },
     /// A quorum was lost permanently: from the next slot on only these members vote (docs: protocol.md, "Quorum
@@ -126,7 +126,7 @@ impl Value {
                     w.bytes(name.as_bytes());
                 }
             }
-            Value::Mark => w.u8(MARK),
+            Value::SnapshotPoint => w.u8(SNAPSHOT_POINT),
             Value::Trim { through } => {
                 w.u8(TRIM);
                 w.u64(through.0);
@@ -199,7 +199,7 @@ impl Value {
                 };
                 Value::Configuration(ConfigurationEntry { expected_version, operation, change })
             }
-            MARK => Value::Mark,
+            SNAPSHOT_POINT => Value::SnapshotPoint,
             TRIM => Value::Trim { through: Slot(r.u64()?) },
             RECOVERED => {
                 let mut members = BTreeMap::new();
@@ -257,16 +257,16 @@ fn read_calls(r: &mut Reader, count: usize) -> Result<Vec<Call>, DecodeError> {
 ///
 /// # Errors
 /// Returns an error if the bytes are not a value.
-pub fn entries_added(value: Bytes, skipped: &[u32]) -> Result<Vec<Logged>, DecodeError> {
+pub fn entries_added(value: Bytes, skipped: &[u32]) -> Result<Vec<LogEntry>, DecodeError> {
     let value = Value::decode(value)?;
     let time = value.time();
     let Value::Batch { calls, .. } = value else { return Ok(Vec::new()) };
     let mut entries = Vec::new();
-    for (place, call) in (0..).zip(calls) {
+    for (position, call) in (0..).zip(calls) {
         if let Operation::Append(append) | Operation::FencedAppend { append, .. } = call.operation
-            && !skipped.contains(&place)
+            && !skipped.contains(&position)
         {
-            entries.extend(append.entries.into_iter().map(|entry| Logged { time, entry }));
+            entries.extend(append.entries.into_iter().map(|entry| LogEntry { time, entry }));
         }
     }
     Ok(entries)

@@ -19,7 +19,7 @@ fn lab(old: &[u64]) -> Lab {
             genesis.settings.format_level = 1;
         }
     });
-    old.iter().for_each(|n| lab.seat(*n).node.read_up_to(1));
+    old.iter().for_each(|n| lab.seat(*n).node.set_readable_level(1));
     lab.campaign(1);
     lab.settle();
     beat(&mut lab);
@@ -117,7 +117,7 @@ fn join(lab: &mut Lab, member: MemberId, reads: u32) {
     let mut empty = DurableState::empty(member);
     empty.joined = Some((CLUSTER, digest));
     lab.place(empty);
-    lab.seat(member.0).node.read_up_to(reads);
+    lab.seat(member.0).node.set_readable_level(reads);
     lab.connect(member.0);
 }
 

@@ -308,9 +308,9 @@ fn no_byte_but_the_written_one_says_that_a_row_is_chosen() {
     let value = batch("x", 1, 1).encode();
     let sum = row::checksum(CLUSTER, Slot(1), ballot(1, 1), &value);
     for written in [0, 1] {
-        let stored = row::cover(sum, written);
+        let stored = row::mask_checksum(sum, written);
         for found in 0..=u8::MAX {
-            let (chosen, shown) = row::uncover(stored, found);
+            let (chosen, shown) = row::unmask_checksum(stored, found);
             assert_eq!(shown == sum, found == written, "{written} written, {found} found");
             assert_eq!(chosen, found != 0);
         }

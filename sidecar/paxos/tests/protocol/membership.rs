@@ -44,8 +44,11 @@ fn of_two_changes_from_one_base_that_are_chosen_the_second_is_void() {
     for n in [2, 3] {
         assert!(lab.status(n).applied > Slot(4), "both changes are chosen and applied at {n}");
         let configurations = &lab.seat(n).node.system().unwrap().configurations;
-        assert!(configurations.made_by(&[8; 16]).is_some_and(|c| c.slot == Slot(3)), "the first took effect");
-        assert!(configurations.made_by(&[9; 16]).is_none(), "the second is void");
+        assert!(
+            configurations.created_by(&[8; 16]).is_some_and(|c| c.slot == Slot(3)),
+            "the first took effect"
+        );
+        assert!(configurations.created_by(&[9; 16]).is_none(), "the second is void");
         let latest = configurations.latest();
         assert_eq!(latest.version, 2);
         assert!(latest.members.contains_key(&m(8)) && !latest.members.contains_key(&m(9)));

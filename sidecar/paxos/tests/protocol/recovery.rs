@@ -5,7 +5,7 @@ use crate::common::lab::{Lab, accepted, ballot, m};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_paxos::configuration::Change;
-use synod_paxos::recovery::{Choices, LostSlot, Plan, RecoveryError, plan, plan_with};
+use synod_paxos::recovery::{LostSlot, Plan, RecoveryError, RecoveryOptions, plan, plan_with};
 use synod_paxos::status::Role;
 use synod_paxos::system::SystemState;
 use synod_paxos::value::{Append, Identity, Operation};
@@ -54,7 +54,7 @@ fn survivors() -> Vec<DurableState> {
 fn lab_of(plan: &Plan) -> Lab {
     let members = BTreeMap::from([(m(11), "log-0".to_owned())]);
     let mut lab = Lab::empty();
-    for mut disk in plan.found(NEW, &members).expect("the ids are new") {
+    for mut disk in plan.bootstrap(NEW, &members).expect("the ids are new") {
         disk.boot();
         lab.place(disk);
     }
@@ -154,7 +154,9 @@ fn a_log_may_begin_behind_the_first_hole() {
     let disks = [disk];
     let short = plan(&disks).unwrap();
     assert_eq!((short.kept_through, &short.later[..]), (end.previous().previous(), &[end][..]));
-    let begin = |after| plan_with(&disks, &Choices { begin_after: Some(after), ..Choices::default() });
+    let begin = |after| {
+        plan_with(&disks, &RecoveryOptions { begin_after: Some(after), ..RecoveryOptions::default() })
+    };
     assert_eq!(begin(end.next()), Err(RecoveryError::NoSnapshot(end.next())));
     let found = begin(end).unwrap();
     assert_eq!((found.trimmed, found.last_index, &found.lost[..]), (Index(2), Index(3), &[][..]));
@@ -182,8 +184,12 @@ fn an_entry_that_nobody_reads_is_left_out_where_it_is_named() {
     }
     let Err(RecoveryError::Undecodable { slot: named, digest }) = plan(&disks) else { panic!("it is named") };
     assert_eq!(named, slot);
-    let without =
-        |named| plan_with(&disks, &Choices { skipped: BTreeMap::from_iter(named), ..Choices::default() });
+    let without = |named| {
+        plan_with(
+            &disks,
+            &RecoveryOptions { skipped: BTreeMap::from_iter(named), ..RecoveryOptions::default() },
+        )
+    };
     let other = Digest([7; 32]);
     for wrong in [(slot, other), (slot.next(), digest), (Slot(900), digest)] {
         let rejected = without(vec![(slot, digest), wrong]);
@@ -212,9 +218,9 @@ fn what_cannot_be_recovered_from_is_rejected() {
     assert_eq!(plan(&[disks[0].clone(), other]), rejected);
     let found = plan(&disks).unwrap();
     let long = BTreeMap::from([(m(11), "x".repeat(254))]);
-    assert!(matches!(found.found(NEW, &long), Err(RecoveryError::Name(_))));
+    assert!(matches!(found.bootstrap(NEW, &long), Err(RecoveryError::Name(_))));
     let old = BTreeMap::from([(m(1), "log-0".to_owned())]);
-    assert_eq!(found.found(NEW, &old), Err(RecoveryError::Members));
+    assert_eq!(found.bootstrap(NEW, &old), Err(RecoveryError::Members));
 }
 
 /// The recovered log elects its first leader in a slot that a lost leadership may have had.

@@ -415,7 +415,7 @@ fn a_leader_outranks_the_highest_leader_start_after_a_disaster_recovery() {
     survivor.chosen_through = Slot(2);
     let plan = synod_paxos::recovery::plan(&[survivor]).unwrap();
     let members = [(m(11), "log-0".to_owned())].into();
-    let mut disk = plan.found(synod_paxos::ClusterId([8; 16]), &members).unwrap().remove(0);
+    let mut disk = plan.bootstrap(synod_paxos::ClusterId([8; 16]), &members).unwrap().remove(0);
     assert!(disk.promised < ballot(7, 3));
     disk.boot();
     let mut lab = Lab::empty();

@@ -21,7 +21,7 @@ fn removing_a_forgotten_consumer_frees_the_log() {
     lab.input(1, Input::Volume(Volume { room: Room::Plenty, free: 1 << 20, size: 1 << 20 }));
     submit(&mut lab, 0, Operation::SetConsumer { name: "forgotten".into(), index: Index(0) });
     fill(&mut lab, 1..100, None);
-    assert_eq!(lab.status(1).marks, limits::MARKS / 2);
+    assert_eq!(lab.status(1).snapshot_points, limits::SNAPSHOT_POINTS / 2);
     let large = Bytes::from(vec![7; 2 << 10]);
     (100..200).for_each(|n| submit(&mut lab, n, Operation::Append(Append::plain(vec![large.clone()]))));
     assert_eq!(lab.status(1).first_index, Index(1));
@@ -48,8 +48,11 @@ fn small_volume_has_snapshot_points() {
     let mut lab = on_volumes_of(128 << 10);
     let large = Bytes::from(vec![7; 2 << 10]);
     (0..40).for_each(|n| submit(&mut lab, n, Operation::Append(Append::plain(vec![large.clone()]))));
-    let marks = &lab.seat(1).node.system().unwrap().marks;
-    assert!(marks.len() < 10 && marks.last().unwrap().index >= Index(26), "{marks:?}");
+    let snapshot_points = &lab.seat(1).node.system().unwrap().snapshot_points;
+    assert!(
+        snapshot_points.len() < 10 && snapshot_points.last().unwrap().index >= Index(26),
+        "{snapshot_points:?}"
+    );
 }
 
 /// Consumers and sessions fill the log, too. A retention by age deletes their slots once it has a point to trim to.
@@ -58,5 +61,5 @@ fn slots_without_entries_get_snapshot_points() {
     let mut lab = on_volumes_of(64 << 10);
     (0..100)
         .for_each(|n| submit(&mut lab, n, Operation::SetConsumer { name: "idle".into(), index: Index(0) }));
-    assert!(lab.status(1).marks > 0);
+    assert!(lab.status(1).snapshot_points > 0);
 }

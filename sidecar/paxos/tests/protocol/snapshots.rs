@@ -90,7 +90,7 @@ fn a_consumer_holds_the_trim_back() {
     let system = lab.seat(1).node.system().unwrap().clone();
     let mut state = system.clone();
     state.consumers.insert("slow".into(), Index(0));
-    let through = state.marks.last().map(|mark| mark.slot).unwrap();
+    let through = state.snapshot_points.last().map(|point| point.slot).unwrap();
     let slot = state.applied.next();
     state.apply(slot, &Value::Trim { through }.encode()).unwrap();
     assert_eq!(state.trim, system.trim);
@@ -113,10 +113,11 @@ fn a_log_without_a_retention_has_marks_to_trim_to() {
         }
     };
     entries(&mut lab, 0..60);
-    assert!(lab.seat(1).node.system().unwrap().marks.is_empty(), "little is not marked");
+    assert!(lab.seat(1).node.system().unwrap().snapshot_points.is_empty(), "little is not marked");
     entries(&mut lab, 60..72);
-    let marks: Vec<u64> = lab.seat(1).node.system().unwrap().marks.iter().map(|mark| mark.index.0).collect();
-    assert_eq!(marks.len(), 1, "{marks:?}");
+    let snapshot_points: Vec<u64> =
+        lab.seat(1).node.system().unwrap().snapshot_points.iter().map(|point| point.index.0).collect();
+    assert_eq!(snapshot_points.len(), 1, "{snapshot_points:?}");
     assert_eq!(lab.status(1).trim_through, Slot(0), "a mark alone trims nothing");
     let mut settings = lab.seat(1).node.system().unwrap().settings;
     settings.retention.bytes = Some(5 << 20);
@@ -125,7 +126,7 @@ fn a_log_without_a_retention_has_marks_to_trim_to() {
     lab.settle();
     (0..4).for_each(|_| beat(&mut lab, None));
     for n in 1..=3 {
-        assert_eq!(lab.status(n).first_index.0, marks[0] + 1, "{n} has trimmed to the mark");
+        assert_eq!(lab.status(n).first_index.0, snapshot_points[0] + 1, "{n} has trimmed to the mark");
     }
 }
 
@@ -327,7 +328,7 @@ fn an_installed_state_is_the_whole_state() {
     // Chosen, but not in force for another alpha slots.
     let change = Change::AddLearner { member: m(9), name: "log-9".into() };
     let entry = ConfigurationEntry { expected_version: 1, operation: [9; 16], change };
-    for value in [Value::Configuration(entry), Value::Mark] {
+    for value in [Value::Configuration(entry), Value::SnapshotPoint] {
         let slot = state.applied.next();
         state.apply(slot, &value.encode()).unwrap();
     }

@@ -90,7 +90,7 @@ fn a_consumers_name_is_under_the_same_rule() {
     assert_eq!(set(1, ""), rejected(NameError::Empty));
     assert_eq!(set(2, "a\tb"), rejected(NameError::Control { name: "a\tb".into() }));
     assert_eq!(set(3, &"x".repeat(254)), rejected(NameError::TooLong { bytes: 254 }));
-    assert_eq!(set(4, &"x".repeat(253)), Some(Ok(Reply::ConsumerNew(Index(0)))));
+    assert_eq!(set(4, &"x".repeat(253)), Some(Ok(Reply::ConsumerCreated(Index(0)))));
 }
 
 /// An acceptor does not vote for a value that it could not apply, and reports it once.

@@ -25,7 +25,7 @@ fn a_consumer_expires_unless_its_owner_is_heard_of() {
         apply(state, Duration::from_secs(seconds), append(Identity::None, None, "later")).0.unwrap();
         state.consumers.contains_key("reader")
     };
-    assert_eq!(call(&mut state, lease(60)).0, Ok(Reply::ConsumerNew(Index(1))));
+    assert_eq!(call(&mut state, lease(60)).0, Ok(Reply::ConsumerCreated(Index(1))));
     assert!(pass(&mut state, 59));
     // Each of these counts as activity of the owner.
     for heard in [
@@ -43,7 +43,7 @@ fn a_consumer_expires_unless_its_owner_is_heard_of() {
     assert!(state.consumer_expiry.is_empty());
     assert_eq!(state.trim_limit(), Index(u64::MAX));
     // A consumer without an expiry stays, and so does one whose expiry was removed.
-    assert_eq!(call(&mut state, lease(60)).0, Ok(Reply::ConsumerNew(Index(1))));
+    assert_eq!(call(&mut state, lease(60)).0, Ok(Reply::ConsumerCreated(Index(1))));
     assert!(call(&mut state, lease(0)).0.is_ok());
     assert!(pass(&mut state, 1_000_000));
     // A consumer that was removed and registered again does not keep its earlier expiry.
@@ -71,7 +71,7 @@ fn a_consumer_is_put_anywhere_in_the_log() {
     assert_eq!(call(&mut state, seek(4)).0, Err(CallRejected::BeyondTail { tail: Index(3) }));
     let slot = state.applied.next();
     call(&mut state, Operation::SetConsumer { name: "reader".into(), index: Index(3) }).0.unwrap();
-    state.apply(Slot(slot.0 + 1), &Value::Mark.encode()).unwrap();
+    state.apply(Slot(slot.0 + 1), &Value::SnapshotPoint.encode()).unwrap();
     state.apply(Slot(slot.0 + 2), &Value::Trim { through: Slot(slot.0 + 1) }.encode()).unwrap();
     assert_eq!(call(&mut state, seek(2)).0, Err(CallRejected::Compacted { first: Index(4) }));
     assert_eq!(state.consumers["reader"], Index(3));

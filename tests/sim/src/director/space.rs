@@ -175,8 +175,11 @@ impl Director {
                 let world = &self.world;
                 let disk = |id| format!("{id:?} {:?} {} bytes", world.volumes.room(id), world.log_bytes(id));
                 let disks: Vec<String> = world.running().into_iter().map(disk).collect();
-                let marks = self.leader_state().map(|system| system.marks.len());
-                return violation(property, format!("{disks:?}, marks {marks:?}; {}", self.describe()));
+                let snapshot_points = self.leader_state().map(|system| system.snapshot_points.len());
+                return violation(
+                    property,
+                    format!("{disks:?}, marks {snapshot_points:?}; {}", self.describe()),
+                );
             }
             if self.world.now + nanos(DEADLINE / 2) > until {
                 self.grow_blocked_members()?;

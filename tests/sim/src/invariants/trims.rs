@@ -74,7 +74,9 @@ impl Trims {
             return Ok(());
         }
         *seen = *slot;
-        let Some(mark) = system.marks.iter().find(|mark| mark.slot == through) else { return Ok(()) };
+        let Some(point) = system.snapshot_points.iter().find(|point| point.slot == through) else {
+            return Ok(());
+        };
         let newest = system.configurations.latest();
         let has = |id: &MemberId| {
             let state = members.get(id).map(|m| m.disk.state());
@@ -88,7 +90,7 @@ impl Trims {
             return violation("trims rest on a quorum's snapshots", evidence);
         }
         let kept = system.settings.retention.entries.unwrap_or(u64::MAX);
-        if system.last_index.0 - mark.index.0 >= kept.saturating_mul(TIMEOUT) {
+        if system.last_index.0 - point.index.0 >= kept.saturating_mul(TIMEOUT) {
             return Ok(());
         }
         let lags = |id: &&MemberId| {

@@ -48,7 +48,7 @@ impl ConsumersService {
     async fn set(&self, operation: Operation, deadline: Instant) -> Result<(u64, bool), ConsumerError> {
         match self.shared.handle().call_and_wait(operation, Some(deadline)).await {
             Ok(Reply::ConsumerSet(index)) => Ok((index.0, false)),
-            Ok(Reply::ConsumerNew(index)) => Ok((index.0, true)),
+            Ok(Reply::ConsumerCreated(index)) => Ok((index.0, true)),
             Ok(other) => unreachable!("the core answered a consumer with {other:?}"),
             Err(error) => Err(ConsumerError(error)),
         }

@@ -273,7 +273,11 @@ fn sampled_metrics(running: &Running, report: &StatusReport) -> Registry {
         "Sessions, their answers and keys that the log remembers",
         status.session_rows as u64,
     );
-    gauge("marks", "Places that the log can be trimmed to, each with a snapshot", status.marks as u64);
+    gauge(
+        "marks",
+        "Places that the log can be trimmed to, each with a snapshot",
+        status.snapshot_points as u64,
+    );
     gauge("waiting_appends", "Appends taken and not answered", status.waiting_appends as u64);
     let connected = status.peers.iter().filter(|peer| peer.connected).count();
     gauge("peers_connected", "Peers with a connection", connected as u64);

@@ -17,15 +17,15 @@ use core::time::Duration;
 
 /// Maximum number of a peer's forwarded calls that are kept until earlier ones arrive, and maximum size of
 /// each.
-const EARLY: usize = 64;
-const EARLY_BYTES: usize = 64 << 10;
+const MAX_OUT_OF_ORDER: usize = 64;
+const MAX_OUT_OF_ORDER_BYTES: usize = 64 << 10;
 
 /// A peer's forwarded calls at the leader, which are taken in order, each once.
 #[derive(Debug, Default)]
-pub(in crate::node) struct Taken {
+pub(in crate::node) struct ReceivedForwards {
     through: u64,
     /// Calls that arrived before an earlier one. Only few and small ones are kept; the others are sent again.
-    early: BTreeMap<u64, (RequestId, Bytes)>,
+    out_of_order: BTreeMap<u64, (RequestId, Bytes)>,
 }
 
 impl Appends {
@@ -38,7 +38,7 @@ impl Appends {
             (self.in_flight, self.in_flight_bytes) = (VecDeque::new(), 0);
         }
         if self.abandoned_bytes + self.abandoned.len() * REQUEST_ITEMS * ITEM_BYTES > ABANDONED_BYTES {
-            return self.conclude(shared, request, Err(Rejection::Backpressure));
+            return self.complete(shared, request, Err(Rejection::Backpressure));
         }
         let Some(own) = self.calls.get_mut(&request) else { return };
         let sequence = match self.forwarded {
@@ -53,18 +53,18 @@ impl Appends {
         shared.send(leader.member, Forward { request, ballot: leader, sequence, call });
     }
 
-    /// Repeats calls on a timer, once the slowest link would have delivered them.
+    /// Resends calls on a timer, once the slowest link would have delivered them.
     pub(in crate::node) fn resend_late(&mut self, shared: &mut Shared, now: Instant, leader: Option<Ballot>) {
         let timeout = shared.settings().heartbeat * 4 + shared.bounds.transit(self.in_flight_bytes);
         self.resend(shared, now, leader, timeout);
     }
 
-    /// Repeats all calls on a new connection to the leader, which has nothing in flight.
+    /// Resends all calls on a new connection to the leader, which has nothing in flight.
     pub(in crate::node) fn resend_all(&mut self, shared: &mut Shared, now: Instant, leader: Option<Ballot>) {
         self.resend(shared, now, leader, Duration::ZERO);
     }
 
-    /// Repeats, in order, the calls that were forwarded under the leader's ballot at least `patience` ago and
+    /// Resends, in order, the calls that were forwarded under the leader's ballot at least `timeout` ago and
     /// that it is not known to have taken. Their sequence numbers ensure that the leader takes each only
     /// once.
     fn resend(&mut self, shared: &mut Shared, now: Instant, leader: Option<Ballot>, timeout: Duration) {
@@ -112,7 +112,7 @@ impl Appends {
         }
     }
 
-    /// Handles the leader's answer to a forwarded call.
+    /// Handles the leader's response to a forwarded call.
     pub(in crate::node) fn handle_forward_reply(
         &mut self,
         shared: &mut Shared,
@@ -140,9 +140,9 @@ impl Appends {
             // The leader's queue is full: the call was not proposed.
             ForwardOutcome::Rejected(_) if leader == Some(ballot) => Err(Rejection::Backpressure),
             // The call was not proposed, so it waits for the next leader.
-            ForwardOutcome::Rejected(_) => return self.queue_again(request),
+            ForwardOutcome::Rejected(_) => return self.requeue(request),
         };
-        self.conclude(shared, request, outcome);
+        self.complete(shared, request, outcome);
     }
 }
 
@@ -156,7 +156,7 @@ impl Node {
     }
 
     /// Handles a call that a peer forwarded. A call is taken once, under the ballot that it was meant for.
-    /// Repeats, calls after a gap and calls that arrive after the leadership ended are not taken. They are
+    /// Duplicates, calls after a gap and calls that arrive after the leadership ended are not taken. They are
     /// not answered either, because an earlier copy may have been proposed.
     pub(in crate::node) fn handle_forward(&mut self, from: MemberId, forward: Forward) {
         let Forward { request, ballot, sequence, call } = forward;
@@ -164,15 +164,18 @@ impl Node {
         let leads = self.proposer.as_ref().is_some_and(|p| p.ballot == ballot && p.is_leading());
         let Some(proposer) = self.proposer.as_mut().filter(|_| leads) else { return };
         let taken = proposer.taken.entry((from, incarnation)).or_default();
-        if sequence > taken.through + 1 && taken.early.len() < EARLY && call.len() <= EARLY_BYTES {
-            taken.early.insert(sequence, (request, call.clone()));
+        if sequence > taken.through + 1
+            && taken.out_of_order.len() < MAX_OUT_OF_ORDER
+            && call.len() <= MAX_OUT_OF_ORDER_BYTES
+        {
+            taken.out_of_order.insert(sequence, (request, call.clone()));
         }
         if sequence != taken.through + 1 && !mutant!(ForwardTakenTwice) {
             return;
         }
         taken.through = sequence;
         let mut calls = Vec::from([(request, call)]);
-        while let Some(next) = taken.early.remove(&(taken.through + 1)) {
+        while let Some(next) = taken.out_of_order.remove(&(taken.through + 1)) {
             taken.through += 1;
             calls.push(next);
         }
