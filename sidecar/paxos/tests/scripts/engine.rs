@@ -331,7 +331,7 @@ fn a_filter_picks_by_side_and_kind() {
     };
     for (words, picked) in [
         (&["*>*"][..], true),
-        (&["1>2", "HandOver"], true),
+        (&["1>2", "LeaderTransfer"], true),
         (&["2>1"], false),
         (&["*>2", "Prepare"], false),
         (&["1>*", "once"], true),

@@ -68,8 +68,8 @@ scripts! {
     fenced_by_the_slower
     fenced_disk
     forwarded_across_leaders
-    leader_transfer
     leader_knows_more
+    leader_transfer
     lease
     lost_messages
     member_added
