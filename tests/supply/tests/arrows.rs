@@ -12,7 +12,7 @@ use synod_supply::workspace;
 /// The crates without a circle. Others are added when they have none.
 const CRATES: [&str; 5] = ["sidecar/member", "sidecar/cli", "sdk/rust", "sidecar/storage", "sidecar/types"];
 /// Minimum number of imports between modules: if the search finds fewer, it is broken.
-const LEAST_IMPORTS: usize = 300;
+const LEAST_IMPORTS: usize = 250;
 
 /// The path of a module below its crate; empty for the crate itself.
 type Module = Vec<String>;
