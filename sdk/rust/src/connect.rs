@@ -20,7 +20,7 @@ const STREAM_WINDOW: u32 = 1 << 20;
 /// The largest window of HTTP/2. Streams that are not read cannot use it up, so they never block other
 /// streams.
 const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
-/// How long a connection with calls in progress may be silent before a keep-alive is sent.
+/// How long a connection with requests in progress may be silent before a keep-alive is sent.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
 /// How long the member may take to answer a keep-alive.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -30,10 +30,10 @@ const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug)]
 pub(crate) struct Channels {
     pub(crate) appends: Transport,
-    pub(crate) calls: Transport,
+    pub(crate) requests: Transport,
     // Without the feature that needs it, it is never used, and so never connected.
     #[cfg_attr(not(feature = "checkpoints"), allow(dead_code))]
-    pub(crate) states: Transport,
+    pub(crate) checkpoints: Transport,
 }
 
 /// Returns the path of a socket that is given as a path, or as a gRPC target such as `unix:///run/synod/synod.sock`.
@@ -43,7 +43,7 @@ pub fn socket_path(address: &Path) -> &Path {
     path.map_or(address, Path::new)
 }
 
-/// Returns the connections to the socket at `path`. Each is opened with its first call.
+/// Returns the connections to the socket at `path`. Each is opened with its first request.
 ///
 /// # Errors
 /// Returns an error if the path is invalid for a socket.
@@ -54,10 +54,10 @@ pub(crate) fn channels(
 ) -> Result<Channels, ConnectError> {
     let channel =
         || Ok(Transport { channel: channel(path, events, &binding.closed)?, binding: binding.clone() });
-    Ok(Channels { appends: channel()?, calls: channel()?, states: channel()? })
+    Ok(Channels { appends: channel()?, requests: channel()?, checkpoints: channel()? })
 }
 
-/// Returns a channel to the socket at `path`, which connects with the first call and again after it broke.
+/// Returns a channel to the socket at `path`, which connects with the first request and again after it broke.
 /// Its connection ends when `closed` is cancelled.
 ///
 /// # Errors

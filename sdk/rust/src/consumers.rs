@@ -49,7 +49,7 @@ pub struct RegisterOptions {
 pub struct Registered {
     /// The last index that it has processed; the next entry to read is the one after it.
     pub index: u64,
-    /// Whether this call registered it. Otherwise it was registered before, perhaps by an earlier attempt.
+    /// Whether this request registered it. Otherwise it was registered before, perhaps by an earlier attempt.
     pub created: bool,
 }
 
@@ -75,14 +75,14 @@ pub struct ConsumerList {
 /// let done = consumers.register("billing").await?;
 /// let mut entries = log.subscribe(done + 1).await?;
 /// while let Some(entry) = entries.recv().await? {
-///     // ... carry it out, then, now and then:
+///     // ... process it, then, now and then:
 ///     consumers.advance("billing", entry.index).await?;
 /// }
 /// # Ok(())
 /// # }
 /// ```
 ///
-/// Only [`Consumers::seek`] moves a position back, so every call is safe to repeat, and is retried until
+/// Only [`Consumers::seek`] moves a position back, so every request is idempotent, and is retried until
 /// [`Consumers::timeout`]. Remove consumers that are no longer needed, or the log grows without bound.
 #[derive(Clone, Debug)]
 pub struct Consumers {
@@ -98,7 +98,7 @@ impl Client {
 }
 
 impl Consumers {
-    /// Sets how long a call is tried. Default: the client's timeout.
+    /// Sets how long a request is tried. Default: the client's timeout.
     #[must_use]
     pub fn timeout(mut self, timeout: Duration) -> Consumers {
         self.timeout = timeout;
@@ -106,7 +106,7 @@ impl Consumers {
     }
 
     fn service(&self) -> ConsumersClient<Transport> {
-        ConsumersClient::new(self.client.channels.calls.clone())
+        ConsumersClient::new(self.client.channels.requests.clone())
     }
 
     /// Registers a consumer at the beginning of the log. A registered one keeps its position. Returns the
@@ -144,12 +144,12 @@ impl Consumers {
         let expiry = expiry.map(synod_proto::duration);
         let request = RegisterConsumerRequest { name: name.into(), index, expiry };
         let service = self.service();
-        let call = |request| {
+        let send = |request| {
             let mut service = service.clone();
             async move { service.register(request).await }
         };
-        let answer = retry::with_retries(self.timeout, request, call).await?;
-        Ok(Registered { index: answer.index, created: answer.created })
+        let response = retry::with_retries(self.timeout, request, send).await?;
+        Ok(Registered { index: response.index, created: response.created })
     }
 
     /// Moves a registered consumer to any index, also back. The next entry to read is the one after `index`.
@@ -160,28 +160,28 @@ impl Consumers {
     /// `Reason::BeyondTail` if the log does not have the index.
     pub async fn seek(&self, name: impl Into<String>, index: u64) -> Result<u64, RequestError> {
         let service = self.service();
-        let call = |request| {
+        let send = |request| {
             let mut service = service.clone();
             async move { service.seek(request).await }
         };
         let request = SeekConsumerRequest { name: name.into(), index };
-        Ok(retry::with_retries(self.timeout, request, call).await?.index)
+        Ok(retry::with_retries(self.timeout, request, send).await?.index)
     }
 
     /// Records that the consumer has processed every entry up to `index`. Returns its position, which is
-    /// higher if another call has moved it further.
+    /// higher if another request has moved it further.
     ///
     /// # Errors
     /// See [`RequestError`]; `Reason::UnknownConsumer` if it is not registered, `Reason::BeyondTail` if `index`
     /// is after the end of the log.
     pub async fn advance(&self, name: impl Into<String>, index: u64) -> Result<u64, RequestError> {
         let service = self.service();
-        let call = |request| {
+        let send = |request| {
             let mut service = service.clone();
             async move { service.advance(request).await }
         };
         let request = AdvanceConsumerRequest { name: name.into(), index };
-        Ok(retry::with_retries(self.timeout, request, call).await?.index)
+        Ok(retry::with_retries(self.timeout, request, send).await?.index)
     }
 
     /// Removes a consumer, so that the log may be trimmed past its position. Removing one that is not
@@ -191,11 +191,11 @@ impl Consumers {
     /// See [`RequestError`].
     pub async fn remove(&self, name: impl Into<String>) -> Result<(), RequestError> {
         let service = self.service();
-        let call = |request| {
+        let send = |request| {
             let mut service = service.clone();
             async move { service.remove(request).await }
         };
-        retry::with_retries(self.timeout, RemoveConsumerRequest { name: name.into() }, call).await?;
+        retry::with_retries(self.timeout, RemoveConsumerRequest { name: name.into() }, send).await?;
         Ok(())
     }
 
@@ -209,14 +209,14 @@ impl Consumers {
         consistency: Consistency,
     ) -> Result<Consumer, RequestError> {
         let service = self.service();
-        let call = |request| {
+        let send = |request| {
             let mut service = service.clone();
             async move { service.get(request).await }
         };
         let consistency = consistency.to_wire(&self.client.seen);
         let request = GetConsumerRequest { name: name.into(), consistency };
-        let answer = retry::with_retries(self.timeout, request, call).await?;
-        let found = answer.consumer.map(Consumer::from);
+        let response = retry::with_retries(self.timeout, request, send).await?;
+        let found = response.consumer.map(Consumer::from);
         found.ok_or_else(|| RequestError::local(Reason::Internal, "the member named no consumer"))
     }
 
@@ -226,12 +226,12 @@ impl Consumers {
     /// See [`RequestError`].
     pub async fn list(&self, consistency: Consistency) -> Result<ConsumerList, RequestError> {
         let service = self.service();
-        let call = |request| {
+        let send = |request| {
             let mut service = service.clone();
             async move { service.list(request).await }
         };
         let request = ListConsumersRequest { consistency: consistency.to_wire(&self.client.seen) };
-        let list = retry::with_retries(self.timeout, request, call).await?;
+        let list = retry::with_retries(self.timeout, request, send).await?;
         Ok(ConsumerList {
             consumers: list.consumers.into_iter().map(Consumer::from).collect(),
             first_index: list.first_index,

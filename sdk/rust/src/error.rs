@@ -37,7 +37,7 @@ pub struct RequestError {
     pub reason: Reason,
     /// The reason as a sentence, for people.
     pub message: String,
-    /// Whether an append took effect; [`Outcome::Unspecified`] for other calls.
+    /// Whether an append took effect; [`Outcome::Unspecified`] for other requests.
     pub outcome: Outcome,
     /// The earliest time for a retry, if the member suggested one.
     pub retry_after: Option<Duration>,
@@ -56,7 +56,7 @@ pub struct RequestError {
     /// The gRPC code, which is the only information if the connection failed. `Unavailable` if a retry may
     /// help.
     pub(crate) code: Code,
-    /// Whether the call's time was over before the member had said anything.
+    /// Whether the deadline passed before the member responded.
     pub(crate) is_late: bool,
     pub(crate) is_invalid_argument: bool,
 }
@@ -120,7 +120,7 @@ impl RequestError {
         RequestError { outcome, ..self }
     }
 
-    /// Converts the status of a failed call into an error.
+    /// Converts the status of a failed request into an error.
     pub(crate) fn from_status(status: &Status) -> RequestError {
         if let Some(failure) = Failure::from_status(status) {
             return RequestError::from_failure(failure);
@@ -136,7 +136,7 @@ impl RequestError {
         }
     }
 
-    /// Whether a stream that failed with this error may be resumed, and whether a call that is safe to repeat
+    /// Whether a stream that failed with this error may be resumed, and whether an idempotent request
     /// may be retried.
     pub(crate) fn is_resumable(&self) -> bool {
         match self.reason {
@@ -151,7 +151,7 @@ impl RequestError {
     }
 }
 
-/// Converts the status of a failed call. This is not a `From` impl, which would expose the transport's type.
+/// Converts the status of a failed request. This is not a `From` impl, which would expose the transport's type.
 pub(crate) fn failed(status: Status) -> RequestError {
     RequestError::from_status(&status)
 }
@@ -191,7 +191,7 @@ pub enum CheckpointError {
 }
 
 /// Explains an unknown outcome, unless the error's message already does.
-fn unless_said(error: &RequestError) -> &'static str {
+fn unknown_outcome_prefix(error: &RequestError) -> &'static str {
     match error.reason {
         Reason::OutcomeUnknown => "",
         _ => "it may or may not have been appended: ",
@@ -213,7 +213,7 @@ pub enum AppendError {
     /// The entries may have been appended, or may be a little later: the deadline passed before the outcome
     /// was known, or the session or key was forgotten meanwhile. Appending again may duplicate them; read the
     /// log to find out.
-    #[error("{}{}", unless_said(.0), .0)]
+    #[error("{}{}", unknown_outcome_prefix(.0), .0)]
     OutcomeUnknown(RequestError),
 }
 
@@ -235,7 +235,7 @@ mod tests {
 
     /// A member that is paused says nothing; one that waits for its peers says so at the deadline.
     #[test]
-    fn a_silent_member_is_told_from_one_that_waits() {
+    fn silent_member_differs_from_waiting_member() {
         let waits = Failure::new(Reason::Deadline, "no quorum confirmed the read").to_status();
         let silent = Status::deadline_exceeded("timed out");
         for (status, is_unanswered) in [(waits, false), (silent, true)] {
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn calls_wait_for_a_member_that_starts_and_not_for_one_that_was_removed() {
+    fn starting_member_is_retried_but_removed_is_not() {
         for (state, waits) in [
             (MemberState::Joining, true),
             (MemberState::Recovering, true),

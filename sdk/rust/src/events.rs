@@ -12,16 +12,16 @@ use tokio::sync::broadcast::error::RecvError;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 /// Maximum number of unread events of a listener; older ones are dropped.
-const KEPT: usize = 64;
+const EVENT_CAPACITY: usize = 64;
 
 /// An event of a connection to the member. A client has up to three connections: for appends, for checkpoints
-/// and for all other calls. Each is opened with its first call.
+/// and for all other requests. Each is opened with its first request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ConnectionEvent {
     /// A connection was opened.
     Connected,
-    /// An open connection broke. The next call that needs it reopens it.
+    /// An open connection broke. The next request that needs it reopens it.
     Lost,
     /// A connection could not be opened. Calls that need it are retried until their deadlines.
     Unreachable {
@@ -54,7 +54,7 @@ pub(crate) struct EventSender(broadcast::Sender<ConnectionEvent>);
 
 impl EventSender {
     pub(crate) fn new() -> EventSender {
-        EventSender(broadcast::Sender::new(KEPT))
+        EventSender(broadcast::Sender::new(EVENT_CAPACITY))
     }
 
     fn send(&self, event: ConnectionEvent) {

@@ -15,15 +15,15 @@
 //!
 //! # Exactly once
 //!
-//! [`Client::append`] appends exactly once or says why not. It numbers its calls in a session, so that the
-//! log recognises a repeat, and retries until [`Client::timeout`], also across a change of the leader,
-//! a broken connection and a restart of the member. A call ends in one of these ways:
+//! [`Client::append`] appends exactly once or says why not. It numbers its requests in a session, so that the
+//! log detects a duplicate, and retries until [`Client::timeout`], also across a change of the leader,
+//! a broken connection and a restart of the member. A request ends in one of these ways:
 //!
 //! | outcome | in the log | what to do |
 //! |---|---|---|
 //! | `Ok` | the entries, once, at these indexes, which never change | continue |
-//! | [`AppendError::UnexpectedIndex`] | nothing of this call | read on, then decide again |
-//! | [`AppendError::NotAppended`] | nothing of this call | see the reason; appending again cannot duplicate |
+//! | [`AppendError::UnexpectedIndex`] | nothing of this request | read on, then decide again |
+//! | [`AppendError::NotAppended`] | nothing of this request | see the reason; appending again cannot duplicate |
 //! | [`AppendError::OutcomeUnknown`] | perhaps the entries | happens only after the deadline, or if the session expired meanwhile: read the log before you append again |
 //!
 //! A program that appends little and ends soon needs no session. [`Repeats::Minted`] makes a key for each
@@ -34,7 +34,7 @@
 //! they were called, also after retries. A session that is idle for an hour (the cluster's `session_idle`)
 //! expires; the next append opens a new one automatically.
 //!
-//! An application may be killed before it gets the answer to an append. To repeat the append safely after a
+//! An application may be killed before it gets the response to an append. To retry the append safely after a
 //! restart, give it a key ([`Repeats::Key`]) and use the same key again:
 //!
 //! ```no_run
@@ -131,7 +131,7 @@ pub struct Client {
 impl Client {
     /// Connects to the socket in the environment variable `SYNOD_SOCKET`.
     ///
-    /// The first call opens the connection, and a later one reopens it if it broke.
+    /// The first request opens the connection, and a later one reopens it if it broke.
     ///
     /// # Errors
     /// Returns an error if the variable is not set, or contains a path that is invalid for a socket.
@@ -153,8 +153,8 @@ impl Client {
         let channels = connect::channels(path.as_ref(), &events, &binding)?;
         let seen = Arc::new(AtomicU64::new(0));
         let appender =
-            append::Appender::start(channels.appends.clone(), channels.calls.clone(), seen.clone());
-        Ok(Client { channels, timeout: retry::TIMEOUT, appender, seen, events, binding })
+            append::Appender::start(channels.appends.clone(), channels.requests.clone(), seen.clone());
+        Ok(Client { channels, timeout: retry::DEFAULT_TIMEOUT, appender, seen, events, binding })
     }
 
     /// Binds this client and its clones to a log id that was stored with an index. If the member has another log, every
@@ -180,7 +180,7 @@ impl Client {
     /// See [`RequestError`].
     pub async fn log_id(&self) -> Result<String, RequestError> {
         if self.binding.log_id.get().is_none() {
-            read::tail(&self.channels.calls, self.timeout, Some(read::sequential(0))).await?;
+            read::tail(&self.channels.requests, self.timeout, Some(read::sequential(0))).await?;
         }
         let id = self.binding.log_id.get().and_then(|id| id.to_str().ok());
         id.map(str::to_owned)
@@ -188,7 +188,7 @@ impl Client {
     }
 
     /// Returns the future events of this client's connections, for log messages or a readiness probe. The
-    /// application need not react: calls open and reopen connections automatically.
+    /// application need not react: requests open and reopen connections automatically.
     pub fn connection_events(&self) -> ConnectionEvents {
         self.events.listen()
     }
@@ -247,7 +247,7 @@ impl Client {
     /// Returns the entries from index `from` (the first is 1) up to the limit or the tail. With `None` they begin at the
     /// first retained entry, or backwards at the tail. The stream ends with the first error.
     pub fn read(&self, from: impl Into<Option<u64>>, options: ReadOptions) -> Entries {
-        read::read(self.channels.calls.clone(), self.seen.clone(), self.timeout, from.into(), options)
+        read::read(self.channels.requests.clone(), self.seen.clone(), self.timeout, from.into(), options)
     }
 
     /// Subscribes to the entries from `start` on, followed by new ones as they are appended. `start` may be an index. It is
@@ -281,13 +281,19 @@ impl Client {
         start: impl Into<Start>,
         options: SubscribeOptions,
     ) -> Result<Subscription, RequestError> {
-        read::subscribe(self.channels.calls.clone(), self.seen.clone(), self.timeout, start.into(), options)
-            .await
+        read::subscribe(
+            self.channels.requests.clone(),
+            self.seen.clone(),
+            self.timeout,
+            start.into(),
+            options,
+        )
+        .await
     }
 
     /// Reports whether this member leads, now and after each change: for work that only one member should do.
     pub fn watch_role(&self) -> Leaderships {
-        role::watch(self.channels.calls.clone())
+        role::watch(self.channels.requests.clone())
     }
 
     /// Returns the last index; 0 if the log is empty.
@@ -304,9 +310,9 @@ impl Client {
     /// See [`RequestError`].
     pub async fn bounds(&self, consistency: Consistency) -> Result<Tail, RequestError> {
         let consistency = consistency.to_wire(&self.seen);
-        let answer = read::tail(&self.channels.calls, self.timeout, consistency).await?;
-        self.seen.fetch_max(answer.last_index, Ordering::Relaxed);
-        Ok(Tail { first_index: answer.first_index, last_index: answer.last_index })
+        let response = read::tail(&self.channels.requests, self.timeout, consistency).await?;
+        self.seen.fetch_max(response.last_index, Ordering::Relaxed);
+        Ok(Tail { first_index: response.first_index, last_index: response.last_index })
     }
 
     /// Makes later [`Consistency::Sequential`] reads of this client include at least `index`. Use it for an
@@ -321,7 +327,7 @@ impl Client {
     pub async fn close(&self) {
         // The client is closed also if this future is dropped.
         let _closed = self.binding.closed.clone().drop_guard();
-        drop(tokio::time::timeout_at(retry::within(self.timeout), self.appender.close()).await);
+        drop(tokio::time::timeout_at(retry::deadline_after(self.timeout), self.appender.close()).await);
     }
 
     /// Returns the state of this member and its cluster.
@@ -329,8 +335,8 @@ impl Client {
     /// # Errors
     /// See [`RequestError`].
     pub async fn status(&self) -> Result<Status, RequestError> {
-        let cluster = synod_proto::v1::cluster_client::ClusterClient::new(self.channels.calls.clone());
-        let call = |request| {
+        let cluster = synod_proto::v1::cluster_client::ClusterClient::new(self.channels.requests.clone());
+        let send = |request| {
             let mut cluster = cluster.clone();
             async move {
                 let response = cluster.status(request).await?;
@@ -339,6 +345,6 @@ impl Client {
                 Ok(response.map(|status| Status::new(status, log_id)))
             }
         };
-        retry::with_retries(self.timeout, synod_proto::v1::StatusRequest {}, call).await
+        retry::with_retries(self.timeout, synod_proto::v1::StatusRequest {}, send).await
     }
 }

@@ -1,4 +1,4 @@
-//! Retries of calls that are safe to repeat.
+//! Retries of idempotent requests.
 
 use crate::error::RequestError;
 use std::time::Duration;
@@ -8,42 +8,42 @@ use tonic::{Request, Response, Status};
 pub(crate) const FIRST_PAUSE: Duration = Duration::from_millis(20);
 pub(crate) const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 /// Default timeout of a request, over all attempts.
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
-/// Maximum time of one attempt, so that a call to a member that hangs is repeated.
-pub(crate) const TRY: Duration = Duration::from_secs(10);
+pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum time of one attempt, so that a request to a member that hangs is retried.
+pub(crate) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 /// A member may need longer than this for a response.
 const SHORT: Duration = Duration::from_secs(1);
 /// A live member sends something on each stream every 10 s. After this much silence it counts as dead.
-pub(crate) const SILENCE: Duration = Duration::from_secs(30);
-/// Maximum time of a call, so that a larger timeout cannot overflow the clock.
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum time of a request, so that a larger timeout cannot overflow the clock.
 pub(crate) const LONGEST: Duration = Duration::from_secs(10 * 365 * 24 * 3_600);
 
 /// Returns the time after `span`, at most ten years from now.
-pub(crate) fn within(span: Duration) -> Instant {
+pub(crate) fn deadline_after(span: Duration) -> Instant {
     Instant::now() + span.min(LONGEST)
 }
 
-/// Repeats a call that is safe to repeat, until it is answered or `timeout` is over.
+/// Retries an idempotent request, until it is answered or `timeout` is over.
 pub(crate) async fn with_retries<Q: Clone, A, F>(
     timeout: Duration,
     request: Q,
-    mut call: impl FnMut(Request<Q>) -> F,
+    mut send: impl FnMut(Request<Q>) -> F,
 ) -> Result<A, RequestError>
 where
     F: Future<Output = Result<Response<A>, Status>>,
 {
-    let deadline = within(timeout);
+    let deadline = deadline_after(timeout);
     let mut pause = FIRST_PAUSE;
     let mut previous = None;
     loop {
         let mut one = Request::new(request.clone());
         let left = deadline.saturating_duration_since(Instant::now());
-        one.set_timeout(left.min(TRY));
-        let error = match call(one).await {
-            Ok(answer) => return Ok(answer.into_inner()),
+        one.set_timeout(left.min(ATTEMPT_TIMEOUT));
+        let error = match send(one).await {
+            Ok(response) => return Ok(response.into_inner()),
             Err(status) => RequestError::from_status(&status),
         };
-        // The last try may be too short for a response. Then the one before says what is wrong.
+        // The last attempt may be too short for a response. Then the previous error is the more useful one.
         let error = previous.take().filter(|_| error.is_late && left < SHORT).unwrap_or(error);
         let wait = error.retry_after.unwrap_or(pause);
         if !error.is_resumable() || Instant::now() + wait >= deadline {

@@ -1,7 +1,7 @@
 //! Watching whether the member leads.
 
 use crate::error::{RequestError, failed};
-use crate::retry::{FIRST_PAUSE, LONGEST_PAUSE, SILENCE, TRY};
+use crate::retry::{ATTEMPT_TIMEOUT, FIRST_PAUSE, IDLE_TIMEOUT, LONGEST_PAUSE};
 use crate::transport::Transport;
 use futures::stream::{BoxStream, Stream};
 use std::fmt;
@@ -44,27 +44,27 @@ impl Stream for Leaderships {
     }
 }
 
-struct Watching {
+struct RoleWatcher {
     channel: Transport,
     stream: Option<Streaming<WatchRoleResponse>>,
     last: Option<Leadership>,
     pause: Duration,
 }
 
-impl Watching {
+impl RoleWatcher {
     async fn message(&mut self) -> Result<Option<WatchRoleResponse>, RequestError> {
         let stream = match &mut self.stream {
             Some(stream) => stream,
             empty => {
                 let mut request = Request::new(WatchRoleRequest {});
                 // The timeout is for the beginning of the response; the stream itself has no end.
-                request.set_timeout(TRY);
+                request.set_timeout(ATTEMPT_TIMEOUT);
                 let mut service = ClusterClient::new(self.channel.clone());
-                let answer = service.watch_role(request).await.map_err(failed)?;
-                empty.insert(answer.into_inner())
+                let response = service.watch_role(request).await.map_err(failed)?;
+                empty.insert(response.into_inner())
             }
         };
-        match tokio::time::timeout(SILENCE, stream.message()).await {
+        match tokio::time::timeout(IDLE_TIMEOUT, stream.message()).await {
             Ok(message) => message.map_err(failed),
             Err(_) => Err(RequestError::local(Reason::Transport, "the member says nothing on the stream")),
         }
@@ -78,54 +78,54 @@ impl Watching {
     /// Whether the watch ends with this error.
     fn is_final(&self, error: &RequestError) -> bool {
         match error.reason {
-            // A member that does not take part in the cluster does not lead.
+            // A member that is not active does not lead.
             Reason::NotActive => false,
-            // A watch that has reported a role waits for a free place.
+            // A watch that has reported a role waits for a free subscriber slot.
             Reason::Subscribers => self.last.is_none(),
             _ => !error.is_resumable(),
         }
     }
 
     /// Returns `now` if it differs from the last reported state.
-    fn news(&mut self, now: Leadership) -> Option<Leadership> {
+    fn if_changed(&mut self, now: Leadership) -> Option<Leadership> {
         (self.last.replace(now) != Some(now)).then_some(now)
     }
 
     async fn advance(&mut self) -> Result<Leadership, RequestError> {
         loop {
-            let news = match self.message().await {
+            let change = match self.message().await {
                 Ok(Some(WatchRoleResponse { leads, fencing_epoch, leader, .. })) => {
                     self.pause = FIRST_PAUSE;
                     // A member that has just restarted may have applied less than before.
                     // A leader keeps its own epoch: a lower one means that the log was replaced.
                     let fencing_epoch = if leads { fencing_epoch } else { fencing_epoch.max(self.epoch()) };
-                    self.news(Leadership { leads, fencing_epoch, leader })
+                    self.if_changed(Leadership { leads, fencing_epoch, leader })
                 }
                 Err(error) if self.is_final(&error) => return Err(error),
                 Ok(None) | Err(_) => {
                     self.stream = None;
-                    let unheard = Leadership { leads: false, fencing_epoch: self.epoch(), leader: None };
-                    let news = self.news(unheard);
-                    if news.is_none() {
+                    let disconnected = Leadership { leads: false, fencing_epoch: self.epoch(), leader: None };
+                    let change = self.if_changed(disconnected);
+                    if change.is_none() {
                         tokio::time::sleep(self.pause).await;
                         self.pause = (self.pause * 2).min(LONGEST_PAUSE);
                     }
-                    news
+                    change
                 }
             };
-            if let Some(news) = news {
-                return Ok(news);
+            if let Some(change) = change {
+                return Ok(change);
             }
         }
     }
 }
 
 pub(crate) fn watch(channel: Transport) -> Leaderships {
-    let watching = Watching { channel, stream: None, last: None, pause: FIRST_PAUSE };
-    Leaderships(Box::pin(futures::stream::unfold(Some(watching), |watching| async move {
-        let mut watching = watching?;
-        match watching.advance().await {
-            Ok(leadership) => Some((Ok(leadership), Some(watching))),
+    let watcher = RoleWatcher { channel, stream: None, last: None, pause: FIRST_PAUSE };
+    Leaderships(Box::pin(futures::stream::unfold(Some(watcher), |watcher| async move {
+        let mut watcher = watcher?;
+        match watcher.advance().await {
+            Ok(leadership) => Some((Ok(leadership), Some(watcher))),
             Err(error) => Some((Err(error), None)),
         }
     })))

@@ -22,9 +22,9 @@ pub enum MemberState {
     Joining,
     /// It has restarted and waits for a quorum.
     Recovering,
-    /// It takes part in its cluster.
+    /// It is an active member of its cluster.
     Active,
-    /// Its disk is behind what its peers remember, so it no longer takes part.
+    /// Its disk is behind what its peers remember, so it is no longer active.
     Fenced,
     /// It was removed from its cluster.
     Removed,

@@ -26,11 +26,11 @@ use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// How long [`Cluster::leader`] waits for a leader.
-const TIMEOUT: Duration = Duration::from_secs(60);
-/// Time for a member's answer while a leader is looked for: a paused member gives none.
-const ANSWER: Duration = Duration::from_secs(1);
-/// Pause between two looks for a leader.
-const LOOK: Duration = Duration::from_millis(20);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(60);
+/// Timeout of a status request while polling for a leader: a paused member does not respond.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+/// Interval between polls for a leader.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A running cluster: one process for each member, each with a socket. It ends when this is dropped, and its
 /// data is deleted.
@@ -39,7 +39,7 @@ pub struct Cluster {
     program: OsString,
     process: Child,
     sockets: Vec<PathBuf>,
-    /// The members that were cut off: one of them may still take itself for the leader.
+    /// The members that were cut off: one of them may still believe that it leads.
     cut: Mutex<BTreeSet<usize>>,
     /// Dropped last, after the members have ended.
     directory: tempfile::TempDir,
@@ -67,7 +67,7 @@ impl Cluster {
     /// Like [`Cluster::start`], with the program `synod` at this path.
     ///
     /// # Errors
-    /// As there.
+    /// See [`Cluster::start`].
     pub async fn start_with(program: impl Into<OsString>, members: usize) -> Result<Cluster> {
         let program = program.into();
         blocking(move || start(program, members)).await
@@ -104,7 +104,7 @@ impl Cluster {
     /// # Errors
     /// No member leads within 60 s.
     pub async fn leader(&self) -> Result<usize> {
-        let end = Instant::now() + TIMEOUT;
+        let end = Instant::now() + LEADER_TIMEOUT;
         loop {
             let mut newest = None;
             for member in 0..self.sockets.len() {
@@ -119,14 +119,14 @@ impl Cluster {
             if Instant::now() > end {
                 return Err(Error::new(ErrorKind::TimedOut, "no member leads: are most of them running?"));
             }
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     /// The leadership of a member; none if it does not lead or does not answer.
     async fn leads(&self, member: usize) -> Option<u64> {
         let client = self.client(member).ok()?;
-        let status = tokio::time::timeout(ANSWER, client.status()).await.ok()?.ok()?;
+        let status = tokio::time::timeout(STATUS_TIMEOUT, client.status()).await.ok()?.ok()?;
         (status.role == Role::Leader).then_some(status.fencing_epoch)
     }
 
@@ -224,8 +224,8 @@ impl Cluster {
         if output.status.success() {
             return Ok(());
         }
-        let said = String::from_utf8_lossy(&output.stderr);
-        Err(Error::other(format!("synod dev {}: {}", arguments.join(" "), said.trim())))
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        Err(Error::other(format!("synod dev {}: {}", arguments.join(" "), stderr.trim())))
     }
 }
 

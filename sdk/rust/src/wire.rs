@@ -1,4 +1,4 @@
-//! The generated gRPC clients and messages on this crate's connection, for tests, tools, and calls that the
+//! The generated gRPC clients and messages on this crate's connection, for tests, tools, and requests that the
 //! SDK does not support. Needs the feature `wire`.
 //!
 //! This module exposes types of tonic and of the generated messages, which change with their versions. A
@@ -7,7 +7,7 @@
 
 use crate::error::failed;
 use crate::events::EventSender;
-use crate::retry::{TRY, within};
+use crate::retry::{ATTEMPT_TIMEOUT, deadline_after};
 use crate::{Client, ConnectError, RequestError};
 use std::path::Path;
 use synod_proto::v1::cluster_client::ClusterClient;
@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
-/// Returns a channel to the socket at `path`, which connects with the first call and again after it broke.
+/// Returns a channel to the socket at `path`, which connects with the first request and again after it broke.
 ///
 /// # Errors
 /// Returns an error if the path is invalid for a socket.
@@ -27,7 +27,7 @@ pub fn channel(path: &Path) -> Result<Channel, ConnectError> {
     crate::connect::channel(path, &EventSender::new(), &CancellationToken::new())
 }
 
-/// Converts the status of a failed call into an error.
+/// Converts the status of a failed request into an error.
 pub fn error(status: &Status) -> RequestError {
     RequestError::from_status(status)
 }
@@ -35,7 +35,7 @@ pub fn error(status: &Status) -> RequestError {
 /// Returns a request for a single attempt, with the client's timeout, but at most ten seconds.
 fn once<Q>(client: &Client, request: Q) -> Request<Q> {
     let mut request = Request::new(request);
-    request.set_timeout(client.timeout.min(TRY));
+    request.set_timeout(client.timeout.min(ATTEMPT_TIMEOUT));
     request
 }
 
@@ -44,9 +44,9 @@ fn once<Q>(client: &Client, request: Q) -> Request<Q> {
 /// # Errors
 /// See [`RequestError`].
 pub async fn status(client: &Client) -> Result<StatusResponse, RequestError> {
-    let answer =
-        ClusterClient::new(client.channels.calls.clone()).status(once(client, StatusRequest {})).await;
-    answer.map(tonic::Response::into_inner).map_err(failed)
+    let response =
+        ClusterClient::new(client.channels.requests.clone()).status(once(client, StatusRequest {})).await;
+    response.map(tonic::Response::into_inner).map_err(failed)
 }
 
 /// Returns the history of configurations and leaderships, with a single attempt.
@@ -54,9 +54,9 @@ pub async fn status(client: &Client) -> Result<StatusResponse, RequestError> {
 /// # Errors
 /// See [`RequestError`].
 pub async fn history(client: &Client) -> Result<HistoryResponse, RequestError> {
-    let answer =
-        ClusterClient::new(client.channels.calls.clone()).history(once(client, HistoryRequest {})).await;
-    answer.map(tonic::Response::into_inner).map_err(failed)
+    let response =
+        ClusterClient::new(client.channels.requests.clone()).history(once(client, HistoryRequest {})).await;
+    response.map(tonic::Response::into_inner).map_err(failed)
 }
 
 /// Returns whether the member leads, with a single attempt. Unlike [`Client::watch_role`], this fails if the
@@ -65,8 +65,8 @@ pub async fn history(client: &Client) -> Result<HistoryResponse, RequestError> {
 /// # Errors
 /// See [`RequestError`]; `Reason::NoLeader` if the member does not know of any leadership in time.
 pub async fn role(client: &Client) -> Result<WatchRoleResponse, RequestError> {
-    let mut service = ClusterClient::new(client.channels.calls.clone());
-    let deadline = within(client.timeout.min(TRY));
+    let mut service = ClusterClient::new(client.channels.requests.clone());
+    let deadline = deadline_after(client.timeout.min(ATTEMPT_TIMEOUT));
     let mut roles = service.watch_role(once(client, WatchRoleRequest {})).await.map_err(failed)?.into_inner();
     match tokio::time::timeout_at(deadline, roles.message()).await {
         Ok(Ok(Some(role))) => Ok(role),

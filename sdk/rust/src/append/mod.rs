@@ -3,10 +3,10 @@
 //! ```text
 //!  append() --Job--> pump task --AppendStreamRequest{tag}--> member
 //!     ^                 |  <----AppendStreamResponse{tag}---
-//!     +---- answer -----+
+//!     +--- response ----+
 //! ```
-//! A call gets its place in the queue, and so in the log, when its future is first polled. The pump numbers
-//! the calls of the session, keeps them and retries them in order ([`ordered`] has the rules). For a call
+//! A request gets its place in the queue, and so in the log, when its future is first polled. The pump numbers
+//! the requests of the session, keeps them and retries them in order ([`session`] has the rules). For a request
 //! with a key, or without an identity, it makes a single attempt per job; [`Appender::append`] does the
 //! retries.
 
@@ -19,7 +19,7 @@ pub use content::NewEntry;
 
 use crate::error::{AppendError, RequestError};
 use crate::read;
-use crate::retry::within;
+use crate::retry::deadline_after;
 use crate::transport::Transport;
 use bytes::Bytes;
 use std::collections::hash_map::RandomState;
@@ -35,18 +35,18 @@ use tonic::Code;
 
 /// Maximum number of unanswered requests of one client.
 const IN_FLIGHT: usize = 4_096;
-/// Maximum size of the session's calls in flight, in bytes. Together with the other calls it stays below the
+/// Maximum size of the session's requests in flight, in bytes. Together with the other requests it stays below the
 /// member's limit for all its clients, 64 MiB.
 const IN_FLIGHT_BYTES: u32 = 32 << 20;
-/// Maximum size of other calls in flight, in bytes.
-const LOOSE_BYTES: u32 = 16 << 20;
-/// How long after the deadline the client waits for the member's answer to it.
+/// Maximum size of other requests in flight, in bytes.
+const SESSIONLESS_BYTES: u32 = 16 << 20;
+/// How long after the deadline the client waits for the member's response.
 const GRACE: Duration = Duration::from_secs(1);
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 
-/// Identifies an append, at the application's choice. If the append is repeated with the same key, even by
-/// another process, it is appended only once, and every call gets its indexes.
+/// Identifies an append, at the application's choice. If the append is retried with the same key, even by
+/// another process, it is appended only once, and every request gets its indexes.
 ///
 /// The log remembers only about the last 100,000 keys and sessions. An append with a forgotten key would be
 /// appended again, unless [`IdempotencyKey::minted_at`] is set: then the outcome is "unknown".
@@ -64,7 +64,7 @@ impl IdempotencyKey {
     }
 
     /// Adds an index that the log had when the key was made, for instance from [`crate::Client::tail`]; a
-    /// `sequential` one is sufficient, and 0 for an empty log. Store it with the key. If a repeat comes so
+    /// `sequential` one is sufficient, and 0 for an empty log. Store it with the key. If a retry comes so
     /// late that the log may have forgotten the key, it then appends nothing and ends as
     /// [`AppendError::OutcomeUnknown`] with `Reason::KeyExpired`.
     #[must_use]
@@ -74,7 +74,7 @@ impl IdempotencyKey {
     }
 }
 
-/// How the log recognises a repeated append.
+/// How the log recognises a duplicate append.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Repeats {
@@ -105,7 +105,7 @@ pub struct AppendOptions {
     pub fence: Option<u64>,
     /// Total time for all attempts. `None`, the default, is the client's timeout.
     pub timeout: Option<Duration>,
-    /// How the log recognises a repeat.
+    /// How the log detects a duplicate.
     pub repeats: Repeats,
 }
 
@@ -122,8 +122,8 @@ pub struct Appended {
 }
 
 impl From<v1::AppendResponse> for Appended {
-    fn from(answer: v1::AppendResponse) -> Appended {
-        let v1::AppendResponse { first_index, last_index, repeated } = answer;
+    fn from(response: v1::AppendResponse) -> Appended {
+        let v1::AppendResponse { first_index, last_index, repeated } = response;
         Appended { first_index, last_index, repeated }
     }
 }
@@ -134,7 +134,7 @@ enum Attempt {
     Appended(Appended),
     Failed(RequestError),
     /// Nothing was appended: the session's number `due` comes first.
-    OutOfTurn {
+    OutOfSequence {
         due: u64,
         error: RequestError,
     },
@@ -160,41 +160,41 @@ impl Condition {
     }
 }
 
-/// A call of the session.
+/// A request of the session.
 #[derive(Debug)]
 struct Job {
     content: Content,
     condition: Condition,
     deadline: Instant,
-    answer: oneshot::Sender<Result<Appended, AppendError>>,
+    response: oneshot::Sender<Result<Appended, AppendError>>,
     /// Its share of the bytes in flight, once it is sent.
     permit: Option<OwnedSemaphorePermit>,
 }
 
-/// One attempt of a call outside the session.
+/// One attempt of a request outside the session.
 #[derive(Debug)]
-struct Loose {
+struct Sessionless {
     request: AppendRequest,
     deadline: Instant,
-    answer: oneshot::Sender<Attempt>,
+    response: oneshot::Sender<Attempt>,
 }
 
 #[derive(Debug)]
 enum Command {
     Ordered(Job),
-    Loose(Loose),
-    /// Answered when all earlier calls are answered and the session is closed.
+    Sessionless(Sessionless),
+    /// Answered when all earlier requests are answered and the session is closed.
     Close(oneshot::Sender<()>),
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct Appender {
     commands: mpsc::UnboundedSender<Command>,
-    /// Limits the bytes in flight of calls outside the session.
-    loose_bytes: Arc<Semaphore>,
+    /// Limits the bytes in flight of requests outside the session.
+    sessionless_bytes: Arc<Semaphore>,
     seen: Arc<AtomicU64>,
     /// For requests about the log's range, which appends with minted keys need.
-    calls: Transport,
+    requests: Transport,
     minter: Arc<Minter>,
     /// Set when `close` begins: it waits only for earlier appends.
     is_closing: Arc<AtomicBool>,
@@ -215,25 +215,32 @@ impl Minter {
     }
 }
 
-/// How the log recognises a repeat of a call outside the session.
+/// How the log deduplicates a request outside the session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Told {
+enum Dedup {
     /// By a key of the application, which an earlier process may have used.
-    Kept,
-    /// By a key that was never used before this call.
+    UserKey,
+    /// By a key that was never used before this request.
     Minted,
-    /// Not at all, so a call that may have been appended is not retried.
-    Nothing,
+    /// Not at all, so a request that may have been appended is not retried.
+    Disabled,
 }
 
 impl Appender {
     /// Starts the pump. `seen` is raised to every acknowledged index.
-    pub(crate) fn start(channel: Transport, calls: Transport, seen: Arc<AtomicU64>) -> Appender {
+    pub(crate) fn start(channel: Transport, requests: Transport, seen: Arc<AtomicU64>) -> Appender {
         // Bounded by the callers, which already hold their payloads.
         let (commands, queue) = mpsc::unbounded_channel();
         tokio::spawn(stream::run(channel, queue));
-        let loose_bytes = Arc::new(Semaphore::new(LOOSE_BYTES as usize));
-        Appender { commands, loose_bytes, seen, calls, minter: Arc::default(), is_closing: Arc::default() }
+        let sessionless_bytes = Arc::new(Semaphore::new(SESSIONLESS_BYTES as usize));
+        Appender {
+            commands,
+            sessionless_bytes,
+            seen,
+            requests,
+            minter: Arc::default(),
+            is_closing: Arc::default(),
+        }
     }
 
     pub(crate) async fn append(
@@ -244,23 +251,23 @@ impl Appender {
     ) -> Result<Appended, AppendError> {
         let AppendOptions { expected_index, fence, timeout, repeats } = options;
         let condition = Condition { expected_index, fence };
-        let deadline = within(timeout.unwrap_or(default_timeout));
+        let deadline = deadline_after(timeout.unwrap_or(default_timeout));
         let content = content.into();
         let bytes = content.bytes();
         if self.is_closing.load(Ordering::Relaxed) {
-            return Err(ended(RequestError::closed(), false));
+            return Err(final_error(RequestError::closed(), false));
         }
-        content.check().map_err(|error| ended(error, false))?;
+        content.check().map_err(|error| final_error(error, false))?;
         let outcome = match repeats {
-            // Do not await anything before the call has its place in the queue.
+            // Do not await anything before the request has its place in the queue.
             Repeats::Session => self.ordered(content, condition, deadline).await,
             Repeats::Key(IdempotencyKey { key, minted_at }) => {
                 let identity = Some(Identity::Key(v1::IdempotencyKey { key, minted_at }));
-                self.loose(condition.request(content, identity), bytes, deadline, Told::Kept).await
+                self.sessionless(condition.request(content, identity), bytes, deadline, Dedup::UserKey).await
             }
             Repeats::Minted => self.minted(content, condition, deadline).await,
             Repeats::Untold => {
-                self.loose(condition.request(content, None), bytes, deadline, Told::Nothing).await
+                self.sessionless(condition.request(content, None), bytes, deadline, Dedup::Disabled).await
             }
         };
         if let Ok(appended) = &outcome {
@@ -275,13 +282,13 @@ impl Appender {
         condition: Condition,
         deadline: Instant,
     ) -> Result<Appended, AppendError> {
-        let (answer, reply) = oneshot::channel();
-        let job = Command::Ordered(Job { content, condition, deadline, answer, permit: None });
+        let (response, reply) = oneshot::channel();
+        let job = Command::Ordered(Job { content, condition, deadline, response, permit: None });
         if self.commands.send(job).is_err() {
-            return Err(ended(RequestError::closed(), false));
+            return Err(final_error(RequestError::closed(), false));
         }
-        // The pump enforces the deadline, because it knows which calls may have been appended.
-        reply.await.unwrap_or_else(|_| Err(ended(RequestError::closed(), true)))
+        // The pump enforces the deadline, because it knows which requests may have been appended.
+        reply.await.unwrap_or_else(|_| Err(final_error(RequestError::closed(), true)))
     }
 
     /// Appends with a new key. `minted_at` is the highest index that this client has seen. If the log has
@@ -294,19 +301,19 @@ impl Appender {
     ) -> Result<Appended, AppendError> {
         let bytes = content.bytes();
         let mut minted_at = self.seen.load(Ordering::Relaxed);
-        let mut asked = false;
+        let mut refreshed = false;
         loop {
-            if minted_at == 0 || asked {
-                let consistency = if asked { None } else { Some(read::sequential(0)) };
+            if minted_at == 0 || refreshed {
+                let consistency = if refreshed { None } else { Some(read::sequential(0)) };
                 minted_at = self.last_index(consistency, deadline).await?;
             }
             let key = v1::IdempotencyKey { key: self.minter.key(), minted_at: Some(minted_at) };
             let request = condition.request(content.clone(), Some(Identity::Key(key)));
-            match self.loose(request, bytes, deadline, Told::Minted).await {
+            match self.sessionless(request, bytes, deadline, Dedup::Minted).await {
                 Err(AppendError::NotAppended(error))
-                    if matches!(error.reason, Reason::KeyExpired | Reason::BeyondTail) && !asked =>
+                    if matches!(error.reason, Reason::KeyExpired | Reason::BeyondTail) && !refreshed =>
                 {
-                    asked = true
+                    refreshed = true
                 }
                 outcome => return outcome,
             }
@@ -322,12 +329,12 @@ impl Appender {
         let mut pause = FIRST_PAUSE;
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
-            let error = match read::tail(&self.calls, left, consistency).await {
+            let error = match read::tail(&self.requests, left, consistency).await {
                 Ok(tail) => return Ok(tail.last_index),
                 Err(error) => error.of_append(Outcome::NotAppended),
             };
-            let wake = Instant::now() + wait(&error, pause);
-            if judge(&error) != Judged::MayPass || wake >= deadline {
+            let wake = Instant::now() + backoff(&error, pause);
+            if classify(&error) != ErrorClass::Transient || wake >= deadline {
                 return Err(AppendError::NotAppended(error));
             }
             tokio::time::sleep_until(wake).await;
@@ -335,47 +342,51 @@ impl Appender {
         }
     }
 
-    async fn loose(
+    async fn sessionless(
         &self,
         request: AppendRequest,
         bytes: usize,
         deadline: Instant,
-        told: Told,
+        dedup: Dedup,
     ) -> Result<Appended, AppendError> {
-        let size = u32::try_from(bytes).unwrap_or(u32::MAX).min(LOOSE_BYTES);
-        let room = self.loose_bytes.clone().acquire_many_owned(size);
-        let Ok(Ok(_room)) = tokio::time::timeout_at(deadline, room).await else {
+        let size = u32::try_from(bytes).unwrap_or(u32::MAX).min(SESSIONLESS_BYTES);
+        let acquire = self.sessionless_bytes.clone().acquire_many_owned(size);
+        let Ok(Ok(_permit)) = tokio::time::timeout_at(deadline, acquire).await else {
             return Err(AppendError::NotAppended(too_slow()));
         };
         let mut pause = FIRST_PAUSE;
-        let mut maybe = false;
+        let mut maybe_appended = false;
         loop {
             let error = match self.attempt(request.clone(), deadline).await {
                 Attempt::Appended(appended) => return Ok(appended),
-                Attempt::NotSent(error) | Attempt::OutOfTurn { error, .. } => error,
-                Attempt::Failed(error) => match judge(&error) {
-                    Judged::UnexpectedIndex { tail } => return Err(AppendError::UnexpectedIndex { tail }),
+                Attempt::NotSent(error) | Attempt::OutOfSequence { error, .. } => error,
+                Attempt::Failed(error) => match classify(&error) {
+                    ErrorClass::UnexpectedIndex { tail } => {
+                        return Err(AppendError::UnexpectedIndex { tail });
+                    }
                     // The key was never used before, so no earlier attempt can have been appended with it.
-                    Judged::Forgotten => return Err(ended(error, maybe || told != Told::Minted)),
-                    Judged::Reused => return Err(AppendError::NotAppended(error)),
-                    Judged::Rejected => return Err(ended(error, maybe)),
-                    Judged::MayPass => error,
-                    Judged::Maybe => {
-                        maybe = true;
+                    ErrorClass::Forgotten => {
+                        return Err(final_error(error, maybe_appended || dedup != Dedup::Minted));
+                    }
+                    ErrorClass::Reused => return Err(AppendError::NotAppended(error)),
+                    ErrorClass::Rejected => return Err(final_error(error, maybe_appended)),
+                    ErrorClass::Transient => error,
+                    ErrorClass::Ambiguous => {
+                        maybe_appended = true;
                         error
                     }
                 },
                 Attempt::Lost(error) => {
-                    maybe = true;
+                    maybe_appended = true;
                     error
                 }
             };
-            if maybe && told == Told::Nothing {
+            if maybe_appended && dedup == Dedup::Disabled {
                 return Err(AppendError::OutcomeUnknown(error));
             }
-            let wake = Instant::now() + wait(&error, pause);
+            let wake = Instant::now() + backoff(&error, pause);
             if wake >= deadline || error.ends_client() {
-                return Err(ended(error, maybe));
+                return Err(final_error(error, maybe_appended));
             }
             tokio::time::sleep_until(wake).await;
             pause = (pause * 2).min(LONGEST_PAUSE);
@@ -383,15 +394,15 @@ impl Appender {
     }
 
     async fn attempt(&self, request: AppendRequest, deadline: Instant) -> Attempt {
-        let (answer, reply) = oneshot::channel();
-        let loose = Command::Loose(Loose { request, deadline, answer });
-        if self.commands.send(loose).is_err() {
+        let (response, reply) = oneshot::channel();
+        let sessionless = Command::Sessionless(Sessionless { request, deadline, response });
+        if self.commands.send(sessionless).is_err() {
             return Attempt::NotSent(RequestError::closed());
         }
         match tokio::time::timeout_at(deadline + GRACE, reply).await {
             Ok(Ok(attempt)) => attempt,
             Ok(Err(_)) => Attempt::Lost(transport("the connection broke before the answer came")),
-            Err(_) => Attempt::Lost(no_answer()),
+            Err(_) => Attempt::Lost(no_response()),
         }
     }
 
@@ -399,7 +410,7 @@ impl Appender {
     pub(crate) async fn close(&self) {
         self.is_closing.store(true, Ordering::Relaxed);
         // Appends outside the session hold their permits over all attempts.
-        drop(self.loose_bytes.acquire_many(LOOSE_BYTES).await);
+        drop(self.sessionless_bytes.acquire_many(SESSIONLESS_BYTES).await);
         let (done, closed) = oneshot::channel();
         if self.commands.send(Command::Close(done)).is_ok() {
             // If the pump has ended, no session is open.
@@ -408,63 +419,63 @@ impl Appender {
     }
 }
 
-/// Returns the error of a call that is not retried any longer.
-fn ended(error: RequestError, maybe: bool) -> AppendError {
-    match maybe {
+/// Returns the error of a request that is not retried any longer.
+fn final_error(error: RequestError, maybe_appended: bool) -> AppendError {
+    match maybe_appended {
         true => AppendError::OutcomeUnknown(error.of_append(Outcome::Unknown)),
         false => AppendError::NotAppended(error.of_append(Outcome::NotAppended)),
     }
 }
 
-/// What a failed attempt says about the call.
+/// What a failed attempt says about the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Judged {
-    /// The log has decided that this call is not appended.
+enum ErrorClass {
+    /// The log has decided that this request is not appended.
     UnexpectedIndex { tail: u64 },
     /// The key or number belongs to other content, so this content is not appended with it.
     Reused,
     /// This attempt appended nothing, but the log does not remember whether an earlier one did.
     Forgotten,
     /// This attempt may have been appended.
-    Maybe,
+    Ambiguous,
     /// This attempt appended nothing, and the cause may be temporary.
-    MayPass,
+    Transient,
     /// This attempt appended nothing, and a retry would not help.
     Rejected,
 }
 
-fn judge(error: &RequestError) -> Judged {
+fn classify(error: &RequestError) -> ErrorClass {
     match (error.reason, error.tail) {
-        (Reason::ExpectedIndex, Some(tail)) => Judged::UnexpectedIndex { tail },
-        (Reason::KeyReused, _) => Judged::Reused,
-        (Reason::KeyExpired | Reason::SequenceForgotten | Reason::SessionExpired, _) => Judged::Forgotten,
-        _ if error.ends_client() => Judged::Rejected,
-        // The member's version does not know the call.
-        _ if error.code == Code::Unimplemented => Judged::Rejected,
-        _ if error.outcome != Outcome::NotAppended => Judged::Maybe,
-        (Reason::Backpressure | Reason::SequenceGap | Reason::TooManySessions, _) => Judged::MayPass,
-        // The member may be about to join its cluster. On Kubernetes one that was removed or fenced gets a new place
-        // in it within seconds.
-        (Reason::NotActive, _) => Judged::MayPass,
-        _ if error.code == Code::Unavailable => Judged::MayPass,
-        _ => Judged::Rejected,
+        (Reason::ExpectedIndex, Some(tail)) => ErrorClass::UnexpectedIndex { tail },
+        (Reason::KeyReused, _) => ErrorClass::Reused,
+        (Reason::KeyExpired | Reason::SequenceForgotten | Reason::SessionExpired, _) => ErrorClass::Forgotten,
+        _ if error.ends_client() => ErrorClass::Rejected,
+        // The member's version does not know the request.
+        _ if error.code == Code::Unimplemented => ErrorClass::Rejected,
+        _ if error.outcome != Outcome::NotAppended => ErrorClass::Ambiguous,
+        (Reason::Backpressure | Reason::SequenceGap | Reason::TooManySessions, _) => ErrorClass::Transient,
+        // The member may be about to join its cluster. On Kubernetes one that was removed or fenced is replaced
+        // within seconds.
+        (Reason::NotActive, _) => ErrorClass::Transient,
+        _ if error.code == Code::Unavailable => ErrorClass::Transient,
+        _ => ErrorClass::Rejected,
     }
 }
 
 /// Returns the time before the next attempt: the member's hint or the pause, whichever is longer, plus up to
 /// half of it, so that many clients do not retry at once.
-fn wait(error: &RequestError, pause: Duration) -> Duration {
+fn backoff(error: &RequestError, pause: Duration) -> Duration {
     let least = error.retry_after.unwrap_or_default().max(pause);
-    // The hasher's keys are random and differ between calls, which is sufficient here.
-    let share = (RandomState::new().build_hasher().finish() % 1_024) as u32;
-    least + least * share / 2_048
+    // The hasher's keys are random and differ between invocations, which is sufficient here.
+    let jitter = (RandomState::new().build_hasher().finish() % 1_024) as u32;
+    least + least * jitter / 2_048
 }
 
 fn transport(message: &str) -> RequestError {
     RequestError::local(Reason::Transport, message).of_append(Outcome::Unknown)
 }
 
-fn no_answer() -> RequestError {
+fn no_response() -> RequestError {
     let message = "no answer came before the deadline, and whether it was appended is not known";
     RequestError::local(Reason::OutcomeUnknown, message).of_append(Outcome::Unknown)
 }

@@ -1,8 +1,8 @@
-//! The task that owns the append stream. It follows the decisions of [`Ordered`], and passes other calls
+//! The task that owns the append stream. It follows the decisions of [`Ordered`], and passes other requests
 //! through.
 
 use super::session::{Next, Ordered};
-use super::{Attempt, Command, FIRST_PAUSE, IN_FLIGHT, LONGEST_PAUSE, Loose, transport, wait};
+use super::{Attempt, Command, FIRST_PAUSE, IN_FLIGHT, LONGEST_PAUSE, Sessionless, backoff, transport};
 use crate::error::{RequestError, failed};
 use crate::read::log;
 use crate::transport::Transport;
@@ -28,20 +28,20 @@ const COMMANDS: usize = 128;
 
 /// Who waits for the response to a tag.
 enum Waiting {
-    Loose(oneshot::Sender<Attempt>),
+    Sessionless(oneshot::Sender<Attempt>),
     Ordered(u64),
 }
 
 /// An open append stream.
 struct Connection {
     requests: mpsc::UnboundedSender<AppendStreamRequest>,
-    answers: Streaming<AppendStreamResponse>,
+    responses: Streaming<AppendStreamResponse>,
 }
 
 struct Pump {
     channel: Transport,
     ordered: Ordered,
-    loose: VecDeque<Loose>,
+    sessionless: VecDeque<Sessionless>,
     connection: Option<Connection>,
     /// Set while a connection is being opened.
     connecting: Option<BoxFuture<'static, Result<Connection, RequestError>>>,
@@ -49,7 +49,7 @@ struct Pump {
     waiting: HashMap<u64, Waiting>,
     next_tag: u64,
     closing: Vec<oneshot::Sender<()>>,
-    /// Until then, no call of the session is sent.
+    /// Until then, no request of the session is sent.
     paused: Option<Instant>,
     /// The length of the next pause.
     pause: Duration,
@@ -61,7 +61,7 @@ pub(super) async fn run(channel: Transport, mut commands: mpsc::UnboundedReceive
     let mut pump = Pump::new(channel);
     loop {
         pump.advance();
-        let answer = OptionFuture::from(pump.connection.as_mut().map(|c| c.answers.message()));
+        let response = OptionFuture::from(pump.connection.as_mut().map(|c| c.responses.message()));
         let wake = [pump.paused, pump.ordered.next_deadline()].into_iter().flatten().min();
         tokio::select! {
             command = commands.recv() => match command {
@@ -75,7 +75,7 @@ pub(super) async fn run(channel: Transport, mut commands: mpsc::UnboundedReceive
                 None => break,
             },
             () = &mut closed => break,
-            Some(answer) = answer => pump.take(answer),
+            Some(response) = response => pump.take(response),
             Some(connected) = OptionFuture::from(pump.connecting.as_mut()) => pump.connected(connected),
             Some(opened) = OptionFuture::from(pump.opening.as_mut()) => pump.opened(opened),
             () = until(wake) => {
@@ -120,9 +120,9 @@ async fn open_session(channel: Transport) -> Result<u64, RequestError> {
 async fn connect(channel: Transport) -> Result<Connection, RequestError> {
     // Bounded by `IN_FLIGHT` and by the callers' permits for bytes.
     let (requests, stream) = mpsc::unbounded_channel();
-    let answers = log(channel).append_stream(UnboundedReceiverStream::new(stream)).await;
-    let answers = answers.map_err(failed)?;
-    Ok(Connection { requests, answers: answers.into_inner() })
+    let responses = log(channel).append_stream(UnboundedReceiverStream::new(stream)).await;
+    let responses = responses.map_err(failed)?;
+    Ok(Connection { requests, responses: responses.into_inner() })
 }
 
 impl Pump {
@@ -130,7 +130,7 @@ impl Pump {
         Pump {
             channel,
             ordered: Ordered::new(),
-            loose: VecDeque::new(),
+            sessionless: VecDeque::new(),
             connection: None,
             connecting: None,
             opening: None,
@@ -145,7 +145,7 @@ impl Pump {
     fn command(&mut self, command: Command) {
         match command {
             Command::Ordered(job) => self.ordered.push(job),
-            Command::Loose(loose) => self.loose.push_back(loose),
+            Command::Sessionless(sessionless) => self.sessionless.push_back(sessionless),
             Command::Close(done) => self.closing.push(done),
         }
     }
@@ -153,22 +153,22 @@ impl Pump {
     /// Starts and sends everything that is possible now.
     fn advance(&mut self) {
         let now = Instant::now();
-        let held = self.paused.is_some();
-        if self.ordered.needs_session() && self.opening.is_none() && !held {
+        let is_paused = self.paused.is_some();
+        if self.ordered.needs_session() && self.opening.is_none() && !is_paused {
             self.opening = Some(open_session(self.channel.clone()).boxed());
         }
-        let wants_stream = !self.loose.is_empty() || (self.ordered.has_work() && !held);
+        let wants_stream = !self.sessionless.is_empty() || (self.ordered.has_work() && !is_paused);
         if wants_stream && self.connection.is_none() && self.connecting.is_none() {
             self.connecting = Some(connect(self.channel.clone()).boxed());
         }
         if self.connection.is_some() {
             while self.waiting.len() < IN_FLIGHT
-                && let Some(Loose { request, deadline, answer }) = self.loose.pop_front()
+                && let Some(Sessionless { request, deadline, response }) = self.sessionless.pop_front()
             {
-                self.send(request, deadline, Waiting::Loose(answer));
+                self.send(request, deadline, Waiting::Sessionless(response));
             }
         }
-        // A call that cannot be sent pauses the session. Check the pause before each call, or this loop would
+        // A request that cannot be sent pauses the session. Check the pause before each request, or this loop would
         // not end.
         while self.connection.is_some()
             && self.paused.is_none()
@@ -199,60 +199,60 @@ impl Pump {
         let request = AppendStreamRequest { tag, append: Some(append), timeout_ms };
         let sent = self.connection.as_ref().is_some_and(|c| c.requests.send(request).is_ok());
         if !sent {
-            self.answer(tag, Attempt::NotSent(transport("the connection broke")));
+            self.respond(tag, Attempt::NotSent(transport("the connection broke")));
         }
     }
 
-    fn answer(&mut self, tag: u64, attempt: Attempt) {
+    fn respond(&mut self, tag: u64, attempt: Attempt) {
         match self.waiting.remove(&tag) {
             // A caller that gave up no longer listens.
-            Some(Waiting::Loose(answer)) => drop(answer.send(attempt)),
+            Some(Waiting::Sessionless(response)) => drop(response.send(attempt)),
             Some(Waiting::Ordered(sequence)) => {
                 if matches!(attempt, Attempt::Appended(_)) {
                     self.pause = FIRST_PAUSE;
                 }
-                if let Next::Pause(hint) = self.ordered.answered(sequence, attempt, Instant::now()) {
-                    self.hold(hint);
+                if let Next::Pause(hint) = self.ordered.on_response(sequence, attempt, Instant::now()) {
+                    self.pause_session(hint);
                 }
             }
             None => {}
         }
     }
 
-    /// Pauses the calls of the session.
-    fn hold(&mut self, hint: Option<Duration>) {
+    /// Pauses the requests of the session.
+    fn pause_session(&mut self, hint: Option<Duration>) {
         let error = RequestError { retry_after: hint, ..transport("") };
-        self.paused = Some(Instant::now() + wait(&error, self.pause));
+        self.paused = Some(Instant::now() + backoff(&error, self.pause));
         self.pause = (self.pause * 2).min(LONGEST_PAUSE);
     }
 
-    fn take(&mut self, answer: Result<Option<AppendStreamResponse>, Status>) {
-        let answer = match answer {
-            Ok(Some(answer)) => answer,
-            Ok(None) => return self.cut(&transport("the member closed the stream")),
-            Err(status) => return self.cut(&failed(status)),
+    fn take(&mut self, response: Result<Option<AppendStreamResponse>, Status>) {
+        let response = match response {
+            Ok(Some(response)) => response,
+            Ok(None) => return self.on_disconnect(&transport("the member closed the stream")),
+            Err(status) => return self.on_disconnect(&failed(status)),
         };
-        let attempt = match answer.outcome {
+        let attempt = match response.outcome {
             Some(Outcome::Appended(appended)) => Attempt::Appended(appended.into()),
             Some(Outcome::Failure(failure)) => match failure.expected_sequence {
-                Some(due) => Attempt::OutOfTurn { due, error: RequestError::from_failure(failure) },
+                Some(due) => Attempt::OutOfSequence { due, error: RequestError::from_failure(failure) },
                 None => Attempt::Failed(RequestError::from_failure(failure)),
             },
             None => Attempt::Lost(transport("the member gave an answer that this client does not know")),
         };
-        self.answer(answer.tag, attempt);
+        self.respond(response.tag, attempt);
     }
 
-    fn cut(&mut self, error: &RequestError) {
+    fn on_disconnect(&mut self, error: &RequestError) {
         self.connection = None;
         for (_, waiting) in self.waiting.drain() {
-            if let Waiting::Loose(answer) = waiting {
+            if let Waiting::Sessionless(response) = waiting {
                 // A caller that gave up no longer listens.
-                drop(answer.send(Attempt::Lost(error.clone())));
+                drop(response.send(Attempt::Lost(error.clone())));
             }
         }
-        self.ordered.cut(error);
-        self.hold(None);
+        self.ordered.on_disconnect(error);
+        self.pause_session(None);
     }
 
     fn connected(&mut self, connected: Result<Connection, RequestError>) {
@@ -260,15 +260,15 @@ impl Pump {
         match connected {
             Ok(connection) => self.connection = Some(connection),
             Err(error) => {
-                for loose in self.loose.drain(..) {
+                for sessionless in self.sessionless.drain(..) {
                     // A caller that gave up no longer listens.
-                    drop(loose.answer.send(Attempt::NotSent(error.clone())));
+                    drop(sessionless.response.send(Attempt::NotSent(error.clone())));
                 }
-                self.ordered.cut(&error);
+                self.ordered.on_disconnect(&error);
                 if error.ends_client() {
                     self.ordered.abandon(&error);
                 }
-                self.hold(None);
+                self.pause_session(None);
             }
         }
     }
@@ -279,8 +279,8 @@ impl Pump {
             Ok(session) => self.ordered.opened(session),
             Err(error) => {
                 let hint = error.retry_after;
-                if self.ordered.not_opened(error) {
-                    self.hold(hint);
+                if self.ordered.on_open_failed(error) {
+                    self.pause_session(hint);
                 }
             }
         }
@@ -299,19 +299,19 @@ mod tests {
     /// A member that is killed closes its side of the stream, and this side may try to send before it has
     /// noticed. (Found by `make torture`: the task looped forever and blocked everything else on its thread.)
     #[tokio::test]
-    async fn what_cannot_be_sent_waits_for_the_next_stream() {
+    async fn unsent_append_waits_for_the_next_stream() {
         let (requests, closed) = mpsc::unbounded_channel();
         drop(closed);
         let mut codec = ProstCodec::<AppendStreamRequest, AppendStreamResponse>::default();
-        let answers = Streaming::new_empty(codec.decoder(), tonic::body::Body::empty());
+        let responses = Streaming::new_empty(codec.decoder(), tonic::body::Body::empty());
         let channel = Endpoint::from_static("http://[::1]:1").connect_lazy();
         let mut pump = Pump::new(Transport { channel, binding: Default::default() });
-        pump.connection = Some(Connection { requests, answers });
+        pump.connection = Some(Connection { requests, responses });
         pump.ordered.opened(7);
-        let (answer, _reply) = oneshot::channel();
+        let (response, _reply) = oneshot::channel();
         let deadline = Instant::now() + Duration::from_millis(300);
         let content = vec![Bytes::from("x")].into();
-        pump.ordered.push(Job { content, condition: Condition::default(), deadline, answer, permit: None });
+        pump.ordered.push(Job { content, condition: Condition::default(), deadline, response, permit: None });
         pump.advance();
         assert!(pump.paused.is_some());
         assert_eq!(pump.next_tag, 2, "it was tried once");

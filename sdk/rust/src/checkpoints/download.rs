@@ -57,7 +57,7 @@ impl Fetched {
             };
             self.chunks = None;
             let timeout = &self.timeout;
-            if !self.checkpoints.goes_on(&error, timeout, &mut self.pause, 0).await {
+            if !self.checkpoints.wait_for_retry(&error, timeout, &mut self.pause, 0).await {
                 return Err(error);
             }
         }
@@ -82,7 +82,7 @@ impl Fetched {
         }
         self.digest.update(&chunk);
         self.offset += chunk.len() as u64;
-        self.timeout.note();
+        self.timeout.record_progress();
         self.pause = FIRST_PAUSE;
         let ended = self.offset >= length;
         if ended && (self.offset > length || self.digest.clone().finalize() != digest) {

@@ -132,7 +132,7 @@ impl Client {
     }
 }
 
-fn out(checkpoint: &Checkpoint) -> v1::Checkpoint {
+fn to_wire(checkpoint: &Checkpoint) -> v1::Checkpoint {
     let Checkpoint { index, length, digest } = *checkpoint;
     v1::Checkpoint { index, length, digest: Bytes::copy_from_slice(&digest) }
 }
@@ -147,33 +147,33 @@ fn checkpoint(wire: Option<v1::Checkpoint>) -> Result<Checkpoint, RequestError> 
 /// Tracks the last progress of a transfer, and how long it may make none.
 struct StallTimer {
     /// The time of the last progress, and the length of the state in bytes, as far as it is known.
-    moved: Mutex<(Instant, u64)>,
+    last_progress: Mutex<(Instant, u64)>,
     span: Duration,
 }
 
 impl StallTimer {
     fn new(span: Duration) -> StallTimer {
-        StallTimer { moved: Mutex::new((Instant::now(), 0)), span }
+        StallTimer { last_progress: Mutex::new((Instant::now(), 0)), span }
     }
 
-    fn moved(&self) -> MutexGuard<'_, (Instant, u64)> {
+    fn last_progress(&self) -> MutexGuard<'_, (Instant, u64)> {
         // Nothing can panic under this lock: it guards single assignments.
-        self.moved.lock().unwrap_or_else(PoisonError::into_inner)
+        self.last_progress.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn note(&self) {
-        self.moved().0 = Instant::now();
+    fn record_progress(&self) {
+        self.last_progress().0 = Instant::now();
     }
 
     /// Records the length of the state. A member verifies a stored part before it accepts more, and after the
     /// last byte other members fetch the state; both take longer for a large one.
-    fn note_length(&self, length: u64) {
-        *self.moved() = (Instant::now(), length);
+    fn record_length(&self, length: u64) {
+        *self.last_progress() = (Instant::now(), length);
     }
 
     fn end(&self) -> Instant {
-        let (moved, length) = *self.moved();
-        moved + self.span.min(LONGEST) + Duration::from_secs(length / SLOWEST)
+        let (last_progress, length) = *self.last_progress();
+        last_progress + self.span.min(LONGEST) + Duration::from_secs(length / SLOWEST)
     }
 
     /// Runs `work`, unless there is no progress for too long.
@@ -221,7 +221,8 @@ impl Checkpoints {
     }
 
     fn service(&self) -> CheckpointsClient<Transport> {
-        CheckpointsClient::new(self.client.channels.states.clone()).max_decoding_message_size(LARGEST_MESSAGE)
+        CheckpointsClient::new(self.client.channels.checkpoints.clone())
+            .max_decoding_message_size(LARGEST_MESSAGE)
     }
 
     /// Saves a state that includes every entry up to `index`, which this client must have read. Returns when
@@ -251,7 +252,7 @@ impl Checkpoints {
         }
         let wanted = Checkpoint { index, length, digest: digest.finalize().into() };
         let timeout = StallTimer::new(self.timeout);
-        timeout.note_length(length);
+        timeout.record_length(length);
         let (mut pause, mut mismatches) = (FIRST_PAUSE, 0);
         loop {
             let error = match timeout.bound(self.send(&wanted, &mut state, &timeout)).await {
@@ -259,7 +260,7 @@ impl Checkpoints {
                 done => return done,
             };
             mismatches += u32::from(error.reason == Reason::Mismatch);
-            if !self.goes_on(&error, &timeout, &mut pause, mismatches).await {
+            if !self.wait_for_retry(&error, &timeout, &mut pause, mismatches).await {
                 return Err(error.into());
             }
         }
@@ -285,10 +286,10 @@ impl Checkpoints {
         // The state may have arrived completely, although the response was lost.
         let mut pause = FIRST_PAUSE;
         while let Some(wanted) = whole {
-            if !self.goes_on(&error, &timeout, &mut pause, 0).await {
+            if !self.wait_for_retry(&error, &timeout, &mut pause, 0).await {
                 break;
             }
-            if self.standing(&wanted).await.is_ok_and(|standing| standing < wanted.length) {
+            if self.resume_offset(&wanted).await.is_ok_and(|offset| offset < wanted.length) {
                 break;
             }
             match timeout.bound(self.send(&wanted, &mut std::io::Cursor::new([]), &timeout)).await {
@@ -300,7 +301,7 @@ impl Checkpoints {
     }
 
     /// Waits before a retry. Returns false if there should be none.
-    async fn goes_on(
+    async fn wait_for_retry(
         &self,
         error: &RequestError,
         timeout: &StallTimer,
@@ -308,9 +309,9 @@ impl Checkpoints {
         mismatches: u32,
     ) -> bool {
         let wait = error.retry_after.unwrap_or(*pause);
-        let hopeless =
+        let is_final =
             !error.is_resumable() || error.reason == Reason::Stalled && Instant::now() >= timeout.end();
-        if hopeless || mismatches > MISMATCHES || Instant::now() + wait >= timeout.end() {
+        if is_final || mismatches > MISMATCHES || Instant::now() + wait >= timeout.end() {
             return false;
         }
         tokio::time::sleep(wait).await;
@@ -318,8 +319,8 @@ impl Checkpoints {
         true
     }
 
-    async fn standing(&self, wanted: &Checkpoint) -> Result<u64, RequestError> {
-        let request = ResumeRequest { checkpoint: Some(out(wanted)) };
+    async fn resume_offset(&self, wanted: &Checkpoint) -> Result<u64, RequestError> {
+        let request = ResumeRequest { checkpoint: Some(to_wire(wanted)) };
         Ok(self.service().resume(request).await.map_err(failed)?.into_inner().bytes)
     }
 
@@ -333,7 +334,7 @@ impl Checkpoints {
     where
         R: AsyncRead + AsyncSeek + Unpin,
     {
-        let offset = self.standing(wanted).await?;
+        let offset = self.resume_offset(wanted).await?;
         state.seek(SeekFrom::Start(offset)).await?;
         let Checkpoint { index, length, digest } = *wanted;
         let begin =
@@ -341,7 +342,7 @@ impl Checkpoints {
         self.stream(begin, state, timeout, &mut Some(*wanted)).await
     }
 
-    /// Makes one Save call. `whole` is set to the checkpoint once its digest is known.
+    /// Makes one Save request. `whole` is set to the checkpoint once its digest is known.
     async fn stream<R>(
         &self,
         begin: SaveBegin,
@@ -357,14 +358,14 @@ impl Checkpoints {
         let mut service = self.service();
         let call = service.save(ReceiverStream::new(queue));
         tokio::pin!(feed, call);
-        let answer = tokio::select! {
-            answer = &mut call => answer,
+        let response = tokio::select! {
+            response = &mut call => response,
             fed = &mut feed => {
                 fed?;
                 call.await
             }
         };
-        Ok(checkpoint(answer.map_err(failed)?.into_inner().checkpoint)?)
+        Ok(checkpoint(response.map_err(failed)?.into_inner().checkpoint)?)
     }
 
     async fn feed<R>(
@@ -378,10 +379,10 @@ impl Checkpoints {
     where
         R: AsyncRead + Unpin,
     {
-        // If the member no longer accepts parts, the response to the call says why.
-        let say = |part| parts.send(SaveCheckpointRequest { part: Some(part) });
+        // If the member no longer accepts parts, the response to the request says why.
+        let send_part = |part| parts.send(SaveCheckpointRequest { part: Some(part) });
         let (index, mut length, mut digest) = (begin.index, begin.offset, Sha256::new());
-        if say(Part::Begin(begin)).await.is_err() {
+        if send_part(Part::Begin(begin)).await.is_err() {
             return Ok(());
         }
         loop {
@@ -392,18 +393,18 @@ impl Checkpoints {
             }
             digest.update(&chunk);
             length += chunk.len() as u64;
-            if say(Part::Chunk(chunk.freeze())).await.is_err() {
+            if send_part(Part::Chunk(chunk.freeze())).await.is_err() {
                 return Ok(());
             }
-            timeout.note();
+            timeout.record_progress();
             (self.observer)(Progress::Sent(length));
         }
         let whole =
             whole.get_or_insert_with(|| Checkpoint { index, length, digest: digest.finalize().into() });
         let digest = Bytes::copy_from_slice(&whole.digest);
         // If the state is now shorter than when its digest was computed, the member rejects it.
-        drop(say(Part::Finish(SaveFinish { length: whole.length, digest })).await);
-        timeout.note_length(length);
+        drop(send_part(Part::Finish(SaveFinish { length: whole.length, digest })).await);
+        timeout.record_length(length);
         (self.observer)(Progress::Replicating);
         Ok(())
     }
@@ -452,7 +453,7 @@ impl Checkpoints {
                 }
                 Err(error) => error,
             };
-            if !self.goes_on(&error, &timeout, &mut pause, 0).await {
+            if !self.wait_for_retry(&error, &timeout, &mut pause, 0).await {
                 return Err(error);
             }
         }

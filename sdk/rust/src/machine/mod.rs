@@ -8,7 +8,7 @@ mod tasks;
 pub use error::{ApplyError, ProposeError, ReplicaError};
 
 use crate::error::{AppendError, RequestError};
-use crate::retry::within;
+use crate::retry::deadline_after;
 use crate::{AppendOptions, Client, Consistency, Entry, Outcome, Reason};
 use bytes::Bytes;
 use proposals::Proposals;
@@ -257,7 +257,7 @@ impl<M: Machine> Replica<M> {
         command: impl Into<Bytes>,
         options: AppendOptions,
     ) -> Result<M::Output, ProposeError> {
-        let deadline = within(options.timeout.unwrap_or(self.log.timeout));
+        let deadline = deadline_after(options.timeout.unwrap_or(self.log.timeout));
         let _proposal =
             Proposal::begin(&self.shared).map_err(|error| ProposeError::Stopped { index: None, error })?;
         let append = self.log.append_with(vec![command.into()], options);
@@ -287,12 +287,12 @@ impl<M: Machine> Replica<M> {
     }
 
     /// Returns what `ask` returns for the machine. The state includes every command whose proposal had returned
-    /// before this call, on any replica.
+    /// before this request, on any replica.
     ///
     /// # Errors
     /// Returns an error if the log cannot be reached in time ([`Client::timeout`]) or the replica has stopped.
     pub async fn query<T>(&self, ask: impl FnOnce(&M) -> T) -> Result<T, ReplicaError> {
-        let deadline = within(self.log.timeout);
+        let deadline = deadline_after(self.log.timeout);
         self.query_local(|_| ())?;
         let tail = self.log.tail(Consistency::Linearizable).await?;
         timeout_at(deadline, self.shared.reach(tail)).await.map_err(|_| {
@@ -304,7 +304,7 @@ impl<M: Machine> Replica<M> {
         self.query_local(ask)
     }
 
-    /// Returns what `ask` returns for the state that this replica has now, without a call to the log.
+    /// Returns what `ask` returns for the state that this replica has now, without contacting the log.
     ///
     /// # Errors
     /// Returns an error if the replica has stopped.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 /// How many results are kept for proposals that repeat an earlier command under its key.
-const KEPT: usize = 1_024;
+const RETAINED_RESULTS: usize = 1_024;
 
 /// Results by index. The index of a proposal is not known before its append is acknowledged, and its entry may
 /// be applied earlier; until then every new result may be the proposal's.
@@ -39,7 +39,8 @@ impl<T: Clone> Proposals<T> {
     pub(super) fn add(&mut self, index: u64, result: T) {
         self.results.insert(index, result);
         let oldest = self.in_flight.first_key_value().map_or(index, |(applied, _)| *applied);
-        while self.results.len() > KEPT && self.results.first_key_value().is_some_and(|(at, _)| *at <= oldest)
+        while self.results.len() > RETAINED_RESULTS
+            && self.results.first_key_value().is_some_and(|(at, _)| *at <= oldest)
         {
             self.results.pop_first();
         }
@@ -65,6 +66,6 @@ mod tests {
         proposals.end(10);
         proposals.add(5_001, 5_001);
         assert_eq!((proposals.result(11), proposals.result(4_991)), (None, Some(4_991)));
-        assert_eq!(proposals.results.len(), KEPT);
+        assert_eq!(proposals.results.len(), RETAINED_RESULTS);
     }
 }

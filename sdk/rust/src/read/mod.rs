@@ -29,14 +29,14 @@ const LARGEST_MESSAGE: usize = 8 << 20;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Consistency {
-    /// Includes every append that was acknowledged before the call, by any member.
+    /// Includes every append that was acknowledged before the request, by any member.
     #[default]
     Linearizable,
     /// Reads the state that this member has applied, but at least what this client has seen: its own appends,
     /// entries that it read, and [`crate::Client::not_before`]. Works without a leader, as far as the
     /// member's state suffices.
     Sequential,
-    /// Includes every append that was acknowledged at least this long before the call. Many such reads share
+    /// Includes every append that was acknowledged at least this long before the request. Many such reads share
     /// one request to the leader.
     StaleBounded(Duration),
 }
@@ -116,11 +116,11 @@ pub(crate) async fn tail(
     consistency: Option<v1::Consistency>,
 ) -> Result<TailResponse, RequestError> {
     let log = log(channel.clone());
-    let call = |request| {
+    let send = |request| {
         let mut log = log.clone();
         async move { log.tail(request).await }
     };
-    with_retries(timeout, TailRequest { consistency }, call).await
+    with_retries(timeout, TailRequest { consistency }, send).await
 }
 
 pub(crate) fn log(channel: Transport) -> LogClient<Transport> {
@@ -162,7 +162,7 @@ fn entries<S: Source>(source: S) -> BoxStream<'static, Result<Entry, RequestErro
     )
 }
 
-/// Received entries, and the index of the next one. A gap or a repeat would be a bug of the member, and must
+/// Received entries, and the index of the next one. A gap or a duplicate would be a bug of the member, and must
 /// not reach the application.
 #[derive(Default)]
 struct Page {
@@ -192,7 +192,7 @@ impl Page {
 }
 
 /// A read that fetches page by page.
-struct Reading {
+struct ForwardReader {
     channel: Transport,
     /// The highest index that this client has seen.
     seen: Arc<AtomicU64>,
@@ -205,7 +205,7 @@ struct Reading {
     through: Option<u64>,
 }
 
-impl Source for Reading {
+impl Source for ForwardReader {
     async fn advance(&mut self) -> Result<Option<Entry>, RequestError> {
         loop {
             if let Some(entry) = self.page.pop()? {
@@ -229,11 +229,11 @@ impl Source for Reading {
             let limit = if wanted == u64::MAX { 0 } else { wanted };
             let request = ReadRequest { from, limit, consistency, ..ReadRequest::default() };
             let log = log(self.channel.clone());
-            let call = |request| {
+            let send = |request| {
                 let mut log = log.clone();
                 async move { log.read(request).await }
             };
-            let read = match with_retries(self.timeout, request, call).await {
+            let read = match with_retries(self.timeout, request, send).await {
                 // The first retained entry was trimmed just now.
                 Err(error) if error.reason == Reason::Compacted && self.page.next.is_none() => continue,
                 read => read?,
@@ -265,9 +265,15 @@ pub(crate) fn read(
     options: ReadOptions,
 ) -> Entries {
     if options.reverse {
-        return Entries(entries(reverse::Backwards::new(channel, seen, timeout, from.unwrap_or(0), options)));
+        return Entries(entries(reverse::ReverseReader::new(
+            channel,
+            seen,
+            timeout,
+            from.unwrap_or(0),
+            options,
+        )));
     }
     let page = Page { next: from, ..Page::default() };
     let left = options.limit.unwrap_or(u64::MAX);
-    Entries(entries(Reading { channel, seen, timeout, options, page, left, through: None }))
+    Entries(entries(ForwardReader { channel, seen, timeout, options, page, left, through: None }))
 }

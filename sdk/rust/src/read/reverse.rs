@@ -11,7 +11,7 @@ use std::time::Duration;
 use synod_proto::v1::{ReadRequest, Reason};
 
 /// A read that returns the newest entries first.
-pub(super) struct Backwards {
+pub(super) struct ReverseReader {
     channel: Transport,
     /// The highest index that this client has seen.
     seen: Arc<AtomicU64>,
@@ -26,7 +26,7 @@ pub(super) struct Backwards {
     due: Option<u64>,
 }
 
-impl Source for Backwards {
+impl Source for ReverseReader {
     async fn advance(&mut self) -> Result<Option<Entry>, RequestError> {
         if self.left == 0 {
             return Ok(None);
@@ -50,17 +50,17 @@ impl Source for Backwards {
     }
 }
 
-impl Backwards {
+impl ReverseReader {
     pub(super) fn new(
         channel: Transport,
         seen: Arc<AtomicU64>,
         timeout: Duration,
         from: u64,
         options: ReadOptions,
-    ) -> Backwards {
+    ) -> ReverseReader {
         let left = options.limit.unwrap_or(u64::MAX);
         let entries = VecDeque::new();
-        Backwards { channel, seen, timeout, options, left, entries, next: from, due: None }
+        ReverseReader { channel, seen, timeout, options, left, entries, next: from, due: None }
     }
 
     async fn fetch(&mut self) -> Result<(), RequestError> {
@@ -74,11 +74,11 @@ impl Backwards {
         let request =
             ReadRequest { from: self.next, limit, consistency, reverse: true, ..ReadRequest::default() };
         let log = log(self.channel.clone());
-        let call = |request| {
+        let send = |request| {
             let mut log = log.clone();
             async move { log.read(request).await }
         };
-        let read = with_retries(self.timeout, request, call).await?;
+        let read = with_retries(self.timeout, request, send).await?;
         self.seen.fetch_max(read.entries.first().map_or(0, |entry| entry.index), Ordering::Relaxed);
         self.entries = read.entries.into_iter().map(Entry::from).collect();
         self.next = read.next;

@@ -2,7 +2,7 @@
 
 use super::{Entry, Page, Source, entries, log, tail};
 use crate::error::{RequestError, failed};
-use crate::retry::{FIRST_PAUSE, LONGEST_PAUSE, SILENCE, TRY, with_retries, within};
+use crate::retry::{ATTEMPT_TIMEOUT, FIRST_PAUSE, IDLE_TIMEOUT, LONGEST_PAUSE, deadline_after, with_retries};
 use crate::transport::Transport;
 use futures::stream::{BoxStream, Stream, StreamExt};
 use std::fmt;
@@ -24,7 +24,7 @@ pub enum Start {
     Index(u64),
     /// At the first entry that the member still has.
     First,
-    /// After every entry that was acknowledged before the call.
+    /// After every entry that was acknowledged before the request.
     Now,
     /// After the position of this registered consumer.
     Consumer(String),
@@ -53,7 +53,7 @@ pub enum Until {
     Never,
     /// With the entry at this index.
     Index(u64),
-    /// With the last entry that was acknowledged before the call.
+    /// With the last entry that was acknowledged before the request.
     Tail,
 }
 
@@ -144,7 +144,7 @@ impl Subscriber {
         self.stream = None;
         let wake = Instant::now() + self.pause;
         if let Some(most) = self.give_up_after
-            && wake >= *self.give_up_at.get_or_insert_with(|| within(most))
+            && wake >= *self.give_up_at.get_or_insert_with(|| deadline_after(most))
         {
             return Err(error);
         }
@@ -162,11 +162,11 @@ impl Subscriber {
                     request.get_mut().start = Some(subscribe_request::Start::From(next));
                 }
                 // The timeout is for the beginning of the response; the stream itself has no end.
-                request.set_timeout(TRY);
+                request.set_timeout(ATTEMPT_TIMEOUT);
                 empty.insert(log(self.channel.clone()).subscribe(request).await.map_err(failed)?.into_inner())
             }
         };
-        match tokio::time::timeout(SILENCE, stream.message()).await {
+        match tokio::time::timeout(IDLE_TIMEOUT, stream.message()).await {
             Ok(message) => message.map_err(failed),
             Err(_) => Err(RequestError::local(Reason::Transport, "the member sends nothing on the stream")),
         }
@@ -231,7 +231,7 @@ impl Source for Subscriber {
                     self.back_off(RequestError::local(Reason::Transport, "the member ended the stream"))
                         .await?
                 }
-                // An accepted subscription waits for a free place.
+                // An accepted subscription waits for a free subscriber slot.
                 Err(error) if error.is_resumable() || error.reason == Reason::Subscribers => {
                     self.back_off(error).await?
                 }
@@ -250,7 +250,7 @@ pub(crate) async fn subscribe(
     options: SubscribeOptions,
 ) -> Result<Subscription, RequestError> {
     use subscribe_request::Start as Wire;
-    let deadline = within(timeout);
+    let deadline = deadline_after(timeout);
     let not_before = if let Start::Time(time) = start { Some(time) } else { None };
     let (start, next) = match start {
         Start::Index(0) => return Err(RequestError::invalid_argument("start is 0, but indexes begin at 1")),

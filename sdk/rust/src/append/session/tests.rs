@@ -1,5 +1,5 @@
-//! Tests the session's calls against a model of the log: whatever is lost, delayed or rejected, callers get
-//! true answers.
+//! Tests the session's requests against a model of the log: whatever is lost, delayed or rejected, callers get
+//! correct responses.
 
 use super::*;
 use proptest::prelude::*;
@@ -75,31 +75,31 @@ impl Log {
 
 /// An attempt between client and log. It may be applied as long as it is in transit, even if no caller waits
 /// for it.
-struct Try {
+struct InTransit {
     sequence: u64,
     request: AppendRequest,
     /// The connection on which its response is awaited.
     awaited_on: Option<u32>,
 }
 
-struct Told {
+struct TestCaller {
     payload: Bytes,
     /// `None` after the caller has gone.
-    answer: Option<oneshot::Receiver<Result<Appended, AppendError>>>,
+    response: Option<oneshot::Receiver<Result<Appended, AppendError>>>,
 }
 
 struct World {
     ordered: Ordered,
     log: Log,
-    floating: Vec<Try>,
+    in_transit: Vec<InTransit>,
     connection: u32,
     now: Instant,
-    told: Vec<Told>,
+    told: Vec<TestCaller>,
 }
 
 #[derive(Clone, Debug)]
 enum Action {
-    /// A call with this many milliseconds until its deadline.
+    /// A request with this many milliseconds until its deadline.
     Call(u16),
     Send,
     /// Applies an attempt in transit, and answers it if somebody waits.
@@ -132,13 +132,13 @@ fn action() -> impl Strategy<Value = Action> {
 impl World {
     fn new() -> World {
         let (ordered, log) = (Ordered::new(), Log::default());
-        World { ordered, log, floating: Vec::new(), connection: 0, now: Instant::now(), told: Vec::new() }
+        World { ordered, log, in_transit: Vec::new(), connection: 0, now: Instant::now(), told: Vec::new() }
     }
 
     fn act(&mut self, action: &Action) {
         match action {
             Action::Call(span) => {
-                let (answer, told) = oneshot::channel();
+                let (response, told) = oneshot::channel();
                 let payload = Bytes::from(format!("call {}", self.told.len()));
                 let deadline = self.now + Duration::from_millis(u64::from(*span));
                 let content = vec![payload.clone()].into();
@@ -146,41 +146,41 @@ impl World {
                     content,
                     condition: Condition::default(),
                     deadline,
-                    answer,
+                    response,
                     permit: None,
                 });
-                self.told.push(Told { payload, answer: Some(told) });
+                self.told.push(TestCaller { payload, response: Some(told) });
             }
             Action::Send => self.send(),
             Action::Apply(at) => {
                 let Some(one) = self.pick(*at) else { return };
                 let outcome = self.log.apply(&one.request);
                 let failed = |error: RequestError| match (error.reason, error.tail) {
-                    (Reason::SequenceGap, Some(due)) => Attempt::OutOfTurn { due, error },
+                    (Reason::SequenceGap, Some(due)) => Attempt::OutOfSequence { due, error },
                     _ => Attempt::Failed(error),
                 };
-                self.answer(&one, outcome.map_or_else(failed, Attempt::Appended));
+                self.respond(&one, outcome.map_or_else(failed, Attempt::Appended));
             }
             Action::Reject(at) => {
                 if let Some(one) = self.pick(*at) {
-                    self.answer(&one, Attempt::Failed(no_leader()));
+                    self.respond(&one, Attempt::Failed(no_leader()));
                 }
             }
             Action::Unknown(at) => {
                 let Some(mut one) = self.pick(*at) else { return };
                 let unknown = rejected(Reason::OutcomeUnknown);
-                self.answer(&one, Attempt::Failed(unknown));
+                self.respond(&one, Attempt::Failed(unknown));
                 one.awaited_on = None;
-                self.floating.push(one);
+                self.in_transit.push(one);
             }
             Action::Cut => {
                 self.connection += 1;
-                self.ordered.cut(&transport("cut"));
+                self.ordered.on_disconnect(&transport("cut"));
             }
             Action::ExpireSession => self.log.sessions.clear(),
             Action::Leave(at) => {
                 if let Some(told) = self.told.get_mut(*at) {
-                    told.answer = None;
+                    told.response = None;
                 }
             }
             Action::Pass(span) => {
@@ -196,17 +196,17 @@ impl World {
             self.ordered.opened(session);
         }
         while let Some((sequence, request, _)) = self.ordered.take(self.now) {
-            self.floating.push(Try { sequence, request, awaited_on: Some(self.connection) });
+            self.in_transit.push(InTransit { sequence, request, awaited_on: Some(self.connection) });
         }
     }
 
-    fn pick(&mut self, at: usize) -> Option<Try> {
-        (!self.floating.is_empty()).then(|| self.floating.remove(at % self.floating.len()))
+    fn pick(&mut self, at: usize) -> Option<InTransit> {
+        (!self.in_transit.is_empty()).then(|| self.in_transit.remove(at % self.in_transit.len()))
     }
 
-    fn answer(&mut self, one: &Try, attempt: Attempt) {
+    fn respond(&mut self, one: &InTransit, attempt: Attempt) {
         if one.awaited_on == Some(self.connection) {
-            self.ordered.answered(one.sequence, attempt, self.now);
+            self.ordered.on_response(one.sequence, attempt, self.now);
         }
     }
 
@@ -222,7 +222,7 @@ impl World {
         }
         assert!(self.ordered.is_idle(), "somebody was never told: {:?}", self.ordered);
         // Attempts that are still in transit may arrive late.
-        while !self.floating.is_empty() {
+        while !self.in_transit.is_empty() {
             self.act(&Action::Apply(0));
         }
     }
@@ -230,21 +230,21 @@ impl World {
     fn check(mut self) {
         let mut last = 0;
         for told in &mut self.told {
-            let places: Vec<u64> = (1..)
+            let indexes: Vec<u64> = (1..)
                 .zip(&self.log.entries)
                 .filter(|(_, entry)| **entry == told.payload)
                 .map(|(index, _)| index)
                 .collect();
-            assert!(places.len() <= 1, "{:?} stands at {places:?}", told.payload);
-            let Some(answer) = &mut told.answer else { continue };
-            match answer.try_recv().unwrap() {
+            assert!(indexes.len() <= 1, "{:?} stands at {indexes:?}", told.payload);
+            let Some(response) = &mut told.response else { continue };
+            match response.try_recv().unwrap() {
                 Ok(appended) => {
-                    assert_eq!(places, [appended.first_index], "{:?}", told.payload);
+                    assert_eq!(indexes, [appended.first_index], "{:?}", told.payload);
                     assert!(appended.first_index > last, "{:?} overtook an earlier call", told.payload);
                     last = appended.first_index;
                 }
                 Err(AppendError::NotAppended(error)) => {
-                    assert!(places.is_empty(), "{:?} was refused ({error}) and stands", told.payload);
+                    assert!(indexes.is_empty(), "{:?} was refused ({error}) and stands", told.payload);
                 }
                 Err(AppendError::OutcomeUnknown(_)) => {}
                 Err(error) => panic!("{error}"),
@@ -258,10 +258,10 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 4_000, failure_persistence: None, ..ProptestConfig::default() })]
 
     /// docs: protocol.md, "Sessions: exactly once"; reliability.md, faults 39 and 40: the entry of an
-    /// acknowledged call is in the log once, at its index, in the order of the calls. That of a rejected call
+    /// acknowledged request is in the log once, at its index, in the order of the requests. That of a rejected request
     /// never is, and no entry is there twice.
     #[test]
-    fn what_callers_are_told_is_true(actions in proptest::collection::vec(action(), 1..120)) {
+    fn reported_outcomes_match_the_log(actions in proptest::collection::vec(action(), 1..120)) {
         let mut world = World::new();
         for action in &actions {
             world.act(action);
@@ -275,7 +275,7 @@ fn job(world: &mut World, span: u16) {
     world.act(&Action::Call(span));
 }
 
-/// A rejected call without later ones gives its number back, and needs no filler.
+/// A rejected request without later ones gives its number back, and needs no filler.
 #[test]
 fn the_last_number_is_given_back() {
     let mut world = World::new();
@@ -286,13 +286,13 @@ fn the_last_number_is_given_back() {
     assert!(!world.ordered.has_work());
     job(&mut world, 10);
     world.send();
-    let Some(Identity::Session(call)) = &world.floating[0].request.identity else { panic!() };
+    let Some(Identity::Session(call)) = &world.in_transit[0].request.identity else { panic!() };
     assert_eq!((call.sequence, call.acknowledged), (1, 0));
 }
 
-/// A number that may have been used must be used up before the next call can be decided.
+/// A number that may have been used must be used up before the next request can be decided.
 #[test]
-fn a_filler_takes_the_place_of_what_timed_out() {
+fn filler_replaces_timed_out_append() {
     let mut world = World::new();
     job(&mut world, 10);
     world.send();
@@ -300,15 +300,15 @@ fn a_filler_takes_the_place_of_what_timed_out() {
     world.act(&Action::Pass(20));
     job(&mut world, 1_000);
     world.send();
-    let filler = &world.floating[1].request;
+    let filler = &world.in_transit[1].request;
     assert_eq!((filler.expected_index, filler.entries.as_slice()), (Some(NEVER), &[Bytes::new()][..]));
     world.heal();
-    let first = world.told[0].answer.as_mut().unwrap().try_recv().unwrap();
+    let first = world.told[0].response.as_mut().unwrap().try_recv().unwrap();
     assert!(matches!(first, Err(AppendError::OutcomeUnknown(_))), "{first:?}");
-    assert!(world.told[1].answer.as_mut().unwrap().try_recv().unwrap().is_ok());
+    assert!(world.told[1].response.as_mut().unwrap().try_recv().unwrap().is_ok());
 }
 
-/// A call without a caller is not retried, and does not block others.
+/// A request without a caller is not retried, and does not block others.
 #[test]
 fn a_caller_that_goes_away_leaves_no_trace() {
     let mut world = World::new();
@@ -318,16 +318,16 @@ fn a_caller_that_goes_away_leaves_no_trace() {
     job(&mut world, 1_000);
     world.act(&Action::Reject(0));
     world.act(&Action::Reject(0));
-    // The first call is sent and temporarily rejected; the third was never sent.
+    // The first request is sent and temporarily rejected; the third was never sent.
     world.act(&Action::Leave(0));
     world.act(&Action::Leave(2));
     world.heal();
-    assert!(world.told[1].answer.as_mut().unwrap().try_recv().unwrap().is_ok());
+    assert!(world.told[1].response.as_mut().unwrap().try_recv().unwrap().is_ok());
     assert_eq!(world.log.entries, ["call 1"]);
 }
 
 /// docs: guides/recover.md: a recovery can lose acknowledged entries, and with them the session's last numbers. Later
-/// calls go into a new session.
+/// requests go into a new session.
 #[test]
 fn a_log_that_lost_its_last_entries_gets_a_new_session() {
     let mut world = World::new();
@@ -339,11 +339,11 @@ fn a_log_that_lost_its_last_entries_gets_a_new_session() {
     session.rows.retain(|sequence, _| *sequence <= 1);
     job(&mut world, 1_000);
     world.heal();
-    let last = world.told[3].answer.as_mut().unwrap().try_recv().unwrap();
+    let last = world.told[3].response.as_mut().unwrap().try_recv().unwrap();
     assert_eq!(last.unwrap().first_index, 2);
 }
 
-/// docs: reliability.md, fault 40: a call that may have been appended in an expired session has an unknown
+/// docs: reliability.md, fault 40: a request that may have been appended in an expired session has an unknown
 /// outcome. One that certainly was not goes into the next session, once.
 #[test]
 fn an_expired_session_duplicates_nothing() {
@@ -354,17 +354,17 @@ fn an_expired_session_duplicates_nothing() {
     // The first is appended and its response lost; the second is certainly rejected.
     world.act(&Action::Apply(0));
     world.act(&Action::Reject(0));
-    assert!(world.told[0].answer.as_mut().unwrap().try_recv().unwrap().is_ok());
+    assert!(world.told[0].response.as_mut().unwrap().try_recv().unwrap().is_ok());
     job(&mut world, 1_000);
     world.send();
-    let lost = world.floating.pop().unwrap();
-    world.log.apply(&world.floating.remove(0).request).unwrap();
+    let lost = world.in_transit.pop().unwrap();
+    world.log.apply(&world.in_transit.remove(0).request).unwrap();
     world.act(&Action::Cut);
     drop(lost);
     world.act(&Action::ExpireSession);
     world.heal();
     for at in [1, 2] {
-        let told = world.told[at].answer.as_mut().unwrap().try_recv().unwrap();
+        let told = world.told[at].response.as_mut().unwrap().try_recv().unwrap();
         assert!(
             matches!(told, Err(AppendError::OutcomeUnknown(ref e)) if e.reason == Reason::SessionExpired),
             "{told:?}"
