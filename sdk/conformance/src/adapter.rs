@@ -10,17 +10,17 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 /// How long a response may take: longer than the longest timeout of a case.
-const PATIENCE: Duration = Duration::from_secs(90);
-/// How long it may take to end when its input has ended.
-const FAREWELL: Duration = Duration::from_secs(15);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(90);
+/// How long the adapter may take to exit after its input is closed.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A running adapter.
 #[derive(Debug)]
 pub(crate) struct Adapter {
     child: Child,
     input: Option<ChildStdin>,
-    answers: Receiver<String>,
-    /// Answers that came before they were asked for.
+    responses: Receiver<String>,
+    /// Responses that arrived before they were asked for.
     early: BTreeMap<u64, Value>,
     next: u64,
 }
@@ -43,7 +43,7 @@ impl Adapter {
             .with_context(|| format!("the adapter {program} cannot be started"))?;
         let input = child.stdin.take();
         let output = child.stdout.take().context("the adapter has no output")?;
-        let (lines, answers) = channel();
+        let (lines, responses) = channel();
         std::thread::spawn(move || {
             for line in BufReader::new(output).lines().map_while(Result::ok) {
                 if lines.send(line).is_err() {
@@ -51,7 +51,7 @@ impl Adapter {
                 }
             }
         });
-        Ok(Adapter { child, input, answers, early: BTreeMap::new(), next: 1 })
+        Ok(Adapter { child, input, responses, early: BTreeMap::new(), next: 1 })
     }
 
     /// Ends it at once. The next one is not started before: it may need what this one holds.
@@ -72,28 +72,28 @@ impl Adapter {
     }
 
     /// The response to a call.
-    pub(crate) fn answer(&mut self, id: u64) -> anyhow::Result<Value> {
-        let end = Instant::now() + PATIENCE;
+    pub(crate) fn receive(&mut self, id: u64) -> anyhow::Result<Value> {
+        let end = Instant::now() + RESPONSE_TIMEOUT;
         loop {
-            if let Some(answer) = self.early.remove(&id) {
-                return Ok(answer);
+            if let Some(response) = self.early.remove(&id) {
+                return Ok(response);
             }
-            let line = match self.answers.recv_timeout(end.saturating_duration_since(Instant::now())) {
+            let line = match self.responses.recv_timeout(end.saturating_duration_since(Instant::now())) {
                 Ok(line) => line,
-                Err(RecvTimeoutError::Timeout) => bail!("no answer came in {} s", PATIENCE.as_secs()),
+                Err(RecvTimeoutError::Timeout) => bail!("no answer came in {} s", RESPONSE_TIMEOUT.as_secs()),
                 Err(RecvTimeoutError::Disconnected) => bail!("the adapter has ended"),
             };
-            let answer: Value =
+            let response: Value =
                 serde_json::from_str(&line).with_context(|| format!("the adapter printed {line:?}"))?;
-            let id = answer.get("id").and_then(Value::as_u64);
-            self.early.insert(id.with_context(|| format!("the answer {line} has no id"))?, answer);
+            let id = response.get("id").and_then(Value::as_u64);
+            self.early.insert(id.with_context(|| format!("the answer {line} has no id"))?, response);
         }
     }
 
-    /// Ends its input, and waits until it has ended well.
+    /// Closes its input, and waits for a successful exit.
     pub(crate) fn finish(mut self) -> anyhow::Result<()> {
         drop(self.input.take());
-        let end = Instant::now() + FAREWELL;
+        let end = Instant::now() + EXIT_TIMEOUT;
         loop {
             if let Some(status) = self.child.try_wait()? {
                 if status.success() {
@@ -102,7 +102,7 @@ impl Adapter {
                 bail!("the adapter ended with {status}");
             }
             if Instant::now() > end {
-                bail!("the adapter still runs {} s after the end of its input", FAREWELL.as_secs());
+                bail!("the adapter still runs {} s after the end of its input", EXIT_TIMEOUT.as_secs());
             }
             std::thread::sleep(Duration::from_millis(10));
         }

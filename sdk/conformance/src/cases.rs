@@ -10,7 +10,7 @@ pub(crate) const API: &str = include_str!("../cases.json");
 /// The cases of the caller's mistakes, of limits and of life cycles (docs: sdk-contract.md).
 pub(crate) const CONTRACT: &str = include_str!("../contract.json");
 
-/// One case: steps that are carried out in their order.
+/// One case: steps that run in order.
 #[derive(Debug)]
 pub(crate) struct Case {
     pub(crate) group: String,
@@ -26,9 +26,9 @@ pub(crate) struct Case {
     pub(crate) steps: Vec<Step>,
 }
 
-/// What is wanted of a response.
+/// The expected response.
 #[derive(Clone, Debug)]
-pub(crate) enum Wanted {
+pub(crate) enum Expected {
     Gives(Value),
     Fails(Value),
 }
@@ -38,7 +38,7 @@ pub(crate) enum Wanted {
 pub(crate) struct Call {
     pub(crate) name: String,
     pub(crate) arguments: Value,
-    pub(crate) wanted: Wanted,
+    pub(crate) wanted: Expected,
     /// Call so many times at once, `{n}` counts them from 0.
     pub(crate) repeat: u64,
 }
@@ -56,9 +56,9 @@ pub(crate) enum Step {
     Settings(Map<String, Value>),
     /// For what only time changes, such as an expiry.
     Wait(Duration),
-    /// Steps that do not wait for each other's answers.
+    /// Steps that do not wait for each other's responses.
     Together(Vec<Step>),
-    /// Steps that are carried out again until they go well; `{n}` counts the tries from 0.
+    /// Steps that are retried until they succeed; `{n}` counts the tries from 0.
     Until(Vec<Step>),
 }
 
@@ -122,8 +122,8 @@ fn step(value: &Value) -> anyhow::Result<Step> {
     }
     let wanted = match (step.get("gives"), step.get("fails")) {
         (Some(_), Some(_)) => bail!("a call either gives or fails"),
-        (None, Some(fails)) => Wanted::Fails(fails.clone()),
-        (gives, None) => Wanted::Gives(gives.cloned().unwrap_or_else(|| Value::Object(Map::new()))),
+        (None, Some(fails)) => Expected::Fails(fails.clone()),
+        (gives, None) => Expected::Gives(gives.cloned().unwrap_or_else(|| Value::Object(Map::new()))),
     };
     let call = Step::Call(Call {
         name: string(value, "call")?,

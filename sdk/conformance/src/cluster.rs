@@ -7,9 +7,9 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// How long a cluster may take to do what it is asked for.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// Between two looks.
-const LOOK: Duration = Duration::from_millis(50);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+/// Interval between polls.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The member behind the adapter's socket.
 const OWN: usize = 0;
 
@@ -19,7 +19,7 @@ pub(crate) struct Cluster {
     program: PathBuf,
     dev: synod_client::testing::Cluster,
     /// Settings were changed that have to be taken back.
-    is_set: bool,
+    settings_changed: bool,
 }
 
 impl Cluster {
@@ -27,7 +27,7 @@ impl Cluster {
         let program = PathBuf::from(std::env::var_os("SYNOD").unwrap_or_else(|| "synod".into()));
         let runtime = tokio::runtime::Builder::new_current_thread().build()?;
         let dev = runtime.block_on(synod_client::testing::Cluster::start_with(&program, 3))?;
-        Ok(Cluster { program, dev, is_set: false })
+        Ok(Cluster { program, dev, settings_changed: false })
     }
 
     /// The socket that the adapter uses.
@@ -42,29 +42,29 @@ impl Cluster {
             .env("SYNOD_DEV_DIR", self.dev.directory())
             .output()?;
         if !output.status.success() {
-            let said = String::from_utf8_lossy(&output.stderr);
-            bail!("synod {}: {}", arguments.join(" "), said.trim());
+            let text = String::from_utf8_lossy(&output.stderr);
+            bail!("synod {}: {}", arguments.join(" "), text.trim());
         }
         Ok(String::from_utf8(output.stdout)?)
     }
 
-    /// What a member says of itself; none if it does not answer.
+    /// A member's status; `None` if it does not respond.
     fn status(&self, member: usize) -> Option<Value> {
-        let said = self.run(&["status", "-o", "json"], self.dev.socket(member)).ok()?;
-        serde_json::from_str(&said).ok()
+        let text = self.run(&["status", "-o", "json"], self.dev.socket(member)).ok()?;
+        serde_json::from_str(&text).ok()
     }
 
-    /// Waits until `look` sees something.
-    fn until<T>(&self, what: &str, mut look: impl FnMut() -> Option<T>) -> anyhow::Result<T> {
-        let end = Instant::now() + PATIENCE;
+    /// Waits until `poll` returns a value.
+    fn until<T>(&self, what: &str, mut poll: impl FnMut() -> Option<T>) -> anyhow::Result<T> {
+        let end = Instant::now() + WAIT_TIMEOUT;
         loop {
-            if let Some(seen) = look() {
+            if let Some(seen) = poll() {
                 return Ok(seen);
             }
             if Instant::now() > end {
-                bail!("the cluster did not come to this in {} s: {what}", PATIENCE.as_secs());
+                bail!("the cluster did not come to this in {} s: {what}", WAIT_TIMEOUT.as_secs());
             }
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
@@ -100,7 +100,7 @@ impl Cluster {
             let to = self.status(if own { OWN } else { OWN + 1 })?["member"].as_str()?.to_owned();
             let dir = self.dev.directory().join(format!("dev-{leader}"));
             let dir = dir.to_str()?;
-            // Where it is rejected, the next look tries again.
+            // If it is rejected, the next poll retries.
             drop(self.run(&["admin", "transfer-leader", "--data-dir", dir, "--to", &to], Path::new("")));
             None
         })
@@ -135,27 +135,27 @@ impl Cluster {
             arguments.extend([format!("--{name}"), value.to_string()]);
         }
         let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
-        self.is_set = true;
+        self.settings_changed = true;
         self.run(&arguments, Path::new("")).map(drop)
     }
 
-    /// Takes back what the case has done to the cluster.
+    /// Undoes what the case has done to the cluster.
     pub(crate) fn restore(&mut self) -> anyhow::Result<()> {
         self.heal()?;
-        if self.is_set {
+        if self.settings_changed {
             let all = serde_json::json!({"retain-entries": 0, "session-rows": 100_000, "session-idle-ms": 3_600_000});
             self.set(all.as_object().context("settings are an object")?)?;
-            self.is_set = false;
+            self.settings_changed = false;
         }
         Ok(())
     }
 
     fn heal(&self) -> anyhow::Result<()> {
-        let mut is_hurt = false;
+        let mut had_fault = false;
         for (number, state) in self.states()?.iter().enumerate() {
             let number = number.to_string();
             let mut repair = |fault: &str| {
-                is_hurt = true;
+                had_fault = true;
                 self.run(&["dev", fault, &number], Path::new(""))
             };
             match state["state"].as_str() {
@@ -167,7 +167,7 @@ impl Cluster {
                 repair("heal")?;
             }
         }
-        if !is_hurt {
+        if !had_fault {
             return Ok(());
         }
         self.until("every member takes part", || {

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 
 /// The values that a case has named.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Names(BTreeMap<String, Value>);
+pub(crate) struct Bindings(BTreeMap<String, Value>);
 
 /// `$x+3-1` as `x` and 2.
 fn parts(expression: &str) -> anyhow::Result<(&str, i64)> {
@@ -37,7 +37,7 @@ fn number(value: &Value) -> Option<i64> {
     value.as_i64().or_else(|| value.as_str().and_then(|text| text.parse().ok()))
 }
 
-impl Names {
+impl Bindings {
     /// The value of `$x+1`; none if `x` has none.
     pub(crate) fn value(&self, expression: &str) -> anyhow::Result<Option<Value>> {
         let (name, more) = parts(expression)?;
@@ -61,17 +61,17 @@ impl Names {
     }
 }
 
-/// Compares; says in words what differs.
+/// Returns a description of the first difference, if any.
 pub(crate) fn differs(
     wanted: &Value,
     got: &Value,
-    names: &mut Names,
-    place: &str,
+    names: &mut Bindings,
+    path: &str,
 ) -> anyhow::Result<Option<String>> {
-    let at = if place.is_empty() { String::new() } else { format!("{place}: ") };
+    let at = if path.is_empty() { String::new() } else { format!("{path}: ") };
     match wanted {
         Value::String(text) if text.starts_with('$') => match names.value(text)? {
-            Some(value) => differs(&value, got, names, place),
+            Some(value) => differs(&value, got, names, path),
             None if got.is_null() => Ok(Some(format!("{at}there is no value for {text}"))),
             None => names.name(text, got).map(|()| None),
         },
@@ -83,8 +83,8 @@ pub(crate) fn differs(
                 return Ok(Some(format!("{at}{} items, not {}", list.len(), items.len())));
             }
             for (number, (item, got)) in items.iter().zip(list).enumerate() {
-                if let Some(words) = differs(item, got, names, &format!("{place}[{number}]"))? {
-                    return Ok(Some(words));
+                if let Some(difference) = differs(item, got, names, &format!("{path}[{number}]"))? {
+                    return Ok(Some(difference));
                 }
             }
             Ok(None)
@@ -97,9 +97,9 @@ pub(crate) fn differs(
                 return Ok(Some(format!("{at}{} is no object", short(got))));
             }
             for (key, item) in fields {
-                let place = if place.is_empty() { key.clone() } else { format!("{place}.{key}") };
-                if let Some(words) = differs(item, got.get(key).unwrap_or(&Value::Null), names, &place)? {
-                    return Ok(Some(words));
+                let path = if path.is_empty() { key.clone() } else { format!("{path}.{key}") };
+                if let Some(difference) = differs(item, got.get(key).unwrap_or(&Value::Null), names, &path)? {
+                    return Ok(Some(difference));
                 }
             }
             Ok(None)
@@ -114,14 +114,14 @@ fn special(
     word: &str,
     value: &Value,
     got: &Value,
-    names: &mut Names,
+    names: &mut Bindings,
     at: &str,
 ) -> anyhow::Result<Option<String>> {
     match word {
         "$at_least" => {
-            let least = crate::expand::with_names(value, names)?;
-            let is_so = number(got).zip(number(&least)).is_some_and(|(got, least)| got >= least);
-            Ok((!is_so).then(|| format!("{at}{}, not at least {least}", short(got))))
+            let least = crate::expand::substitute_names(value, names)?;
+            let holds = number(got).zip(number(&least)).is_some_and(|(got, least)| got >= least);
+            Ok((!holds).then(|| format!("{at}{}, not at least {least}", short(got))))
         }
         "$other" => {
             let same = differs(value, got, &mut names.clone(), "")?.is_none();
@@ -150,12 +150,12 @@ fn special(
 
 /// A value as it can be read in one line.
 pub(crate) fn short(value: &Value) -> String {
-    const MOST: usize = 300;
+    const MAX_CHARS: usize = 300;
     let text = value.to_string();
-    if text.len() <= MOST {
+    if text.len() <= MAX_CHARS {
         return text;
     }
-    let begin: String = text.chars().take(MOST).collect();
+    let begin: String = text.chars().take(MAX_CHARS).collect();
     format!("{begin}... ({} bytes)", text.len())
 }
 
@@ -164,13 +164,13 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn check(wanted: Value, got: Value, names: &mut Names) -> Option<String> {
+    fn check(wanted: Value, got: Value, names: &mut Bindings) -> Option<String> {
         differs(&wanted, &got, names, "").expect("the comparison is well formed")
     }
 
     #[test]
     fn a_name_has_its_first_value() {
-        let mut names = Names::default();
+        let mut names = Bindings::default();
         assert_eq!(check(json!({"index": "$a+1"}), json!({"index": 8, "more": 1}), &mut names), None);
         assert_eq!(check(json!("$a"), json!(7), &mut names), None);
         assert_eq!(check(json!("$a"), json!("7"), &mut names), None);
@@ -179,8 +179,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_as_wanted_is_told() {
-        let mut names = Names::default();
+    fn mismatches_are_reported() {
+        let mut names = Bindings::default();
         let mut is_wrong = |wanted, got| check(wanted, got, &mut names).is_some();
         assert!(is_wrong(json!({"a": 1}), json!({})));
         assert!(is_wrong(json!({"a": null}), json!({"a": 1})));

@@ -1,4 +1,4 @@
-//! What the cases write shortly, in full.
+//! Expands the shorthand of the cases.
 //!
 //! | in a case | becomes |
 //! |---|---|
@@ -8,30 +8,33 @@
 //! | `{n}` in a text | the number of a repeated call, from 0 |
 //! | `"$x"`, `"$x+1"`, `"$x-1"` | a value that a response gave, or a number computed with it |
 
-use crate::compare::Names;
+use crate::compare::Bindings;
 use anyhow::{Context, bail};
 use serde_json::{Map, Value};
 
 /// A value with its lists and long texts written out, and `{n}` as `number`.
-pub(crate) fn written_out(value: &Value, number: u64) -> anyhow::Result<Value> {
+pub(crate) fn expand_shorthand(value: &Value, number: u64) -> anyhow::Result<Value> {
     replaced(value, "{n}", number)
 }
 
-fn replaced(value: &Value, mark: &str, number: u64) -> anyhow::Result<Value> {
+fn replaced(value: &Value, placeholder: &str, number: u64) -> anyhow::Result<Value> {
     Ok(match value {
-        Value::String(text) if text.contains(mark) => Value::String(text.replace(mark, &number.to_string())),
+        Value::String(text) if text.contains(placeholder) => {
+            Value::String(text.replace(placeholder, &number.to_string()))
+        }
         Value::Array(items) => {
             let mut list = Vec::new();
             for item in items {
                 match item.get("$times") {
                     Some(times) => {
                         let times = times.as_u64().context("`$times` is a number")?;
-                        let one = replaced(item.get("of").context("`$times` needs `of`")?, mark, number)?;
+                        let one =
+                            replaced(item.get("of").context("`$times` needs `of`")?, placeholder, number)?;
                         for number in 0..times {
                             list.push(replaced(&one, "{i}", number)?);
                         }
                     }
-                    None => list.push(replaced(item, mark, number)?),
+                    None => list.push(replaced(item, placeholder, number)?),
                 }
             }
             Value::Array(list)
@@ -48,7 +51,7 @@ fn replaced(value: &Value, mark: &str, number: u64) -> anyhow::Result<Value> {
             }
             None => {
                 let field = |(key, value): (&String, &Value)| {
-                    Ok((key.replace(mark, &number.to_string()), replaced(value, mark, number)?))
+                    Ok((key.replace(placeholder, &number.to_string()), replaced(value, placeholder, number)?))
                 };
                 Value::Object(fields.iter().map(field).collect::<anyhow::Result<Map<_, _>>>()?)
             }
@@ -58,17 +61,17 @@ fn replaced(value: &Value, mark: &str, number: u64) -> anyhow::Result<Value> {
 }
 
 /// Arguments with the values of the names in them.
-pub(crate) fn with_names(value: &Value, names: &Names) -> anyhow::Result<Value> {
+pub(crate) fn substitute_names(value: &Value, names: &Bindings) -> anyhow::Result<Value> {
     Ok(match value {
         Value::String(text) if text.starts_with('$') => match names.value(text)? {
             Some(value) => value,
             None => bail!("{text} has no value yet"),
         },
-        Value::Array(items) => {
-            Value::Array(items.iter().map(|item| with_names(item, names)).collect::<anyhow::Result<_>>()?)
-        }
+        Value::Array(items) => Value::Array(
+            items.iter().map(|item| substitute_names(item, names)).collect::<anyhow::Result<_>>()?,
+        ),
         Value::Object(fields) => {
-            let field = |(key, value): (&String, &Value)| Ok((key.clone(), with_names(value, names)?));
+            let field = |(key, value): (&String, &Value)| Ok((key.clone(), substitute_names(value, names)?));
             Value::Object(fields.iter().map(field).collect::<anyhow::Result<_>>()?)
         }
         other => other.clone(),

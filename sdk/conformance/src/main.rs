@@ -63,7 +63,7 @@ impl Options {
 }
 
 fn main() -> ExitCode {
-    match work() {
+    match run_cases() {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
         Err(error) => {
@@ -74,7 +74,7 @@ fn main() -> ExitCode {
 }
 
 /// Whether every case passed.
-fn work() -> anyhow::Result<bool> {
+fn run_cases() -> anyhow::Result<bool> {
     let options = Options::parse(std::env::args().skip(1))?;
     let mut cases = match &options.cases {
         Some(path) => {

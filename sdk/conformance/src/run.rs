@@ -1,17 +1,17 @@
-//! Carries out cases, one after the other.
+//! Runs cases, one after the other.
 
 use crate::adapter::Adapter;
-use crate::cases::{Call, Case, Step, Wanted};
+use crate::cases::{Call, Case, Expected, Step};
 use crate::cluster::Cluster;
-use crate::compare::{Names, differs, short};
-use crate::expand::{with_names, written_out};
+use crate::compare::{Bindings, differs, short};
+use crate::expand::{expand_shorthand, substitute_names};
 use anyhow::{Context, bail};
 use serde_json::Value;
 use std::io::Write;
 use std::time::{Duration, Instant};
 
 /// How long a step with `until` is tried.
-const PATIENCE: Duration = Duration::from_secs(30);
+const UNTIL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Between two tries.
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -33,7 +33,7 @@ pub(crate) fn all(cases: &[Case], command: &[String]) -> anyhow::Result<Vec<Stri
             adapter = Adapter::start(command, cluster.own_socket())?;
         }
         let begin = Instant::now();
-        let outcome = one(case, &mut cluster, &mut adapter);
+        let outcome = run_case(case, &mut cluster, &mut adapter);
         match &outcome {
             Ok(()) => println!("  ok    {} ({} ms)", case.name, begin.elapsed().as_millis()),
             Err(error) => {
@@ -60,32 +60,32 @@ pub(crate) fn all(cases: &[Case], command: &[String]) -> anyhow::Result<Vec<Stri
     Ok(failed)
 }
 
-fn one(case: &Case, cluster: &mut Cluster, adapter: &mut Adapter) -> anyhow::Result<()> {
+fn run_case(case: &Case, cluster: &mut Cluster, adapter: &mut Adapter) -> anyhow::Result<()> {
     if let Some(own) = case.own_leads {
         cluster.lead(own)?;
     }
-    let mut names = Names::default();
+    let mut names = Bindings::default();
     for (number, step) in case.steps.iter().enumerate() {
-        carry_out(step, 0, cluster, adapter, &mut names).with_context(|| format!("step {}", number + 1))?;
+        run_step(step, 0, cluster, adapter, &mut names).with_context(|| format!("step {}", number + 1))?;
     }
     Ok(())
 }
 
 /// A call that was sent, and what its response must be.
-struct Sent {
+struct PendingRequest {
     id: u64,
     name: String,
     arguments: Value,
-    wanted: Wanted,
+    wanted: Expected,
 }
 
-/// Carries out a step; `tried` is how often it was tried before.
-fn carry_out(
+/// Runs a step; `tried` is how often it was tried before.
+fn run_step(
     step: &Step,
     tried: u64,
     cluster: &mut Cluster,
     adapter: &mut Adapter,
-    names: &mut Names,
+    names: &mut Bindings,
 ) -> anyhow::Result<()> {
     match step {
         Step::Until(steps) => return until(steps, cluster, adapter, names),
@@ -100,9 +100,9 @@ fn carry_out(
     let mut sent = Vec::new();
     send(step, tried, cluster, adapter, names, &mut sent)?;
     for sent in sent {
-        let answer = adapter.answer(sent.id);
-        let answer = answer.with_context(|| format!("{} {}", sent.name, short(&sent.arguments)))?;
-        judge(&sent, &answer, names)?;
+        let response = adapter.receive(sent.id);
+        let response = response.with_context(|| format!("{} {}", sent.name, short(&sent.arguments)))?;
+        check_response(&sent, &response, names)?;
     }
     Ok(())
 }
@@ -112,8 +112,8 @@ fn send(
     tried: u64,
     cluster: &mut Cluster,
     adapter: &mut Adapter,
-    names: &Names,
-    sent: &mut Vec<Sent>,
+    names: &Bindings,
+    sent: &mut Vec<PendingRequest>,
 ) -> anyhow::Result<()> {
     match step {
         Step::Call(call) => {
@@ -135,49 +135,54 @@ fn send(
     }
 }
 
-fn send_one(call: &Call, number: u64, adapter: &mut Adapter, names: &Names) -> anyhow::Result<Sent> {
-    let arguments = with_names(&written_out(&call.arguments, number)?, names)?;
+fn send_one(
+    call: &Call,
+    number: u64,
+    adapter: &mut Adapter,
+    names: &Bindings,
+) -> anyhow::Result<PendingRequest> {
+    let arguments = substitute_names(&expand_shorthand(&call.arguments, number)?, names)?;
     let wanted = match &call.wanted {
-        Wanted::Gives(value) => Wanted::Gives(written_out(value, number)?),
-        Wanted::Fails(value) => Wanted::Fails(written_out(value, number)?),
+        Expected::Gives(value) => Expected::Gives(expand_shorthand(value, number)?),
+        Expected::Fails(value) => Expected::Fails(expand_shorthand(value, number)?),
     };
     let id = adapter.call(&call.name, &arguments)?;
-    Ok(Sent { id, name: call.name.clone(), arguments, wanted })
+    Ok(PendingRequest { id, name: call.name.clone(), arguments, wanted })
 }
 
-fn judge(sent: &Sent, answer: &Value, names: &mut Names) -> anyhow::Result<()> {
+fn check_response(sent: &PendingRequest, response: &Value, names: &mut Bindings) -> anyhow::Result<()> {
     let (word, wanted) = match &sent.wanted {
-        Wanted::Gives(value) => ("ok", value),
-        Wanted::Fails(value) => ("error", value),
+        Expected::Gives(value) => ("ok", value),
+        Expected::Fails(value) => ("error", value),
     };
-    let words = match answer.get(word) {
+    let difference = match response.get(word) {
         Some(got) => differs(wanted, got, names, "")?,
         None if word == "ok" => Some("it failed".to_owned()),
         None => Some("it did not fail".to_owned()),
     };
-    let Some(words) = words else { return Ok(()) };
+    let Some(difference) = difference else { return Ok(()) };
     let call = format!("{} {}", sent.name, short(&sent.arguments));
-    bail!("{call}\n{words}\nwanted  {word}: {}\nanswer  {}", short(wanted), short(answer))
+    bail!("{call}\n{difference}\nwanted  {word}: {}\nanswer  {}", short(wanted), short(response))
 }
 
-/// Carries out steps until they go well.
+/// Retries steps until they succeed.
 fn until(
     steps: &[Step],
     cluster: &mut Cluster,
     adapter: &mut Adapter,
-    names: &mut Names,
+    names: &mut Bindings,
 ) -> anyhow::Result<()> {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + UNTIL_TIMEOUT;
     for number in 0.. {
         let mut tried = names.clone();
-        let outcome = steps.iter().try_for_each(|step| carry_out(step, number, cluster, adapter, &mut tried));
+        let outcome = steps.iter().try_for_each(|step| run_step(step, number, cluster, adapter, &mut tried));
         match outcome {
             Ok(()) => {
                 *names = tried;
                 break;
             }
             Err(error) if Instant::now() > end => {
-                return Err(error.context(format!("not in {} s", PATIENCE.as_secs())));
+                return Err(error.context(format!("not in {} s", UNTIL_TIMEOUT.as_secs())));
             }
             Err(_) => std::thread::sleep(PAUSE),
         }
