@@ -1,7 +1,7 @@
 //! `admin`: membership without an operator, through the socket in a member's data directory.
 
 use super::connect::{DataDir, parse_cluster, parse_digest, parse_member, print_json};
-use super::failure::{Undecided, Unprinted, say_done};
+use super::failure::{OutputFailed, UnknownOutcome, print_done};
 use super::units;
 use anyhow::{Context, bail};
 use bytes::Bytes;
@@ -43,7 +43,7 @@ pub(super) enum Command {
 #[derive(Clone, Debug, Args)]
 pub(super) struct Initialize {
     #[command(flatten)]
-    at: DataDir,
+    data_dir: DataDir,
     /// The new cluster's id: one UUID for all members.
     #[arg(long, value_parser = parse_cluster, value_name = "UUID")]
     cluster_id: ClusterId,
@@ -69,7 +69,7 @@ fn parse_bootstrap_member(text: &str) -> Result<(u64, String), String> {
 #[derive(Clone, Debug, Args)]
 pub(super) struct Join {
     #[command(flatten)]
-    at: DataDir,
+    data_dir: DataDir,
     /// The cluster's id.
     #[arg(long, value_parser = parse_cluster, value_name = "UUID")]
     cluster_id: ClusterId,
@@ -81,7 +81,7 @@ pub(super) struct Join {
 #[derive(Clone, Debug, Args)]
 pub(super) struct Change {
     #[command(flatten)]
-    at: DataDir,
+    data_dir: DataDir,
     /// The member.
     #[arg(long, value_parser = parse_member, value_name = "ID")]
     member: u64,
@@ -109,7 +109,7 @@ pub(super) struct AddLearner {
 #[derive(Clone, Debug, Args)]
 pub(super) struct TransferLeader {
     #[command(flatten)]
-    at: DataDir,
+    data_dir: DataDir,
     /// The new leader; by default the most caught-up voter.
     #[arg(long, value_parser = parse_member, value_name = "ID")]
     to: Option<u64>,
@@ -118,7 +118,7 @@ pub(super) struct TransferLeader {
 #[derive(Clone, Debug, Args)]
 pub(super) struct ChangeSettings {
     #[command(flatten)]
-    at: DataDir,
+    data_dir: DataDir,
     /// Let the leader answer reads under a lease, without a round to its peers.
     #[arg(long, value_name = "true|false")]
     leases: Option<bool>,
@@ -155,7 +155,7 @@ pub(super) struct ChangeSettings {
 #[derive(Clone, Debug, Args)]
 pub(super) struct Renew {
     #[command(flatten)]
-    at: DataDir,
+    data_dir: DataDir,
     /// The id that the member has now: a guard against the wrong disk.
     #[arg(long, value_parser = parse_member, value_name = "ID")]
     member: u64,
@@ -189,9 +189,10 @@ async fn initialize(options: Initialize) -> anyhow::Result<()> {
             ..Settings::default()
         }),
     };
-    let answer = options.at.admin()?.initialize(request).await.map_err(|s| options.at.explain(s))?;
-    let digest = views::hex(&answer.into_inner().genesis_digest);
-    say_done(format_args!("initialized, genesis {digest}"))
+    let response =
+        options.data_dir.admin()?.initialize(request).await.map_err(|s| options.data_dir.explain(s))?;
+    let digest = views::hex(&response.into_inner().genesis_digest);
+    print_done(format_args!("initialized, genesis {digest}"))
 }
 
 async fn join(options: Join) -> anyhow::Result<()> {
@@ -199,12 +200,17 @@ async fn join(options: Join) -> anyhow::Result<()> {
         cluster_id: Bytes::copy_from_slice(&options.cluster_id.0),
         genesis_digest: Bytes::copy_from_slice(&options.genesis_digest),
     };
-    options.at.admin()?.join(request).await.map_err(|status| options.at.explain(status))?;
-    say_done("joined: add this member as a learner now, through the leader")
+    options.data_dir.admin()?.join(request).await.map_err(|status| options.data_dir.explain(status))?;
+    print_done("joined: add this member as a learner now, through the leader")
 }
 
-async fn status(at: &DataDir) -> anyhow::Result<StatusResponse> {
-    Ok(at.admin()?.status(StatusRequest {}).await.map_err(|status| at.explain(status))?.into_inner())
+async fn status(data_dir: &DataDir) -> anyhow::Result<StatusResponse> {
+    Ok(data_dir
+        .admin()?
+        .status(StatusRequest {})
+        .await
+        .map_err(|status| data_dir.explain(status))?
+        .into_inner())
 }
 
 enum Kind {
@@ -214,25 +220,25 @@ enum Kind {
 }
 
 async fn propose(
-    at: &DataDir,
+    data_dir: &DataDir,
     kind: &Kind,
     request: ChangeRequest,
 ) -> anyhow::Result<Result<ChangeResponse, Status>> {
-    let mut admin = at.admin()?;
+    let mut admin = data_dir.admin()?;
     let mut request = Request::new(request);
     request.set_timeout(Duration::from_secs(30));
-    let answer = match kind {
+    let response = match kind {
         Kind::AddLearner(_) => admin.add_learner(request).await,
         Kind::Promote => admin.promote(request).await,
         Kind::Remove => admin.remove_member(request).await,
     };
-    Ok(answer.map(tonic::Response::into_inner))
+    Ok(response.map(tonic::Response::into_inner))
 }
 
 async fn change_members(options: Change, kind: Kind) -> anyhow::Result<()> {
     let deadline = Instant::now() + Duration::from_secs(options.timeout);
-    let seen = status(&options.at).await?;
-    let version = seen.configuration.as_ref().map(|configuration| configuration.version);
+    let current = status(&options.data_dir).await?;
+    let version = current.configuration.as_ref().map(|configuration| configuration.version);
     let version = options.expected_version.or(version);
     let expected_version = version.context("this member belongs to no cluster yet")?;
     let operation = options.operation.unwrap_or_else(uuid::Uuid::new_v4);
@@ -241,7 +247,7 @@ async fn change_members(options: Change, kind: Kind) -> anyhow::Result<()> {
         Kind::Promote | Kind::Remove => String::new(),
     };
     let request = ChangeRequest {
-        cluster_id: seen.cluster_id.clone(),
+        cluster_id: current.cluster_id.clone(),
         expected_version,
         operation_id: Bytes::copy_from_slice(operation.as_bytes()),
         member: options.member,
@@ -249,7 +255,7 @@ async fn change_members(options: Change, kind: Kind) -> anyhow::Result<()> {
     };
     let mut decided = true;
     loop {
-        let (waits_for, is_rejected) = match propose(&options.at, &kind, request.clone()).await? {
+        let (waits_for, is_rejected) = match propose(&options.data_dir, &kind, request.clone()).await? {
             Ok(done) if !done.in_force => {
                 ("the configuration is chosen, but not in force yet".to_owned(), false)
             }
@@ -258,12 +264,12 @@ async fn change_members(options: Change, kind: Kind) -> anyhow::Result<()> {
             }
             Ok(done) => {
                 let made = done.configuration.context("the member gave no configuration")?;
-                return say_done(format_args!("configuration {} is in force", made.version));
+                return print_done(format_args!("configuration {} is in force", made.version));
             }
             Err(rejected) => {
                 let error = synod_client::wire::error(&rejected);
-                // A repeat of the same operation is answered with what happened.
-                let may_pass = matches!(
+                // A retry of the same operation returns the first outcome.
+                let is_transient = matches!(
                     error.reason,
                     Reason::NotCaughtUp
                         | Reason::ChangePending
@@ -271,38 +277,39 @@ async fn change_members(options: Change, kind: Kind) -> anyhow::Result<()> {
                         | Reason::OutcomeUnknown
                         | Reason::Deadline
                 );
-                // A leader that removes itself answers as long as it leads, and takes no part after that.
-                let is_self = seen.member == options.member;
+                // A leader that removes itself responds as long as it leads, and is inactive after that.
+                let is_self = current.member == options.member;
                 if matches!(kind, Kind::Remove) && is_self && error.state == Some(MemberState::Removed) {
-                    return say_done("this member is removed");
+                    return print_done("this member is removed");
                 }
-                if !may_pass {
-                    return Err(options.at.explain(rejected));
+                if !is_transient {
+                    return Err(options.data_dir.explain(rejected));
                 }
                 (error.message, matches!(error.reason, Reason::NotCaughtUp | Reason::ChangePending))
             }
         };
-        // An earlier attempt may be under way, and be the change that this one waits for.
+        // An earlier attempt may be in flight, and be the change that this one waits for.
         decided &= is_rejected;
         if Instant::now() + PAUSE >= deadline {
-            let told = format!("gave up after {} s (operation {operation}): {waits_for}", options.timeout);
-            return Err(if decided { anyhow::anyhow!(told) } else { Undecided(told).into() });
+            let message = format!("gave up after {} s (operation {operation}): {waits_for}", options.timeout);
+            return Err(if decided { anyhow::anyhow!(message) } else { UnknownOutcome(message).into() });
         }
         sleep(PAUSE).await;
     }
 }
 
 async fn transfer(options: TransferLeader) -> anyhow::Result<()> {
-    let cluster_id = status(&options.at).await?.cluster_id;
+    let cluster_id = status(&options.data_dir).await?.cluster_id;
     let request = TransferLeaderRequest { cluster_id, to: options.to };
-    let answer = options.at.admin()?.transfer_leader(request).await.map_err(|s| options.at.explain(s))?;
-    say_done(format_args!("{} leads", views::member(answer.into_inner().leader)))
+    let response =
+        options.data_dir.admin()?.transfer_leader(request).await.map_err(|s| options.data_dir.explain(s))?;
+    print_done(format_args!("{} leads", views::member(response.into_inner().leader)))
 }
 
 /// Shows what is in force; with anything to change, changes that first.
 async fn settings(options: ChangeSettings) -> anyhow::Result<()> {
-    let seen = status(&options.at).await?;
-    let now = seen.settings.context("this member knows no settings yet: it belongs to no cluster")?;
+    let current = status(&options.data_dir).await?;
+    let now = current.settings.context("this member knows no settings yet: it belongs to no cluster")?;
     let mut wanted = now;
     let election = wanted.election.get_or_insert_default();
     set(&mut election.heartbeat_ms, options.heartbeat_ms);
@@ -323,29 +330,31 @@ async fn settings(options: ChangeSettings) -> anyhow::Result<()> {
         return print_json(&views::Settings::from(&now));
     }
     let request = ChangeSettingsRequest {
-        cluster_id: seen.cluster_id,
+        cluster_id: current.cluster_id,
         expected_version: now.version,
         settings: Some(wanted),
     };
-    let answer = options.at.admin()?.change_settings(request).await.map_err(|s| options.at.explain(s))?;
-    let changed = answer.into_inner().settings.context("the member gave no settings")?;
+    let response =
+        options.data_dir.admin()?.change_settings(request).await.map_err(|s| options.data_dir.explain(s))?;
+    let changed = response.into_inner().settings.context("the member gave no settings")?;
     if let Some(wanted) = options.format_level.filter(|wanted| changed.format_level != Some(*wanted)) {
         bail!(
             "the member runs an older version, which does not know format level {wanted}: nothing was raised"
         );
     }
-    let done = || Unprinted(format!("version {} of the settings is in force", changed.version));
+    let done = || OutputFailed(format!("version {} of the settings is in force", changed.version));
     print_json(&views::Settings::from(&changed)).with_context(done)
 }
 
-fn set<T>(place: &mut T, value: Option<T>) {
+fn set<T>(field: &mut T, value: Option<T>) {
     if let Some(value) = value {
-        *place = value;
+        *field = value;
     }
 }
 
 async fn renew(options: Renew) -> anyhow::Result<()> {
     let request = RenewRequest { member: options.member, ..RenewRequest::default() };
-    let answer = options.at.admin()?.renew(request).await.map_err(|status| options.at.explain(status))?;
-    say_done(format_args!("this disk is member {} now", views::member(answer.into_inner().member)))
+    let response =
+        options.data_dir.admin()?.renew(request).await.map_err(|status| options.data_dir.explain(status))?;
+    print_done(format_args!("this disk is member {} now", views::member(response.into_inner().member)))
 }

@@ -1,8 +1,8 @@
 //! `checkpoint`: the application's state at an index, for people and scripts.
 
 use super::Format;
-use super::connect::{Member, Socket, print_json, takes_part};
-use super::failure::{Unprinted, complain, say};
+use super::connect::{Member, Socket, print_json, wait_until_active};
+use super::failure::{OutputFailed, print_line, print_stderr};
 use super::status::{bytes_bar, print, table};
 use super::{stop_signal, units};
 use anyhow::{Context, bail};
@@ -17,10 +17,10 @@ use synod_member::views::hex;
 use tokio::fs::File;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
-/// How long a member may take until it takes part in its cluster.
-const ATTENDS: Duration = Duration::from_secs(10);
-/// Between two turns of what shows that something is awaited.
-const TURN: Duration = Duration::from_millis(100);
+/// How long to wait for the member to become active.
+const ACTIVE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Interval between frames of the spinner.
+const SPINNER_TICK: Duration = Duration::from_millis(100);
 
 /// The application's state at an index, kept by every member beside the log. The log is trimmed up to the newest one
 /// (as far as retention says), and never past it: a replica without a state fetches that one and reads on after its
@@ -37,7 +37,7 @@ pub(super) enum Command {
 }
 
 #[derive(Clone, Debug, Args)]
-struct At {
+struct CommonOptions {
     #[command(flatten)]
     socket: Socket,
     /// Give up a transfer that makes no progress for so long, such as 2m.
@@ -51,7 +51,7 @@ struct At {
 #[derive(Clone, Debug, Args)]
 pub(super) struct Save {
     #[command(flatten)]
-    at: At,
+    common: CommonOptions,
     /// Every entry up to this one is in the state.
     #[arg(value_name = "INDEX")]
     index: u64,
@@ -63,7 +63,7 @@ pub(super) struct Save {
 #[derive(Clone, Debug, Args)]
 pub(super) struct Fetch {
     #[command(flatten)]
-    at: At,
+    common: CommonOptions,
     /// The checkpoint at this index; by default the newest.
     #[arg(long, value_name = "INDEX")]
     index: Option<u64>,
@@ -99,49 +99,54 @@ impl Checkpoint {
     }
 }
 
-impl At {
-    /// The checkpoints at a member that takes part in its cluster. The patience of a transfer is not for one that
-    /// does not.
+impl CommonOptions {
+    /// Returns the checkpoint client once the member is active. That wait has a shorter timeout than a transfer
+    /// has.
     async fn checkpoints(&self) -> anyhow::Result<Checkpoints> {
         let timeout = Duration::from_secs(self.timeout);
-        let client = self.socket.client(timeout.min(ATTENDS))?;
-        takes_part(&client, &self.socket).await?;
+        let client = self.socket.client(timeout.min(ACTIVE_TIMEOUT))?;
+        wait_until_active(&client, &self.socket).await?;
         Ok(client.checkpoints().timeout(timeout))
     }
 
-    /// Says what was carried out: on standard error where standard output is taken.
-    fn tell(&self, checkpoint: &synod_client::Checkpoint, what: &str, aside: bool) -> anyhow::Result<()> {
+    /// Prints the result; to standard error if standard output carries the state.
+    fn print_result(
+        &self,
+        checkpoint: &synod_client::Checkpoint,
+        what: &str,
+        to_stderr: bool,
+    ) -> anyhow::Result<()> {
         let view = Checkpoint::new(checkpoint, None);
-        let said = format!("{what}: index {}, {} bytes, SHA-256 {}", view.index, view.length, view.digest);
-        let done = || Unprinted(said.clone());
+        let message = format!("{what}: index {}, {} bytes, SHA-256 {}", view.index, view.length, view.digest);
+        let done = || OutputFailed(message.clone());
         match self.output {
-            _ if aside => {
-                complain(said);
+            _ if to_stderr => {
+                print_stderr(message);
                 Ok(())
             }
             Format::Json => print_json(&view).with_context(done),
-            Format::Text => say(&said).with_context(done),
+            Format::Text => print_line(&message).with_context(done),
         }
     }
 }
 
-fn waiting(bar: &ProgressBar, message: &'static str) {
+fn show_spinner(bar: &ProgressBar, message: &'static str) {
     if let Ok(style) = ProgressStyle::with_template("{spinner} {msg}") {
         bar.set_style(style);
     }
-    bar.enable_steady_tick(TURN);
+    bar.enable_steady_tick(SPINNER_TICK);
     bar.set_message(message);
 }
 
-fn show(bar: &ProgressBar, progress: Progress) {
+fn show_progress(bar: &ProgressBar, progress: Progress) {
     let (message, bytes) = match progress {
         Progress::Read(bytes) => ("reading", bytes),
         Progress::Sent(bytes) => ("sending", bytes),
         Progress::Fetched(bytes) => ("fetching", bytes),
         Progress::Replicating => {
-            return waiting(bar, "all is sent; a quorum of members is to have it on disk");
+            return show_spinner(bar, "all is sent; a quorum of members is to have it on disk");
         }
-        // What a later client tells of, too.
+        // Variants that a later SDK version adds.
         _ => return,
     };
     bar.set_message(message);
@@ -156,15 +161,15 @@ pub(super) async fn run(command: Command) -> anyhow::Result<()> {
     }
 }
 
-fn is_standard(file: &Path) -> bool {
+fn is_stdio(file: &Path) -> bool {
     file.as_os_str() == "-"
 }
 
-async fn save(Save { at, index, file }: Save) -> anyhow::Result<()> {
-    let saved = if is_standard(&file) {
+async fn save(Save { common, index, file }: Save) -> anyhow::Result<()> {
+    let saved = if is_stdio(&file) {
         let spinner = ProgressBar::new_spinner();
-        waiting(&spinner, "sending standard input");
-        let checkpoints = at.checkpoints().await?;
+        show_spinner(&spinner, "sending standard input");
+        let checkpoints = common.checkpoints().await?;
         let mut state = BufReader::new(tokio::io::stdin());
         // A checkpoint releases the log for trimming, and cannot be deleted.
         if index > 0 && state.fill_buf().await?.is_empty() {
@@ -178,37 +183,39 @@ async fn save(Save { at, index, file }: Save) -> anyhow::Result<()> {
     } else {
         let state = File::open(&file).await.with_context(|| format!("cannot read {}", file.display()))?;
         let bar = bytes_bar(state.metadata().await?.len())?;
-        let shown = bar.clone();
-        let checkpoints = at.checkpoints().await?.observe(move |progress| show(&shown, progress));
+        let observed_bar = bar.clone();
+        let checkpoints =
+            common.checkpoints().await?.observe(move |progress| show_progress(&observed_bar, progress));
         let saved = checkpoints.save(index, state).await;
         bar.finish_and_clear();
         saved
     };
-    at.tell(&saved.map_err(|error| at.socket.explain(error))?, "saved", false)
+    common.print_result(&saved.map_err(|error| common.socket.explain(error))?, "saved", false)
 }
 
-async fn fetch(Fetch { at, index, file }: Fetch) -> anyhow::Result<()> {
+async fn fetch(Fetch { common, index, file }: Fetch) -> anyhow::Result<()> {
     let bar = bytes_bar(0)?;
-    let shown = bar.clone();
-    let checkpoints = at.checkpoints().await?.observe(move |progress| show(&shown, progress));
-    let fetched = checkpoints.fetch(index).await.map_err(|error| at.socket.explain(error))?;
+    let observed_bar = bar.clone();
+    let checkpoints =
+        common.checkpoints().await?.observe(move |progress| show_progress(&observed_bar, progress));
+    let fetched = checkpoints.fetch(index).await.map_err(|error| common.socket.explain(error))?;
     bar.set_length(fetched.checkpoint().length);
-    if is_standard(&file) {
+    if is_stdio(&file) {
         let copied = fetched.copy_to(&mut tokio::io::stdout()).await;
         bar.finish_and_clear();
-        return at.tell(&copied.map_err(|error| at.socket.explain(error))?, "fetched", true);
+        return common.print_result(&copied.map_err(|error| common.socket.explain(error))?, "fetched", true);
     }
-    // Behind a link is the file that is meant.
+    // Follow symbolic links.
     let file = std::fs::canonicalize(&file).unwrap_or(file);
     if std::fs::metadata(&file).is_ok_and(|there| !there.is_file()) {
-        // A device or a named pipe stays what it is.
+        // Write to a device or a named pipe in place; do not replace it.
         let target = File::options().write(true).open(&file).await;
         let mut target = target.with_context(|| format!("cannot write to {}", file.display()))?;
         let copied = fetched.copy_to(&mut target).await;
         bar.finish_and_clear();
-        return at.tell(&copied.map_err(|error| at.socket.explain(error))?, "fetched", false);
+        return common.print_result(&copied.map_err(|error| common.socket.explain(error))?, "fetched", false);
     }
-    // Beside its place, so that a rename puts it there as a whole; gone if that fails.
+    // A temporary file in the same directory, so that the rename is atomic; it is deleted on failure.
     let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let part = tempfile::NamedTempFile::new_in(folder)
         .with_context(|| format!("cannot write in {}", folder.display()))?;
@@ -221,10 +228,10 @@ async fn fetch(Fetch { at, index, file }: Fetch) -> anyhow::Result<()> {
         }
     };
     bar.finish_and_clear();
-    let copied = copied.map_err(|error| at.socket.explain(error))?;
+    let copied = copied.map_err(|error| common.socket.explain(error))?;
     target.sync_all().await?;
     part.persist(&file).with_context(|| format!("cannot write {}", file.display()))?;
-    at.tell(&copied, "fetched", false)
+    common.print_result(&copied, "fetched", false)
 }
 
 async fn list(List { member, output }: List) -> anyhow::Result<()> {
@@ -236,7 +243,7 @@ async fn list(List { member, output }: List) -> anyhow::Result<()> {
         return print_json(&views);
     }
     if views.is_empty() {
-        return say("No checkpoint was saved yet: retention alone decides what is trimmed.");
+        return print_line("No checkpoint was saved yet: retention alone decides what is trimmed.");
     }
     let mut table = table(presets::NOTHING);
     table.set_header(vec!["INDEX", "BYTES", "HERE", "SHA-256"]);

@@ -1,6 +1,6 @@
 //! How the commands find a member on this machine.
 
-use super::failure::Failed;
+use super::failure::FailureKind;
 use super::units;
 use anyhow::Context;
 use clap::Args;
@@ -30,7 +30,7 @@ pub(super) struct Socket {
 }
 
 impl Socket {
-    /// A client whose calls are tried for so long.
+    /// Returns a client with this request timeout.
     pub(super) fn client(&self, timeout: Duration) -> anyhow::Result<Client> {
         let client = Client::connect(&self.socket)?.timeout(timeout);
         Ok(match &self.log_id {
@@ -39,7 +39,7 @@ impl Socket {
         })
     }
 
-    /// The error of a call, with what to do if no member answers.
+    /// Adds advice to a request's error if no member responds.
     pub(super) fn explain(&self, error: impl Into<anyhow::Error>) -> anyhow::Error {
         explain(error.into(), &self.socket, "Name it with --socket or SYNOD_SOCKET")
     }
@@ -69,20 +69,20 @@ impl Member {
     }
 }
 
-/// Waits until the member takes part in its cluster, so that a longer command does not begin in vain.
-pub(super) async fn takes_part(client: &Client, socket: &Socket) -> anyhow::Result<()> {
+/// Waits until the member is active, so that a long-running command fails early if it is not.
+pub(super) async fn wait_until_active(client: &Client, socket: &Socket) -> anyhow::Result<()> {
     client.tail(Consistency::Sequential).await.map(drop).map_err(|error| socket.explain(error))
 }
 
 fn explain(error: anyhow::Error, socket: &Path, advice: &str) -> anyhow::Error {
-    match Failed::of(&error) {
-        Failed::Silent => error.context(silent(socket, advice)),
+    match FailureKind::of(&error) {
+        FailureKind::Unreachable => error.context(unreachable_message(socket, advice)),
         _ => error,
     }
 }
 
 /// Why no member answers on a socket, and what to do. `advice` says how to name another one.
-fn silent(path: &Path, advice: &str) -> String {
+fn unreachable_message(path: &Path, advice: &str) -> String {
     let path_shown = path.display();
     match UnixStream::connect(path).map_err(|error| error.kind()) {
         Err(ErrorKind::NotFound) => {

@@ -1,7 +1,7 @@
 //! `consumers`: durable named positions, for people and scripts.
 
 use super::connect::{Member, print_json};
-use super::failure::{Unprinted, say};
+use super::failure::{OutputFailed, print_line};
 use super::status::{print, table};
 use super::{Format, units};
 use anyhow::Context;
@@ -29,7 +29,7 @@ pub(super) enum Command {
 }
 
 #[derive(Clone, Debug, Args)]
-struct At {
+struct CommonOptions {
     #[command(flatten)]
     member: Member,
     /// text for people, json for programs.
@@ -40,13 +40,13 @@ struct At {
 #[derive(Clone, Debug, Args)]
 pub(super) struct List {
     #[command(flatten)]
-    at: At,
+    common: CommonOptions,
 }
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct Register {
     #[command(flatten)]
-    at: At,
+    common: CommonOptions,
     /// The consumer's name, 1 to 253 bytes, no control characters.
     #[arg(value_name = "NAME")]
     name: String,
@@ -62,7 +62,7 @@ pub(super) struct Register {
 #[derive(Clone, Debug, Args)]
 pub(super) struct Advance {
     #[command(flatten)]
-    at: At,
+    common: CommonOptions,
     /// The consumer's name.
     #[arg(value_name = "NAME")]
     name: String,
@@ -74,7 +74,7 @@ pub(super) struct Advance {
 #[derive(Clone, Debug, Args)]
 pub(super) struct Seek {
     #[command(flatten)]
-    at: At,
+    common: CommonOptions,
     /// The consumer's name.
     #[arg(value_name = "NAME")]
     name: String,
@@ -86,14 +86,14 @@ pub(super) struct Seek {
 #[derive(Clone, Debug, Args)]
 pub(super) struct Remove {
     #[command(flatten)]
-    at: At,
+    common: CommonOptions,
     /// The consumer's name.
     #[arg(value_name = "NAME")]
     name: String,
 }
 
 #[derive(Serialize)]
-struct Line {
+struct ConsumerJson {
     name: String,
     /// It is done with every entry up to it.
     index: u64,
@@ -105,74 +105,74 @@ struct Line {
 }
 
 #[derive(Serialize)]
-struct All {
+struct ConsumerListJson {
     first_index: u64,
     last_index: u64,
-    consumers: Vec<Line>,
+    consumers: Vec<ConsumerJson>,
 }
 
 #[derive(Serialize)]
-struct Stands<'a> {
+struct Position<'a> {
     name: &'a str,
     index: u64,
 }
 
-impl At {
+impl CommonOptions {
     fn consumers(&self) -> anyhow::Result<Consumers> {
         Ok(self.member.client()?.consumers())
     }
 
-    fn tell(&self, name: &str, index: u64) -> anyhow::Result<()> {
-        let done = || Unprinted(format!("the position of {name} is {index}"));
+    fn print_result(&self, name: &str, index: u64) -> anyhow::Result<()> {
+        let done = || OutputFailed(format!("the position of {name} is {index}"));
         match self.output {
-            Format::Json => print_json(&Stands { name, index }).with_context(done),
-            Format::Text => say(index).with_context(done),
+            Format::Json => print_json(&Position { name, index }).with_context(done),
+            Format::Text => print_line(index).with_context(done),
         }
     }
 }
 
 pub(super) async fn run(command: Command) -> anyhow::Result<()> {
     match command {
-        Command::List(List { at }) => list(&at).await,
-        Command::Register(Register { at, name, index, expiry }) => {
+        Command::List(List { common }) => list(&common).await,
+        Command::Register(Register { common, name, index, expiry }) => {
             let options = RegisterOptions { index, expiry: expiry.map(Duration::from_secs) };
-            let stands = at.consumers()?.register_with(&name, options).await;
-            at.tell(&name, stands.map_err(|error| at.member.explain(error))?.index)
+            let position = common.consumers()?.register_with(&name, options).await;
+            common.print_result(&name, position.map_err(|error| common.member.explain(error))?.index)
         }
-        Command::Advance(Advance { at, name, index }) => {
-            let stands = at.consumers()?.advance(&name, index).await;
-            at.tell(&name, stands.map_err(|error| at.member.explain(error))?)
+        Command::Advance(Advance { common, name, index }) => {
+            let position = common.consumers()?.advance(&name, index).await;
+            common.print_result(&name, position.map_err(|error| common.member.explain(error))?)
         }
-        Command::Seek(Seek { at, name, index }) => {
-            let stands = at.consumers()?.seek(&name, index).await;
-            at.tell(&name, stands.map_err(|error| at.member.explain(error))?)
+        Command::Seek(Seek { common, name, index }) => {
+            let position = common.consumers()?.seek(&name, index).await;
+            common.print_result(&name, position.map_err(|error| common.member.explain(error))?)
         }
-        Command::Remove(Remove { at, name }) => {
-            at.consumers()?.remove(&name).await.map_err(|error| at.member.explain(error))
+        Command::Remove(Remove { common, name }) => {
+            common.consumers()?.remove(&name).await.map_err(|error| common.member.explain(error))
         }
     }
 }
 
-async fn list(at: &At) -> anyhow::Result<()> {
-    let list = at.consumers()?.list(Consistency::Linearizable).await;
-    let list = list.map_err(|error| at.member.explain(error))?;
-    let consumers = list.consumers.into_iter().map(|consumer| Line {
+async fn list(common: &CommonOptions) -> anyhow::Result<()> {
+    let list = common.consumers()?.list(Consistency::Linearizable).await;
+    let list = list.map_err(|error| common.member.explain(error))?;
+    let consumers = list.consumers.into_iter().map(|consumer| ConsumerJson {
         lag: consumer.lag,
         expiry_ms: consumer.expiry.map(|expiry| u64::try_from(expiry.as_millis()).unwrap_or(u64::MAX)),
         name: consumer.name,
         index: consumer.index,
     });
-    let consumers: Vec<Line> = consumers.collect();
+    let consumers: Vec<ConsumerJson> = consumers.collect();
     let (first_index, last_index) = (list.first_index, list.last_index);
-    if at.output == Format::Json {
-        return print_json(&All { first_index, last_index, consumers });
+    if common.output == Format::Json {
+        return print_json(&ConsumerListJson { first_index, last_index, consumers });
     }
     if consumers.is_empty() {
-        return say("No consumer is registered: retention alone decides what is trimmed.");
+        return print_line("No consumer is registered: retention alone decides what is trimmed.");
     }
     let mut table = table(presets::NOTHING);
     table.set_header(vec!["NAME", "DONE WITH", "BEHIND"]);
-    for Line { name, index, lag, .. } in consumers {
+    for ConsumerJson { name, index, lag, .. } in consumers {
         table.add_row(vec![name, index.to_string(), lag.to_string()]);
     }
     print(&table)

@@ -1,7 +1,7 @@
 //! `append`, `tail` and `read`.
 
-use super::connect::{Member, Socket, takes_part};
-use super::failure::{BeyondTail, Unprinted};
+use super::connect::{Member, Socket, wait_until_active};
+use super::failure::{BeyondTail, OutputFailed};
 use super::{Format, units};
 use anyhow::{Context, bail};
 use bytes::Bytes;
@@ -15,8 +15,8 @@ use std::path::PathBuf;
 use std::pin::Pin;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use synod_client::{
-    AppendOptions as HowToAppend, Appended, Client, Consistency, Entry, IdempotencyKey, NewEntry,
-    ReadOptions as How, Reason, Repeats, RequestError, Start, Until,
+    AppendOptions as ClientAppendOptions, Appended, Client, Consistency, Entry, IdempotencyKey, NewEntry,
+    ReadOptions as ClientReadOptions, Reason, Repeats, RequestError, Start, Until,
 };
 use synod_member::entry_json::JsonEntry;
 use synod_paxos::{Time, limits};
@@ -64,7 +64,7 @@ pub(super) struct AppendOptions {
 }
 
 impl AppendOptions {
-    /// What is said beside each entry.
+    /// The headers of each entry.
     fn headers(&self) -> anyhow::Result<BTreeMap<String, String>> {
         let mut headers = BTreeMap::new();
         for (name, value) in &self.headers {
@@ -75,21 +75,23 @@ impl AppendOptions {
         Ok(headers)
     }
 
-    /// What is appended together; none: the lines of standard input.
+    /// The entries of a single batch; empty if the lines of standard input are to be appended.
     fn together(&self) -> anyhow::Result<Vec<Bytes>> {
         if let Some(path) = &self.file {
             let file =
                 std::fs::File::open(path).with_context(|| format!("{} cannot be read", path.display()))?;
-            return Ok(vec![whole(file).with_context(|| format!("{} cannot be read", path.display()))?]);
+            return Ok(vec![
+                read_bounded(file).with_context(|| format!("{} cannot be read", path.display()))?,
+            ]);
         }
         if self.stdin_binary {
-            return Ok(vec![whole(std::io::stdin().lock()).context("cannot read standard input")?]);
+            return Ok(vec![read_bounded(std::io::stdin().lock()).context("cannot read standard input")?]);
         }
         Ok(self.entries.iter().map(|entry| Bytes::from(entry.clone())).collect())
     }
 }
 
-/// A header as it is given: its name, and behind the first '=' its value.
+/// Parses NAME=VALUE, split at the first '='.
 fn header(text: &str) -> Result<(String, String), String> {
     let (name, value) = text.split_once('=').ok_or("a header is given as NAME=VALUE")?;
     Ok((name.to_owned(), value.to_owned()))
@@ -101,8 +103,8 @@ fn with_headers(payloads: Vec<Bytes>, headers: &BTreeMap<String, String>) -> Vec
     payloads.into_iter().map(entry).collect()
 }
 
-/// All that can be read, if it is not more than any entry can have.
-fn whole(from: impl Read) -> std::io::Result<Bytes> {
+/// Reads to the end; fails if the input is larger than any entry can be.
+fn read_bounded(from: impl Read) -> std::io::Result<Bytes> {
     let mut bytes = Vec::new();
     from.take(LONGEST_LINE + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > LONGEST_LINE {
@@ -125,8 +127,8 @@ pub(super) async fn append(options: AppendOptions) -> anyhow::Result<()> {
     let timeout = Duration::from_secs(options.timeout);
     let client = options.socket.client(timeout)?;
     let (entries, headers) = (options.together()?, options.headers()?);
-    // An append waits for a member that was removed, and may get a new place in its cluster. A person does not.
-    takes_part(&client, &options.socket).await?;
+    // An append waits for a member that was removed, since it may be replaced. The command fails instead.
+    wait_until_active(&client, &options.socket).await?;
     if !entries.is_empty() {
         let repeats = match &options.key {
             Some(key) => {
@@ -136,20 +138,25 @@ pub(super) async fn append(options: AppendOptions) -> anyhow::Result<()> {
             // A session for one append would be two entries more in the log.
             None => Repeats::Minted,
         };
-        let how = HowToAppend { expected_index, timeout: Some(timeout), repeats, ..HowToAppend::default() };
+        let how = ClientAppendOptions {
+            expected_index,
+            timeout: Some(timeout),
+            repeats,
+            ..ClientAppendOptions::default()
+        };
         let appended = append_once(&client, with_headers(entries, &headers), how).await;
         let appended = appended.map_err(|error| options.socket.explain(error))?;
-        let printed = tell(&mut std::io::stdout().lock(), &appended, options.output, true);
+        let printed = print_indexes(&mut std::io::stdout().lock(), &appended, options.output, true);
         return printed.with_context(|| {
             let Appended { first_index, last_index, .. } = appended;
-            Unprinted(format!("the entries are in the log at {first_index} to {last_index}"))
+            OutputFailed(format!("the entries are in the log at {first_index} to {last_index}"))
         });
     }
-    let how = HowToAppend {
+    let how = ClientAppendOptions {
         expected_index,
         timeout: Some(timeout),
         repeats: Repeats::Session,
-        ..HowToAppend::default()
+        ..ClientAppendOptions::default()
     };
     append_lines(&client, how, &headers, options.output).await
 }
@@ -158,15 +165,16 @@ pub(super) async fn append(options: AppendOptions) -> anyhow::Result<()> {
 async fn append_once(
     client: &Client,
     entries: Vec<synod_client::NewEntry>,
-    how: HowToAppend,
+    how: ClientAppendOptions,
 ) -> Result<Appended, synod_client::AppendError> {
     match client.append_entries(entries.clone(), how.clone()).await {
         Err(synod_client::AppendError::NotAppended(error))
             if error.reason == synod_client::Reason::TooManyKeys
                 && matches!(how.repeats, Repeats::Minted) =>
         {
-            let appended =
-                client.append_entries(entries, HowToAppend { repeats: Repeats::Session, ..how }).await;
+            let appended = client
+                .append_entries(entries, ClientAppendOptions { repeats: Repeats::Session, ..how })
+                .await;
             client.close().await;
             appended
         }
@@ -178,17 +186,17 @@ async fn append_once(
 /// a line that is typed goes at once.
 async fn append_lines(
     client: &Client,
-    mut how: HowToAppend,
+    mut how: ClientAppendOptions,
     headers: &BTreeMap<String, String>,
     output: Format,
 ) -> anyhow::Result<()> {
     let mut lines = BufReader::with_capacity(BATCH.1, tokio::io::stdin());
     let progress = progress()?;
-    let (mut count, mut last, mut heard) = (0, 0, true);
-    let most = BATCH.0.min(limits::CALL_HEADERS / headers.len().max(1));
-    let beside = headers.iter().map(|(name, value)| name.len() + value.len()).sum();
+    let (mut count, mut last, mut stdout_open) = (0, 0, true);
+    let max_lines = BATCH.0.min(limits::CALL_HEADERS / headers.len().max(1));
+    let header_bytes = headers.iter().map(|(name, value)| name.len() + value.len()).sum();
     loop {
-        let batch = next_lines(&mut lines, most, beside).await.with_context(|| match count {
+        let batch = next_lines(&mut lines, max_lines, header_bytes).await.with_context(|| match count {
             0 => "no line is appended: cannot read standard input".to_owned(),
             _ => {
                 format!("{count} lines are in the log, the last at index {last}: cannot read standard input")
@@ -208,20 +216,20 @@ async fn append_lines(
         progress.inc(more as u64);
         last = appended.last_index;
         how.expected_index = None;
-        if !heard {
+        if !stdout_open {
             continue;
         }
-        match tell(&mut std::io::stdout().lock(), &appended, output, false) {
-            // Whoever heard the indexes went away (`append | head`): the lines are appended all the same.
-            Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => heard = false,
-            told => told.with_context(|| {
-                Unprinted(format!("{count} lines are in the log, the last at index {last}"))
+        match print_indexes(&mut std::io::stdout().lock(), &appended, output, false) {
+            // Standard output was closed (`append | head`): keep appending the lines.
+            Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => stdout_open = false,
+            printed => printed.with_context(|| {
+                OutputFailed(format!("{count} lines are in the log, the last at index {last}"))
             })?,
         }
     }
 }
 
-/// Tells a person how far a file is, unless they see the indexes.
+/// Returns a progress bar, hidden if standard input or output is a terminal.
 fn progress() -> anyhow::Result<ProgressBar> {
     if std::io::stdin().is_terminal() || std::io::stdout().is_terminal() {
         return Ok(ProgressBar::hidden());
@@ -230,12 +238,12 @@ fn progress() -> anyhow::Result<ProgressBar> {
     Ok(ProgressBar::no_length().with_style(style))
 }
 
-/// The lines that are there, at least one and `most` at most; none at the end of the input. An empty line is an entry. Each
-/// counts for `beside` bytes more than it has.
+/// Reads the available lines, from one to `max_lines`; none at the end of the input. An empty line is an entry. Each
+/// counts for `header_bytes` bytes more than it has.
 async fn next_lines(
     lines: &mut BufReader<tokio::io::Stdin>,
-    most: usize,
-    beside: usize,
+    max_lines: usize,
+    header_bytes: usize,
 ) -> std::io::Result<Vec<Bytes>> {
     let (mut batch, mut bytes) = (Vec::new(), 0);
     loop {
@@ -250,17 +258,22 @@ async fn next_lines(
         if line.last() == Some(&b'\n') {
             line.pop();
         }
-        bytes += line.len() + beside;
+        bytes += line.len() + header_bytes;
         batch.push(line.into());
         let next = lines.buffer().iter().position(|byte| *byte == b'\n');
-        if batch.len() == most || next.is_none_or(|next| bytes + next + beside > BATCH.1) {
+        if batch.len() == max_lines || next.is_none_or(|next| bytes + next + header_bytes > BATCH.1) {
             return Ok(batch);
         }
     }
 }
 
-/// Prints where entries stand.
-fn tell(out: &mut impl Write, appended: &Appended, output: Format, together: bool) -> std::io::Result<()> {
+/// Prints the indexes of appended entries.
+fn print_indexes(
+    out: &mut impl Write,
+    appended: &Appended,
+    output: Format,
+    together: bool,
+) -> std::io::Result<()> {
     let Appended { first_index, last_index, repeated, .. } = *appended;
     let json =
         |first_index, last_index| serde_json::to_string(&Acknowledged { first_index, last_index, repeated });
@@ -327,7 +340,7 @@ pub(super) async fn tail(options: TailOptions) -> anyhow::Result<()> {
     };
     let bounds = client.bounds(consistency).await.map_err(|error| options.member.explain(error))?;
     let last = bounds.last_index;
-    let form = if options.raw { Form::Raw } else { Form::As(options.output) };
+    let form = if options.raw { EntryFormat::Raw } else { EntryFormat::As(options.output) };
     if let Some(since) = options.since {
         let end = if options.follow { Until::Never } else { Until::Index(last) };
         return print(client.subscribe_until(Start::Time(since), end).await?, form).await;
@@ -344,7 +357,12 @@ pub(super) async fn tail(options: TailOptions) -> anyhow::Result<()> {
             false => {
                 // This member has applied what was asked for just now.
                 let consistency = Consistency::Sequential;
-                client.read(from, How { limit: Some(limit), consistency, ..How::default() }).boxed()
+                client
+                    .read(
+                        from,
+                        ClientReadOptions { limit: Some(limit), consistency, ..ClientReadOptions::default() },
+                    )
+                    .boxed()
             }
         };
         let mut entries = entries.peekable();
@@ -378,7 +396,7 @@ pub(super) struct ReadOptions {
     raw: bool,
 }
 
-/// Prints entries by their indexes, and refuses those that are not in the log yet.
+/// Prints entries by their indexes, and rejects those that are not in the log yet.
 pub(super) async fn read(options: ReadOptions) -> anyhow::Result<()> {
     let client = options.member.client()?;
     let last = client.tail(Consistency::Linearizable).await.map_err(|error| options.member.explain(error))?;
@@ -390,19 +408,23 @@ pub(super) async fn read(options: ReadOptions) -> anyhow::Result<()> {
         bail!("TO ({to}) is before FROM ({})", options.from);
     }
     let limit = to - options.from + 1;
-    let form = if options.raw { Form::Raw } else { Form::As(options.output) };
-    let how = How { limit: Some(limit), consistency: Consistency::Sequential, ..How::default() };
+    let form = if options.raw { EntryFormat::Raw } else { EntryFormat::As(options.output) };
+    let how = ClientReadOptions {
+        limit: Some(limit),
+        consistency: Consistency::Sequential,
+        ..ClientReadOptions::default()
+    };
     print(client.read(options.from, how), form).await
 }
 
 /// How entries are printed.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Form {
+pub(super) enum EntryFormat {
     Raw,
     As(Format),
 }
 
-/// Text on one line, whatever the bytes: no entry looks like two, and none speaks to the terminal.
+/// Escapes any bytes into one line, so that an entry cannot look like two or send control codes to the terminal.
 fn escaped(bytes: &[u8]) -> String {
     let mut text = String::new();
     for chunk in bytes.utf8_chunks() {
@@ -422,7 +444,7 @@ fn escaped(bytes: &[u8]) -> String {
 
 async fn print(
     mut entries: impl Stream<Item = Result<Entry, RequestError>> + Unpin,
-    form: Form,
+    form: EntryFormat,
 ) -> anyhow::Result<()> {
     while let Some(entry) = entries.try_next().await? {
         let mut out = std::io::stdout().lock();
@@ -432,14 +454,14 @@ async fn print(
     Ok(())
 }
 
-pub(super) fn write_entry(out: &mut impl Write, entry: &Entry, form: Form) -> std::io::Result<()> {
+pub(super) fn write_entry(out: &mut impl Write, entry: &Entry, form: EntryFormat) -> std::io::Result<()> {
     match form {
-        Form::Raw => {
+        EntryFormat::Raw => {
             out.write_all(&entry.payload)?;
             out.write_all(b"\n")
         }
-        Form::As(Format::Text) => writeln!(out, "{}\t{}", entry.index, escaped(&entry.payload)),
-        Form::As(Format::Json) => {
+        EntryFormat::As(Format::Text) => writeln!(out, "{}\t{}", entry.index, escaped(&entry.payload)),
+        EntryFormat::As(Format::Json) => {
             let time = entry.time.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
             let time = time.and_then(|since| u64::try_from(since.as_micros()).ok()).map(Time);
             let shown = JsonEntry::new(entry.index, &entry.payload, time, entry.headers.clone());

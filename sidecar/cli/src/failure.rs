@@ -8,28 +8,28 @@ use synod_client::{AppendError, CheckpointError, MemberState, Reason, RequestErr
 
 /// How a command ended that did not succeed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Failed {
-    /// Refused, or failed: it was not done.
+pub(super) enum FailureKind {
+    /// Rejected or failed: it was not done.
     Rejected,
     /// It may have been done.
     Unknown,
     /// No member answers.
-    Silent,
-    /// It was done, but the answer could not be printed.
-    Unprinted,
+    Unreachable,
+    /// It was done, but the result could not be printed.
+    OutputFailed,
 }
 
-/// It was done, but the answer could not be printed.
+/// It was done, but the result could not be printed.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}, but that cannot be printed")]
-pub(super) struct Unprinted(pub(super) String);
+pub(super) struct OutputFailed(pub(super) String);
 
 /// It may have been done, or may still be in a moment.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub(super) struct Undecided(pub(super) String);
+pub(super) struct UnknownOutcome(pub(super) String);
 
-/// The command itself refuses an index that the log does not have yet.
+/// The command itself rejects an index that the log does not have yet.
 #[derive(Debug, thiserror::Error)]
 #[error("the log ends at {tail}: there is no entry {index} yet; `synod tail -f` waits for new ones")]
 pub(super) struct BeyondTail {
@@ -39,12 +39,12 @@ pub(super) struct BeyondTail {
 
 /// A failure for programs. The fields have the names that they have over HTTP.
 #[derive(Debug, Default, Serialize)]
-pub(super) struct Shown {
+pub(super) struct ErrorJson {
     /// `refused`, `unknown`, `unreachable` or `done`.
     outcome: &'static str,
     /// What happened and what to do, for people.
     message: String,
-    /// The reason of a call that failed.
+    /// The reason of a failed request.
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'static str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -55,13 +55,13 @@ pub(super) struct Shown {
     checkpoint: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     fencing_epoch: Option<u64>,
-    /// The state of a member that takes no part in a cluster.
+    /// The state of a member that is not active.
     #[serde(skip_serializing_if = "Option::is_none")]
     state: Option<&'static str>,
 }
 
-/// The failed call that led to an error.
-fn call(error: &anyhow::Error) -> Option<&RequestError> {
+/// The failed request that led to an error.
+fn find_request_error(error: &anyhow::Error) -> Option<&RequestError> {
     error.chain().find_map(|cause| match cause.downcast_ref() {
         Some(AppendError::NotAppended(error) | AppendError::OutcomeUnknown(error)) => Some(error),
         Some(AppendError::UnexpectedIndex { .. }) => None,
@@ -72,80 +72,84 @@ fn call(error: &anyhow::Error) -> Option<&RequestError> {
     })
 }
 
-impl Failed {
+impl FailureKind {
     /// What an error means.
-    pub(super) fn of(error: &anyhow::Error) -> Failed {
+    pub(super) fn of(error: &anyhow::Error) -> FailureKind {
         let is_unknown = |cause: &(dyn std::error::Error + 'static)| {
             matches!(cause.downcast_ref(), Some(AppendError::OutcomeUnknown(_)))
         };
-        match call(error) {
-            _ if error.is::<Unprinted>() => Failed::Unprinted,
-            _ if error.is::<Undecided>() || error.chain().any(is_unknown) => Failed::Unknown,
-            Some(call) if call.reason == Reason::OutcomeUnknown => Failed::Unknown,
-            Some(call) if call.is_unanswered() => Failed::Silent,
-            _ => Failed::Rejected,
+        match find_request_error(error) {
+            _ if error.is::<OutputFailed>() => FailureKind::OutputFailed,
+            _ if error.is::<UnknownOutcome>() || error.chain().any(is_unknown) => FailureKind::Unknown,
+            Some(failure) if failure.reason == Reason::OutcomeUnknown => FailureKind::Unknown,
+            Some(failure) if failure.is_unanswered() => FailureKind::Unreachable,
+            _ => FailureKind::Rejected,
         }
     }
 
     pub(super) fn code(self) -> u8 {
         match self {
-            Failed::Rejected => 1,
-            Failed::Unknown => 3,
-            Failed::Silent => 4,
-            Failed::Unprinted => 5,
+            FailureKind::Rejected => 1,
+            FailureKind::Unknown => 3,
+            FailureKind::Unreachable => 4,
+            FailureKind::OutputFailed => 5,
         }
     }
 
     fn word(self) -> &'static str {
         match self {
-            Failed::Rejected => "refused",
-            Failed::Unknown => "unknown",
-            Failed::Silent => "unreachable",
-            Failed::Unprinted => "done",
+            FailureKind::Rejected => "refused",
+            FailureKind::Unknown => "unknown",
+            FailureKind::Unreachable => "unreachable",
+            FailureKind::OutputFailed => "done",
         }
     }
 }
 
-impl Shown {
-    pub(super) fn new(error: &anyhow::Error) -> Shown {
-        let shown = Shown { outcome: Failed::of(error).word(), message: whole(error), ..Shown::default() };
-        if let Some(call) = call(error) {
-            let RequestError { tail, first_index, checkpoint, fencing_epoch, state, .. } = *call;
-            let (reason, state) = (Some(call.reason.word()), state.map(MemberState::word));
-            return Shown { reason, state, tail, first_index, checkpoint, fencing_epoch, ..shown };
+impl ErrorJson {
+    pub(super) fn new(error: &anyhow::Error) -> ErrorJson {
+        let json = ErrorJson {
+            outcome: FailureKind::of(error).word(),
+            message: error_chain(error),
+            ..ErrorJson::default()
+        };
+        if let Some(failure) = find_request_error(error) {
+            let RequestError { tail, first_index, checkpoint, fencing_epoch, state, .. } = *failure;
+            let (reason, state) = (Some(failure.reason.word()), state.map(MemberState::word));
+            return ErrorJson { reason, state, tail, first_index, checkpoint, fencing_epoch, ..json };
         }
         let unexpected = error.chain().find_map(|cause| match cause.downcast_ref() {
             Some(AppendError::UnexpectedIndex { tail }) => Some((Reason::ExpectedIndex, *tail)),
             _ => cause.downcast_ref().map(|BeyondTail { tail, .. }| (Reason::BeyondTail, *tail)),
         });
         let (reason, tail) = unexpected.unzip();
-        Shown { reason: reason.map(Reason::word), tail, ..shown }
+        ErrorJson { reason: reason.map(Reason::word), tail, ..json }
     }
 }
 
-/// An error with what led to it; a cause that the error names itself is not repeated.
-pub(super) fn whole(error: &anyhow::Error) -> String {
-    error.chain().fold(String::new(), |said, cause| match cause.to_string() {
-        cause if said.is_empty() => cause,
-        cause if said.contains(&cause) => said,
-        cause => format!("{said}: {cause}"),
+/// Formats an error with its causes; a cause that the message already contains is not repeated.
+pub(super) fn error_chain(error: &anyhow::Error) -> String {
+    error.chain().fold(String::new(), |text, cause| match cause.to_string() {
+        cause if text.is_empty() => cause,
+        cause if text.contains(&cause) => text,
+        cause => format!("{text}: {cause}"),
     })
 }
 
-/// Prints a line to standard error. If that fails, the exit code has to tell: `eprintln!` would end the process with
+/// Prints a line to standard error. If that fails, only the exit code reports the error: `eprintln!` would end the process with
 /// another one.
-pub(super) fn complain(line: impl Display) {
+pub(super) fn print_stderr(line: impl Display) {
     drop(writeln!(std::io::stderr().lock(), "{line}"));
 }
 
 /// Prints a line.
-pub(super) fn say(line: impl Display) -> anyhow::Result<()> {
+pub(super) fn print_line(line: impl Display) -> anyhow::Result<()> {
     Ok(writeln!(std::io::stdout().lock(), "{line}")?)
 }
 
 /// Prints what was done. If that fails, the error says that it was done.
-pub(super) fn say_done(line: impl Display) -> anyhow::Result<()> {
-    say(&line).with_context(|| Unprinted(line.to_string()))
+pub(super) fn print_done(line: impl Display) -> anyhow::Result<()> {
+    print_line(&line).with_context(|| OutputFailed(line.to_string()))
 }
 
 #[cfg(test)]
@@ -153,19 +157,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cause_is_said_once() {
+    fn cause_is_printed_once() {
         let io = std::io::Error::other("the plug was pulled");
         let error = Err::<(), _>(io).context("the disk failed: the plug was pulled").context("no start");
-        assert_eq!(whole(&error.unwrap_err()), "no start: the disk failed: the plug was pulled");
+        assert_eq!(error_chain(&error.unwrap_err()), "no start: the disk failed: the plug was pulled");
     }
 
     #[test]
-    fn a_failure_is_found_behind_what_was_said_about_it() {
+    fn failure_is_found_under_added_context() {
         let unexpected = anyhow::Error::new(AppendError::UnexpectedIndex { tail: 7 }).context("no line");
-        let shown = Shown::new(&unexpected);
-        assert_eq!((shown.outcome, shown.reason, shown.tail), ("refused", Some("EXPECTED_INDEX"), Some(7)));
+        let json = ErrorJson::new(&unexpected);
+        assert_eq!((json.outcome, json.reason, json.tail), ("refused", Some("EXPECTED_INDEX"), Some(7)));
         let full = std::io::Error::from(std::io::ErrorKind::StorageFull);
-        let unprinted = anyhow::Error::new(full).context(Unprinted("it is there".to_owned())).context("x");
-        assert_eq!((Failed::of(&unprinted).code(), Shown::new(&unprinted).outcome), (5, "done"));
+        let unprinted = anyhow::Error::new(full).context(OutputFailed("it is there".to_owned())).context("x");
+        assert_eq!((FailureKind::of(&unprinted).code(), ErrorJson::new(&unprinted).outcome), (5, "done"));
     }
 }

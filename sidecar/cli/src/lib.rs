@@ -19,13 +19,13 @@ mod units;
 mod wait;
 
 use clap::{CommandFactory, Parser, Subcommand, ValueEnum};
-use failure::{Failed, Shown, complain, whole};
+use failure::{ErrorJson, FailureKind, error_chain, print_stderr};
 use std::io::Write;
 use std::process::ExitCode;
 use std::time::Duration;
 
 /// How long a member that has stopped may take to close its disk.
-const CLOSING: Duration = Duration::from_secs(5);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A replicated log beside your application.
 ///
@@ -93,10 +93,10 @@ enum Command {
     },
 }
 
-/// What was found is no success, and stands in the output already.
+/// A failure that the command's output already describes.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-struct Told(String);
+struct AlreadyReported(String);
 
 /// Whether the command line asks for output for programs.
 fn wants_json() -> bool {
@@ -117,45 +117,45 @@ enum Format {
     Json,
 }
 
-/// Runs the command line. The exit code is 0, 2 for a wrong command line, or that of [`Failed`].
+/// Runs the command line. The exit code is 0, 2 for a wrong command line, or that of [`FailureKind`].
 pub fn main() -> ExitCode {
     let cli = Cli::parse();
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     let runtime = match builder.enable_all().thread_name("synod").max_blocking_threads(32).build() {
         Ok(runtime) => runtime,
         Err(error) => {
-            complain(format_args!("synod-sidecar: cannot start: {error}"));
+            print_stderr(format_args!("synod-sidecar: cannot start: {error}"));
             return ExitCode::FAILURE;
         }
     };
     let serves = matches!(cli.command, Command::Run(_) | Command::Dev(_));
     let result = runtime.block_on(dispatch(cli.command));
     if serves {
-        // What still holds the disk goes with its tasks, and the disk is closed.
-        runtime.shutdown_timeout(CLOSING);
+        // Dropping the tasks releases the last handles to the storage, which closes it.
+        runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     } else {
         // A read of standard input that nobody waits for any more must not hold the process.
         runtime.shutdown_background();
     }
     match result {
         Ok(()) => ExitCode::SUCCESS,
-        // A reader that went away (`synod-sidecar tail | head`) is no fault.
+        // A closed pipe (`synod-sidecar tail | head`) is not an error.
         Err(error) if is_broken_pipe(&error) => ExitCode::SUCCESS,
         Err(error) => {
-            let error = of_output(error);
-            if wants_json() && !error.is::<Told>() {
-                let error = serde_json::json!({"error": Shown::new(&error)});
+            let error = add_output_context(error);
+            if wants_json() && !error.is::<AlreadyReported>() {
+                let error = serde_json::json!({"error": ErrorJson::new(&error)});
                 // If this cannot be printed, the exit code tells.
                 drop(writeln!(std::io::stdout(), "{error}"));
             }
-            complain(format_args!("synod: {}", whole(&error)));
-            ExitCode::from(Failed::of(&error).code())
+            print_stderr(format_args!("synod: {}", error_chain(&error)));
+            ExitCode::from(FailureKind::of(&error).code())
         }
     }
 }
 
-/// What could not be printed is said to be that: the bare words of the system could be about the disk of the member.
-fn of_output(error: anyhow::Error) -> anyhow::Error {
+/// Labels a failure to write the output: the bare OS error could be mistaken for one of the member's disk.
+fn add_output_context(error: anyhow::Error) -> anyhow::Error {
     match error.downcast_ref::<std::io::Error>() {
         Some(io) if io.kind() == std::io::ErrorKind::StorageFull && error.chain().len() == 1 => {
             error.context("the answer cannot be printed")

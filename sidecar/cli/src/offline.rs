@@ -1,8 +1,8 @@
 //! `inspect`, `verify`, `export` and `recover`: data directories that no process holds.
 
 use super::connect::print_json;
-use super::failure::say;
-use super::{Format, Told, status};
+use super::failure::print_line;
+use super::{AlreadyReported, Format, status};
 use anyhow::{Context, bail};
 use clap::Args;
 use comfy_table::presets;
@@ -41,7 +41,7 @@ impl Directory {
 
     fn open_or_copy(&self) -> anyhow::Result<Offline> {
         let Some(to) = &self.copy_to else { return Ok(Offline::open(&self.dir, None)?) };
-        // What forbids the copy is said before it has taken minutes.
+        // Fail before the copy, which may take minutes.
         if let Err(error @ (StorageError::InUse { .. } | StorageError::Missing { .. })) =
             Offline::open(&self.dir, None)
         {
@@ -75,7 +75,7 @@ pub(super) struct ExportOptions {
 }
 
 #[derive(Debug, Serialize)]
-struct Inspected {
+struct InspectReport {
     member: String,
     starts: u64,
     writes: u64,
@@ -90,7 +90,7 @@ struct Inspected {
     last_index: Option<u64>,
     recoveries: u32,
     settings_version: Option<u64>,
-    configuration: Option<Configured>,
+    configuration: Option<ConfigurationJson>,
     sessions: usize,
     snapshots: Vec<u64>,
     segments: Vec<Segment>,
@@ -105,7 +105,7 @@ struct Segment {
 }
 
 #[derive(Debug, Serialize)]
-struct Configured {
+struct ConfigurationJson {
     version: u64,
     voters: BTreeMap<String, String>,
     learners: BTreeMap<String, String>,
@@ -135,7 +135,7 @@ fn stored_system(state: &DurableState) -> anyhow::Result<Option<SystemState>> {
     }
 }
 
-fn inspected(offline: &Offline) -> anyhow::Result<Inspected> {
+fn inspect_report(offline: &Offline) -> anyhow::Result<InspectReport> {
     let state = offline.state(Rows::None)?;
     let system = stored_system(&state)?;
     let span = offline.span()?;
@@ -145,9 +145,9 @@ fn inspected(offline: &Offline) -> anyhow::Result<Inspected> {
             let members = latest.members.iter().filter(|(_, m)| m.voter == voter);
             members.map(|(id, member)| (id.to_string(), member.name.clone())).collect()
         };
-        Configured { version: latest.version, voters: named(true), learners: named(false) }
+        ConfigurationJson { version: latest.version, voters: named(true), learners: named(false) }
     });
-    Ok(Inspected {
+    Ok(InspectReport {
         member: state.member.to_string(),
         starts: state.incarnation.0,
         writes: state.written.0,
@@ -198,7 +198,7 @@ fn files(segments: &[Segment]) -> String {
 
 /// What a data directory is, and where its log stands.
 pub(super) fn inspect(options: &InspectOptions) -> anyhow::Result<()> {
-    let found = inspected(&options.directory.open()?)?;
+    let found = inspect_report(&options.directory.open()?)?;
     if options.output == Format::Json {
         return print_json(&found);
     }
@@ -244,7 +244,7 @@ pub(super) fn inspect(options: &InspectOptions) -> anyhow::Result<()> {
 }
 
 #[derive(Debug, Serialize)]
-struct Verified<'a> {
+struct VerifyReport<'a> {
     healthy: bool,
     rows: u64,
     entries: u64,
@@ -257,13 +257,13 @@ struct Verified<'a> {
 
 /// What a directory has of the checkpoints that its log names.
 #[derive(Debug, Default)]
-struct Looked {
-    sound: u64,
+struct CheckpointReport {
+    intact: u64,
     missing: u64,
     damaged: Vec<String>,
 }
 
-/// The state behind every row that is known to be chosen: the stored one is written now and then only. A row that cannot
+/// The state after every row that is known to be chosen: the stored one is only written periodically. A row that cannot
 /// be read ends it; the check of the rows names it.
 fn system_at_chosen(state: &DurableState) -> Option<SystemState> {
     let mut system = stored_system(state).ok()??;
@@ -278,61 +278,62 @@ fn system_at_chosen(state: &DurableState) -> Option<SystemState> {
     Some(system)
 }
 
-fn look_at_checkpoints(offline: &Offline, dir: &Path) -> anyhow::Result<Looked> {
-    let mut looked = Looked::default();
-    let Some(system) = system_at_chosen(&offline.state(Rows::AboveApplied)?) else { return Ok(looked) };
+fn verify_checkpoints(offline: &Offline, dir: &Path) -> anyhow::Result<CheckpointReport> {
+    let mut report = CheckpointReport::default();
+    let Some(system) = system_at_chosen(&offline.state(Rows::AboveApplied)?) else { return Ok(report) };
     let progress = status::bytes_bar(system.checkpoints.iter().map(|checkpoint| checkpoint.length).sum())?;
     for checkpoint in &system.checkpoints {
         progress.set_message(format!("checkpoint {}", checkpoint.index));
         match checkpoints::verify(dir, checkpoint, |read| progress.inc(read)) {
-            Integrity::Intact => looked.sound += 1,
-            Integrity::Missing => looked.missing += 1,
-            Integrity::Damaged(why) => looked.damaged.push(why),
+            Integrity::Intact => report.intact += 1,
+            Integrity::Missing => report.missing += 1,
+            Integrity::Damaged(why) => report.damaged.push(why),
         }
     }
     progress.finish_and_clear();
-    Ok(looked)
+    Ok(report)
 }
 
 /// Reads every row and every checkpoint; fails if one is damaged.
 pub(super) fn verify(options: &InspectOptions) -> anyhow::Result<()> {
     let offline = options.directory.open()?;
-    // What cannot be counted is named by the check.
+    // If the rows cannot be counted, the check reports why.
     let progress = indicatif::ProgressBar::new(offline.row_count().unwrap_or_default());
     let style = indicatif::ProgressStyle::with_template("{bar:30} {pos} of {len} rows, {eta} left")?;
     progress.set_style(style);
     let checked = offline.check(|| progress.inc(1))?;
     progress.finish_and_clear();
     let CheckReport { rows, entries, bytes, snapshots, mut damaged } = checked;
-    let checkpoints = look_at_checkpoints(&offline, &options.directory.dir).unwrap_or_else(|error| Looked {
-        damaged: vec![format!("what the log names as checkpoints: {error}")],
-        ..Looked::default()
-    });
-    let Looked { sound, missing, damaged: bad } = checkpoints;
+    let checkpoints =
+        verify_checkpoints(&offline, &options.directory.dir).unwrap_or_else(|error| CheckpointReport {
+            damaged: vec![format!("what the log names as checkpoints: {error}")],
+            ..CheckpointReport::default()
+        });
+    let CheckpointReport { intact, missing, damaged: bad } = checkpoints;
     damaged.extend(bad);
     let healthy = damaged.is_empty();
     if options.output == Format::Json {
-        let verified = Verified {
+        let verified = VerifyReport {
             healthy,
             rows,
             entries,
             bytes,
             snapshots,
-            checkpoints: sound,
+            checkpoints: intact,
             missing_checkpoints: missing,
             damaged: &damaged,
         };
         print_json(&verified)?;
     } else {
-        say(format_args!(
-            "{rows} rows, {entries} entries, {bytes} bytes, {snapshots} snapshots, {sound} checkpoints"
+        print_line(format_args!(
+            "{rows} rows, {entries} entries, {bytes} bytes, {snapshots} snapshots, {intact} checkpoints"
         ))?;
         if missing > 0 {
-            say(format_args!(
+            print_line(format_args!(
                 "{missing} checkpoints are not here: the running member fetches them from others"
             ))?;
         }
-        damaged.iter().try_for_each(|what| say(format_args!("damaged: {what}")))?;
+        damaged.iter().try_for_each(|what| print_line(format_args!("damaged: {what}")))?;
     }
     if healthy {
         return Ok(());
@@ -342,7 +343,7 @@ pub(super) fn verify(options: &InspectOptions) -> anyhow::Result<()> {
          empty volume",
         damaged.len()
     );
-    Err(Told(found).into())
+    Err(AlreadyReported(found).into())
 }
 
 /// Entries as lines of JSON: `text` where the payload is UTF-8, else `base64`.
@@ -361,7 +362,7 @@ pub(super) fn export(options: &ExportOptions) -> anyhow::Result<()> {
             bail!("entry {next} is missing on this disk: `synod-sidecar verify` tells more");
         }
         for entry in found {
-            // As an error of the output: a reader that went away is no fault.
+            // Convert to an I/O error, so that a closed pipe is recognised and ignored.
             serde_json::to_writer(&mut out, &JsonEntry::logged(next.0, &entry))
                 .map_err(std::io::Error::from)?;
             out.write_all(b"\n")?;

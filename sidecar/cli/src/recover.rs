@@ -1,7 +1,7 @@
-//! `recover`: a new cluster from what is left of one whose quorum is lost for good (docs: guides/recover.md).
+//! `recover`: a new cluster from what is left of one whose quorum is permanently lost (docs: guides/recover.md).
 
 use super::connect::print_json;
-use super::failure::Unprinted;
+use super::failure::OutputFailed;
 use super::{Format, offline, status};
 use anyhow::{Context, bail};
 use clap::Args;
@@ -51,7 +51,7 @@ pub(super) struct RecoverOptions {
 }
 
 #[derive(Debug, Serialize)]
-struct Recovered {
+struct RecoveryReport {
     done: bool,
     base: String,
     /// Entries up to this index are not in the new log.
@@ -61,11 +61,11 @@ struct Recovered {
     kept_through_slot: u64,
     of_which_known_chosen: u64,
     last_index: u64,
-    lost_slots: Vec<Lost>,
-    /// Slots behind the first gap that `--begin-after` takes.
+    lost_slots: Vec<LostSlot>,
+    /// Slots after the first gap that `--begin-after` takes.
     later_beginnings: Vec<u64>,
-    skipped_slots: Vec<Skipped>,
-    checkpoints: Vec<Kept>,
+    skipped_slots: Vec<SkippedSlot>,
+    checkpoints: Vec<RetainedCheckpoint>,
     must_be_destroyed: Vec<String>,
     /// Disks that were taken although they are fenced.
     fenced: Vec<String>,
@@ -79,7 +79,7 @@ struct Recovered {
 
 /// A checkpoint of the application that the kept log names.
 #[derive(Debug, Serialize)]
-struct Kept {
+struct RetainedCheckpoint {
     index: u64,
     bytes: u64,
     /// The directory that has every byte of it; none: it is lost.
@@ -88,7 +88,7 @@ struct Kept {
 
 /// An entry that is left out because no version reads it.
 #[derive(Debug, Serialize)]
-struct Skipped {
+struct SkippedSlot {
     slot: u64,
     /// SHA-256 of the entry.
     digest: String,
@@ -101,13 +101,13 @@ fn parse_skip(text: &str) -> Result<(Slot, Digest), String> {
 }
 
 #[derive(Debug, Serialize)]
-struct Lost {
+struct LostSlot {
     slot: u64,
     known_chosen: bool,
     held: bool,
 }
 
-/// Goes on without a quorum that is lost for good: a report, unless its own code is given, and every missing voter is
+/// Recovers from the permanent loss of a quorum. Only reports, unless the plan's code is given and every missing voter is
 /// attested destroyed.
 pub(super) fn recover(options: &RecoverOptions) -> anyhow::Result<()> {
     let survivors = options
@@ -124,7 +124,7 @@ pub(super) fn recover(options: &RecoverOptions) -> anyhow::Result<()> {
             open().with_context(|| format!("{} cannot be taken as it is", dir.display()))
         })
         .collect::<anyhow::Result<Vec<DurableState>>>()?;
-    let (survivors, fenced) = unfenced(survivors, options.fenced);
+    let (survivors, fenced) = clear_fences(survivors, options.fenced);
     let choices = RecoveryOptions {
         skipped: options.skip.iter().copied().collect(),
         begin_after: options.begin_after.map(Slot),
@@ -132,7 +132,7 @@ pub(super) fn recover(options: &RecoverOptions) -> anyhow::Result<()> {
     let plan = recovery::plan_with(&survivors, &choices).map_err(|error| explain(error, &survivors))?;
     let sources = sources(&plan.checkpoints, &options.from)?;
     let undecided = survivors.iter().filter(|disk| disk.undecided && !plan.missing.is_empty());
-    let mut told = Recovered {
+    let mut report = RecoveryReport {
         done: false,
         base: plan.base.to_string(),
         begins_after_index: plan.trimmed.0,
@@ -143,15 +143,15 @@ pub(super) fn recover(options: &RecoverOptions) -> anyhow::Result<()> {
         lost_slots: plan
             .lost
             .iter()
-            .map(|lost| Lost { slot: lost.slot.0, known_chosen: lost.chosen, held: lost.held })
+            .map(|lost| LostSlot { slot: lost.slot.0, known_chosen: lost.chosen, held: lost.held })
             .collect(),
         later_beginnings: plan.later.iter().map(|slot| slot.0).collect(),
         skipped_slots: plan
             .skipped
             .iter()
-            .map(|(slot, digest)| Skipped { slot: slot.0, digest: digest.to_string() })
+            .map(|(slot, digest)| SkippedSlot { slot: slot.0, digest: digest.to_string() })
             .collect(),
-        checkpoints: kept(&sources),
+        checkpoints: retained_checkpoints(&sources),
         must_be_destroyed: plan.missing.iter().map(MemberId::to_string).collect(),
         fenced,
         undecided: undecided.map(|disk| disk.member.to_string()).collect(),
@@ -160,22 +160,23 @@ pub(super) fn recover(options: &RecoverOptions) -> anyhow::Result<()> {
         new_member: None,
     };
     if !options.destroyed.is_empty() || options.confirm.is_some() {
-        attested(&plan, &options.destroyed)?;
+        check_destroyed(&plan, &options.destroyed)?;
     }
-    let Some(confirm) = &options.confirm else { return tell(&told, options.output) };
-    if *confirm != told.confirm {
+    let Some(confirm) = &options.confirm else { return print_report(&report, options.output) };
+    if *confirm != report.confirm {
         bail!(
             "the plan is not the one of --confirm {confirm}: repeat it without, and look at what it says now"
         );
     }
-    let (cluster, member) = found(&plan, &sources, options)?;
-    (told.done, told.new_cluster_id, told.new_member) =
+    let (cluster, member) = create_cluster(&plan, &sources, options)?;
+    (report.done, report.new_cluster_id, report.new_member) =
         (true, Some(cluster.to_string()), Some(member.to_string()));
-    tell(&told, options.output)
-        .with_context(|| Unprinted(format!("the new log of member {member} is in {}", options.to.display())))
+    print_report(&report, options.output).with_context(|| {
+        OutputFailed(format!("the new log of member {member} is in {}", options.to.display()))
+    })
 }
 
-/// Names the option that leads on.
+/// Adds the option that resolves the error.
 fn explain(error: RecoveryError, survivors: &[DurableState]) -> anyhow::Error {
     let advice = match &error {
         RecoveryError::Undecodable { slot, digest } => {
@@ -196,8 +197,8 @@ fn explain(error: RecoveryError, survivors: &[DurableState]) -> anyhow::Error {
     anyhow::Error::from(error).context(advice)
 }
 
-/// The disks as if none were fenced, where that is asked for, and those that were.
-fn unfenced(mut survivors: Vec<DurableState>, taken: bool) -> (Vec<DurableState>, Vec<String>) {
+/// Clears the fences if `taken` is set. Returns the disks, and the members whose fences were cleared.
+fn clear_fences(mut survivors: Vec<DurableState>, taken: bool) -> (Vec<DurableState>, Vec<String>) {
     let mut fenced = Vec::new();
     for disk in survivors.iter_mut().filter(|disk| taken && disk.fenced.is_some()) {
         disk.fenced = None;
@@ -207,7 +208,7 @@ fn unfenced(mut survivors: Vec<DurableState>, taken: bool) -> (Vec<DurableState>
 }
 
 /// Exactly the missing voters must be attested: a typing error must not bring back a member that votes.
-fn attested(plan: &Plan, destroyed: &[String]) -> anyhow::Result<()> {
+fn check_destroyed(plan: &Plan, destroyed: &[String]) -> anyhow::Result<()> {
     for missing in &plan.missing {
         if !destroyed.contains(&missing.to_string()) {
             bail!(
@@ -230,12 +231,12 @@ type Source<'a> = (Checkpoint, Option<&'a Path>);
 /// Finds for each checkpoint a directory that has every byte of it.
 fn sources<'a>(checkpoints: &[Checkpoint], dirs: &'a [PathBuf]) -> anyhow::Result<Vec<Source<'a>>> {
     let progress = status::bytes_bar(checkpoints.iter().map(|checkpoint| checkpoint.length).sum())?;
-    let sound = |dir: &&PathBuf, checkpoint: &Checkpoint| {
+    let is_intact = |dir: &&PathBuf, checkpoint: &Checkpoint| {
         progress.set_message(format!("reading checkpoint {}", checkpoint.index));
         checkpoints::verify(dir, checkpoint, |read| progress.inc(read)) == Integrity::Intact
     };
     let sources = checkpoints.iter().map(|checkpoint| {
-        let found = dirs.iter().find(|dir| sound(dir, checkpoint));
+        let found = dirs.iter().find(|dir| is_intact(dir, checkpoint));
         (*checkpoint, found.map(PathBuf::as_path))
     });
     let sources = sources.collect();
@@ -243,8 +244,8 @@ fn sources<'a>(checkpoints: &[Checkpoint], dirs: &'a [PathBuf]) -> anyhow::Resul
     Ok(sources)
 }
 
-fn kept(sources: &[Source<'_>]) -> Vec<Kept> {
-    let kept = sources.iter().map(|(checkpoint, from)| Kept {
+fn retained_checkpoints(sources: &[Source<'_>]) -> Vec<RetainedCheckpoint> {
+    let kept = sources.iter().map(|(checkpoint, from)| RetainedCheckpoint {
         index: checkpoint.index.0,
         bytes: checkpoint.length,
         from: from.map(|dir| dir.display().to_string()),
@@ -252,7 +253,7 @@ fn kept(sources: &[Source<'_>]) -> Vec<Kept> {
     kept.collect()
 }
 
-fn found(
+fn create_cluster(
     plan: &Plan,
     sources: &[Source<'_>],
     options: &RecoverOptions,
@@ -288,45 +289,50 @@ fn copy(sources: &[Source<'_>], to: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn tell(told: &Recovered, output: Format) -> anyhow::Result<()> {
+fn print_report(report: &RecoveryReport, output: Format) -> anyhow::Result<()> {
     if output == Format::Json {
-        return print_json(told);
+        return print_json(report);
     }
-    let unsure = Slot(told.kept_through_slot).0 - told.of_which_known_chosen;
-    let lost = match told.lost_slots.iter().filter(|lost| lost.known_chosen).count() {
-        0 => format!("{} slots, none of them known to be chosen", told.lost_slots.len()),
-        chosen => format!("{} slots, {chosen} of them CHOSEN", told.lost_slots.len()),
+    let unsure = Slot(report.kept_through_slot).0 - report.of_which_known_chosen;
+    let lost = match report.lost_slots.iter().filter(|lost| lost.known_chosen).count() {
+        0 => format!("{} slots, none of them known to be chosen", report.lost_slots.len()),
+        chosen => format!("{} slots, {chosen} of them CHOSEN", report.lost_slots.len()),
     };
-    let skipped = told.skipped_slots.iter();
+    let skipped = report.skipped_slots.iter();
     let skipped: Vec<String> =
         skipped.map(|skipped| format!("slot {}, the entry {}", skipped.slot, skipped.digest)).collect();
-    let checkpoints = told.checkpoints.iter().map(|kept| match &kept.from {
+    let checkpoints = report.checkpoints.iter().map(|kept| match &kept.from {
         Some(dir) => format!("{}, {} MiB, from {dir}", kept.index, kept.bytes >> 20),
         None => format!("{}: LOST, no directory has the whole of it", kept.index),
     });
     let checkpoints = checkpoints.collect::<Vec<_>>().join("\n");
-    let entries = match told.begins_after_index {
-        0 => format!("entries up to {}, slots up to {}", told.last_index, told.kept_through_slot),
+    let entries = match report.begins_after_index {
+        0 => format!("entries up to {}, slots up to {}", report.last_index, report.kept_through_slot),
         begin => {
-            format!("entries {} to {}, slots up to {}", begin + 1, told.last_index, told.kept_through_slot)
+            format!(
+                "entries {} to {}, slots up to {}",
+                begin + 1,
+                report.last_index,
+                report.kept_through_slot
+            )
         }
     };
-    let given_up = match told.given_up {
-        true => format!("every entry up to {}, also those that a disk has", told.begins_after_index),
+    let given_up = match report.given_up {
+        true => format!("every entry up to {}, also those that a disk has", report.begins_after_index),
         false => String::new(),
     };
-    let later: Vec<String> = told.later_beginnings.iter().map(u64::to_string).collect();
+    let later: Vec<String> = report.later_beginnings.iter().map(u64::to_string).collect();
     let later = match later.is_empty() {
         true => String::new(),
         false => {
             format!("begin behind the gap, and lose what is before: --begin-after {}", later.join(" or "))
         }
     };
-    let undecided = told.undecided.iter().map(|member| {
+    let undecided = report.undecided.iter().map(|member| {
         format!("acknowledged entries in the unreadable last WAL record of {member}; a missing voter may have them")
     });
     let mut rows = vec![
-        ("Log of", told.base.clone()),
+        ("Log of", report.base.clone()),
         ("Kept", entries),
         ("Kept, unsure", format!("{unsure} slots that may never have been acknowledged")),
         ("Given up", given_up),
@@ -335,22 +341,22 @@ fn tell(told: &Recovered, output: Format) -> anyhow::Result<()> {
         ("You could", later),
         ("Left out", skipped.join("\n")),
         ("Checkpoints", checkpoints),
-        ("Must be destroyed", told.must_be_destroyed.join(", ")),
-        ("Fenced, and taken", told.fenced.join(", ")),
+        ("Must be destroyed", report.must_be_destroyed.join(", ")),
+        ("Fenced, and taken", report.fenced.join(", ")),
     ];
     // Most recoveries leave nothing out.
     rows.retain(|(_, what)| !what.is_empty());
-    match (&told.new_cluster_id, &told.new_member) {
+    match (&report.new_cluster_id, &report.new_member) {
         (Some(cluster), Some(member)) => {
             rows.push(("New cluster", cluster.clone()));
             rows.push(("New member", member.clone()));
         }
         _ => {
-            let destroyed = told.must_be_destroyed.iter().map(|member| format!(" --destroyed {member}"));
+            let destroyed = report.must_be_destroyed.iter().map(|member| format!(" --destroyed {member}"));
             let destroyed = destroyed.collect::<String>();
             rows.push((
                 "Done",
-                format!("nothing: to do it, repeat it with --confirm {}{destroyed}", told.confirm),
+                format!("nothing: to do it, repeat it with --confirm {}{destroyed}", report.confirm),
             ));
         }
     }

@@ -48,8 +48,8 @@ pub(super) async fn run(options: Options) -> anyhow::Result<()> {
     let client = options.member.client()?;
     let role = synod_client::wire::role(&client).await.map_err(|error| options.member.explain(error))?;
     let (leads, fencing_epoch, leader) = (role.leads, role.fencing_epoch, role.leader.map(views::member));
-    let mut shown = Role { leads, fencing_epoch, leader };
-    shown.print(options.output)?;
+    let mut printed = Role { leads, fencing_epoch, leader };
+    printed.print(options.output)?;
     if !options.follow {
         return Ok(());
     }
@@ -57,11 +57,11 @@ pub(super) async fn run(options: Options) -> anyhow::Result<()> {
     while let Some(role) = roles.try_next().await.map_err(|error| options.member.explain(error))? {
         // The stream begins without an epoch if the member has just fallen silent.
         let fencing_epoch =
-            if role.leads { role.fencing_epoch } else { role.fencing_epoch.max(shown.fencing_epoch) };
+            if role.leads { role.fencing_epoch } else { role.fencing_epoch.max(printed.fencing_epoch) };
         let role = Role { leads: role.leads, fencing_epoch, leader: role.leader.map(views::member) };
-        if role != shown {
+        if role != printed {
             role.print(options.output)?;
-            shown = role;
+            printed = role;
         }
     }
     Ok(())

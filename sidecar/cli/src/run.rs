@@ -203,7 +203,7 @@ pub(super) async fn run(options: Options) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Has this process told to stop when its parent ends.
+/// Arranges for SIGTERM when the parent process exits.
 fn end_with(parent: i32) -> anyhow::Result<()> {
     set_parent_process_death_signal(Some(Signal::TERM)).context("cannot watch the parent process")?;
     // It may have ended before.

@@ -2,7 +2,7 @@
 
 use super::Format;
 use super::connect::{Member, print_json};
-use super::failure::say;
+use super::failure::print_line;
 use clap::Args;
 use comfy_table::{ContentArrangement, Table, TableStyle, presets};
 use indicatif::{ProgressBar, ProgressStyle};
@@ -103,7 +103,7 @@ pub(super) async fn members(options: Options) -> anyhow::Result<()> {
         return print_json(&members);
     }
     if members.is_empty() {
-        return say("This member belongs to no cluster yet.");
+        return print_line("This member belongs to no cluster yet.");
     }
     let mut table = table(presets::NOTHING);
     table.set_header(vec!["NAME", "MEMBER", "ROLE", "CONNECTED", "CAUGHT UP", "ON DISK"]);
@@ -133,7 +133,7 @@ pub(super) async fn history(options: Options) -> anyhow::Result<()> {
         return print_json(&history);
     }
     if history.configurations.is_empty() {
-        return say("This member belongs to no cluster yet.");
+        return print_line("This member belongs to no cluster yet.");
     }
     let mut configurations = table(presets::NOTHING);
     configurations.set_header(vec!["VERSION", "SLOT", "IN FORCE FROM", "MEMBERS"]);
@@ -150,7 +150,7 @@ pub(super) async fn history(options: Options) -> anyhow::Result<()> {
         ]);
     }
     print(&configurations)?;
-    say("")?;
+    print_line("")?;
     let mut leaders = table(presets::NOTHING);
     leaders.set_header(vec!["FENCING EPOCH", "BALLOT"]);
     for leadership in &history.leaders {

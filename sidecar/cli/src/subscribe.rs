@@ -1,8 +1,8 @@
 //! `subscribe`: delivers a consumer's entries to standard output or to a command.
 
 use super::connect::Member;
-use super::entries::{Form, write_entry};
-use super::failure::complain;
+use super::entries::{EntryFormat, write_entry};
+use super::failure::print_stderr;
 use super::{Format, stop_signal};
 use anyhow::{Context, bail};
 use clap::Args;
@@ -70,7 +70,8 @@ impl Options {
 
     /// Formats entries as they are printed.
     fn lines(&self, entries: &[Entry]) -> std::io::Result<Vec<u8>> {
-        let form = if self.raw { Form::Raw } else { Form::As(self.output.unwrap_or(Format::Text)) };
+        let form =
+            if self.raw { EntryFormat::Raw } else { EntryFormat::As(self.output.unwrap_or(Format::Text)) };
         let mut lines = Vec::new();
         entries.iter().try_for_each(|entry| write_entry(&mut lines, entry, form))?;
         Ok(lines)
@@ -95,14 +96,14 @@ pub(super) async fn run(options: Options) -> anyhow::Result<()> {
     let registered = consumers.register_with(name, RegisterOptions::default()).await.map_err(explain)?;
     let mut position = registered.index;
     if registered.created {
-        complain(format_args!("synod: consumer {name} is new, and starts at entry {}", position + 1));
+        print_stderr(format_args!("synod: consumer {name} is new, and starts at entry {}", position + 1));
     }
     let expiry = consumers.get(name, Consistency::Linearizable).await.map_err(explain)?.expiry;
     let refresh = expiry.map_or(Duration::MAX, |expiry| expiry / 3);
     let log_id = client.log_id().await.map_err(explain)?;
     let prints = options.command.is_empty();
     if prints && !options.auto_advance {
-        complain(format_args!(
+        print_stderr(format_args!(
             "synod: consumer {name} stays at {position} and holds back trimming; to advance it, add `-- COMMAND` or --auto-advance"
         ));
     }

@@ -26,7 +26,7 @@ pub(super) fn wait(text: &str) -> Result<u64, String> {
     if total <= YEAR { Ok(total) } else { Err("the longest time is a year".into()) }
 }
 
-/// Parses the time between two repeats, as seconds, at least one. A very long one means never.
+/// Parses the time between two runs, as seconds, at least one. A very long one means never.
 pub(super) fn interval(text: &str) -> Result<u64, String> {
     seconds(text).and_then(not_zero)
 }

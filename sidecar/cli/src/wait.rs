@@ -1,7 +1,7 @@
 //! `wait`, `probe` and `prestop`: for scripts and hooks.
 
 use super::connect::{DataDir, Socket};
-use super::failure::{complain, whole};
+use super::failure::{error_chain, print_stderr};
 use super::units;
 use anyhow::{anyhow, bail};
 use clap::{Args, ValueEnum};
@@ -10,13 +10,13 @@ use synod_proto::admin::v1::PrepareStopRequest;
 use tokio::time::{Instant, sleep, timeout};
 
 const PAUSE: Duration = Duration::from_millis(100);
-/// Shortest time that a member gets for an answer.
-const MOMENT: Duration = Duration::from_secs(1);
+/// Shortest timeout of a status request.
+const MIN_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// docs: operator-rules.md, "Pod".
 const PRESTOP: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum What {
+enum Condition {
     /// The member is ready: recovered, configured, not fenced, caught up once since it started.
     Ready,
     /// The member knows a leader.
@@ -30,8 +30,8 @@ pub(super) struct WaitOptions {
     #[command(flatten)]
     socket: Socket,
     /// What to wait for.
-    #[arg(long = "for", value_enum, default_value_t = What::Ready)]
-    what: What,
+    #[arg(long = "for", value_enum, default_value_t = Condition::Ready)]
+    what: Condition,
     /// How long to wait, such as 30s or 5m; 0: look once.
     #[arg(long, default_value_t = 60, value_name = "TIME", value_parser = units::wait)]
     timeout: u64,
@@ -42,12 +42,12 @@ pub(super) async fn wait(options: WaitOptions) -> anyhow::Result<()> {
     let deadline = Instant::now() + Duration::from_secs(options.timeout);
     loop {
         // With `--timeout 0` the member is asked once, too.
-        let left = deadline.saturating_duration_since(Instant::now()).max(MOMENT);
+        let left = deadline.saturating_duration_since(Instant::now()).max(MIN_REQUEST_TIMEOUT);
         let why_not = match synod_client::wire::status(&client.clone().timeout(left)).await {
             Ok(status) => match options.what {
-                What::Ready if !status.ready => anyhow!("the member is not ready: {}", status.reason),
-                What::Leader if status.leader.is_none() => anyhow!("no leader is known"),
-                What::Ready | What::Leader | What::Socket => return Ok(()),
+                Condition::Ready if !status.ready => anyhow!("the member is not ready: {}", status.reason),
+                Condition::Leader if status.leader.is_none() => anyhow!("no leader is known"),
+                Condition::Ready | Condition::Leader | Condition::Socket => return Ok(()),
             },
             Err(error) => options.socket.explain(error),
         };
@@ -86,17 +86,17 @@ pub(super) struct PrestopOptions {
     data_dir: DataDir,
 }
 
-/// Never fails: a pod that goes is not held up by a hook, and a leader that nobody relieved is replaced by
+/// Never fails: the hook must not delay a terminating pod, and if the transfer fails, the leader is replaced by
 /// election.
 pub(super) async fn prestop(options: PrestopOptions) -> anyhow::Result<()> {
     let mut local = options.data_dir.local()?;
     match timeout(PRESTOP, local.prepare_stop(PrepareStopRequest {})).await {
-        Ok(Ok(_)) => complain("this member does not lead, and leaves that to others for two minutes"),
+        Ok(Ok(_)) => print_stderr("this member does not lead, and leaves that to others for two minutes"),
         Ok(Err(status)) => {
-            let why = whole(&options.data_dir.explain(status));
-            complain(format_args!("leadership was not handed over: {why}"));
+            let why = error_chain(&options.data_dir.explain(status));
+            print_stderr(format_args!("leadership was not handed over: {why}"));
         }
-        Err(_) => complain(format_args!("leadership was not handed over within {} s", PRESTOP.as_secs())),
+        Err(_) => print_stderr(format_args!("leadership was not handed over within {} s", PRESTOP.as_secs())),
     }
     Ok(())
 }

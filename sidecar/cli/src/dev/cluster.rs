@@ -22,7 +22,7 @@ use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::Instant;
 
-const TIMEOUT: Duration = Duration::from_secs(30);
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(10);
 /// Timeout of a request for a member's role.
 const ROLE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -59,9 +59,9 @@ pub(super) struct Cluster {
     backup: Mutex<Option<Arc<Backup>>>,
 }
 
-/// A member, as `synod dev show` tells of it.
+/// A member, as `synod dev show` prints it.
 #[derive(Debug, Serialize)]
-pub(super) struct Shown {
+pub(super) struct MemberInfo {
     number: usize,
     socket: PathBuf,
     /// running, paused or stopped.
@@ -70,9 +70,9 @@ pub(super) struct Shown {
     slow_ms: u128,
 }
 
-/// What was asked for cannot be done.
+/// Why a fault cannot be injected.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Rejected {
+pub(super) enum FaultError {
     /// There is no such member.
     #[error("there is no member {number}: the members are 0 to {last}")]
     NoMember {
@@ -92,22 +92,22 @@ pub(super) enum Rejected {
     /// No member has the role.
     #[error("no running member is a {0} now: try again after the election, or give a member's number")]
     NoRole(Target),
-    /// The system refused.
+    /// A system call failed.
     #[error("member {number}: {source}")]
     System {
         /// The member.
         number: usize,
-        /// What the system said.
+        /// The operating system's error.
         source: std::io::Error,
     },
 }
 
 impl Member {
-    fn signal(&self, number: usize, signal: Signal) -> Result<(), Rejected> {
+    fn signal(&self, number: usize, signal: Signal) -> Result<(), FaultError> {
         let child = self.child.as_ref().and_then(Child::id);
         let process = child.and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
-        let process = process.ok_or(Rejected::State { number, is: "does not run" })?;
-        kill_process(process, signal).map_err(|error| Rejected::System { number, source: error.into() })
+        let process = process.ok_or(FaultError::State { number, is: "does not run" })?;
+        kill_process(process, signal).map_err(|error| FaultError::System { number, source: error.into() })
     }
 }
 
@@ -165,7 +165,7 @@ impl Cluster {
     }
 
     /// Returns the number of a member. Of several that claim to lead, the one with the newest epoch is the leader.
-    pub(super) async fn resolve(&self, target: Target) -> Result<usize, Rejected> {
+    pub(super) async fn resolve(&self, target: Target) -> Result<usize, FaultError> {
         let role = match target {
             Target::Number(number) => return Ok(number),
             Target::Leader => Role::Leader,
@@ -178,7 +178,7 @@ impl Cluster {
                 client.timeout(ROLE_TIMEOUT).status().await.ok().filter(|status| status.role == role);
             found = found.max(status.map(|status| (status.fencing_epoch, member.number)));
         }
-        found.map(|(_, number)| number).ok_or(Rejected::NoRole(target))
+        found.map(|(_, number)| number).ok_or(FaultError::NoRole(target))
     }
 
     fn socket(&self, number: usize) -> PathBuf {
@@ -213,26 +213,27 @@ impl Cluster {
         command.process_group(0).kill_on_drop(true).stdin(std::process::Stdio::null()).spawn()
     }
 
-    fn member(&self, number: usize) -> Result<&Mutex<Member>, Rejected> {
+    fn member(&self, number: usize) -> Result<&Mutex<Member>, FaultError> {
         let last = self.members.len() - 1;
-        self.members.get(number).ok_or(Rejected::NoMember { number, last })
+        self.members.get(number).ok_or(FaultError::NoMember { number, last })
     }
 
-    /// Carries a fault out.
-    pub(super) async fn hurt(&self, number: usize, action: Action) -> Result<(), Rejected> {
+    /// Injects a fault.
+    pub(super) async fn inject_fault(&self, number: usize, action: Action) -> Result<(), FaultError> {
         let mut member = self.member(number)?.lock().await;
         match action {
             Action::Kill => {
-                let mut child = member.child.take().ok_or(Rejected::State { number, is: "does not run" })?;
+                let mut child =
+                    member.child.take().ok_or(FaultError::State { number, is: "does not run" })?;
                 member.is_paused = false;
-                child.kill().await.map_err(|source| Rejected::System { number, source })?;
+                child.kill().await.map_err(|source| FaultError::System { number, source })?;
             }
             Action::Start if member.child.is_some() => {
-                return Err(Rejected::State { number, is: "runs already" });
+                return Err(FaultError::State { number, is: "runs already" });
             }
             Action::Start => {
                 member.child =
-                    Some(self.spawn(number).map_err(|source| Rejected::System { number, source })?);
+                    Some(self.spawn(number).map_err(|source| FaultError::System { number, source })?);
             }
             Action::Pause => {
                 member.signal(number, Signal::STOP)?;
@@ -251,9 +252,9 @@ impl Cluster {
         Ok(())
     }
 
-    /// The members as they are.
-    pub(super) async fn show(&self) -> Vec<Shown> {
-        let mut shown = Vec::new();
+    /// Returns the current state of each member.
+    pub(super) async fn show(&self) -> Vec<MemberInfo> {
+        let mut infos = Vec::new();
         for (number, link) in self.links.now().into_iter().enumerate() {
             let member = self.members[number].lock().await;
             let state = match &member.child {
@@ -262,12 +263,12 @@ impl Cluster {
                 Some(_) => "running",
             };
             let (is_cut, slow_ms) = (link.is_cut, link.delay.as_millis());
-            shown.push(Shown { number, socket: self.socket(number), state, is_cut, slow_ms });
+            infos.push(MemberInfo { number, socket: self.socket(number), state, is_cut, slow_ms });
         }
-        shown
+        infos
     }
 
-    /// Those that have ended by themselves since the last look, and how.
+    /// Returns the members that have exited on their own since the last poll, with their exit statuses.
     pub(super) async fn ended(&self) -> Vec<(usize, ExitStatus)> {
         let mut ended = Vec::new();
         for (number, member) in self.members.iter().enumerate() {
@@ -280,7 +281,7 @@ impl Cluster {
         ended
     }
 
-    /// What a member answers, once it does.
+    /// Polls a member until it returns its status.
     async fn status(&self, number: usize, deadline: Instant) -> anyhow::Result<Status> {
         let client = Client::connect(self.socket(number))?;
         loop {
@@ -291,7 +292,7 @@ impl Cluster {
                 bail!("member {number} ended ({how}): see what it said");
             }
             if Instant::now() > deadline {
-                bail!("member {number} does not answer within {} s", TIMEOUT.as_secs());
+                bail!("member {number} does not answer within {} s", STARTUP_TIMEOUT.as_secs());
             }
             tokio::time::sleep(PAUSE).await;
         }
@@ -299,7 +300,7 @@ impl Cluster {
 
     /// Initialises empty members; waits until all are ready.
     pub(super) async fn form(&self) -> anyhow::Result<()> {
-        let deadline = Instant::now() + TIMEOUT;
+        let deadline = Instant::now() + STARTUP_TIMEOUT;
         let mut bootstrap_members = Vec::new();
         let mut empty = 0;
         for number in 0..self.members.len() {
@@ -307,11 +308,11 @@ impl Cluster {
             empty += usize::from(status.state == MemberState::Uninitialized);
             bootstrap_members.push(GenesisMember { member: status.member, name: format!("dev-{number}") });
         }
-        let kept = bootstrap_members.len() - empty;
-        if kept > 0 && empty > 0 {
-            bail!("this directory holds a cluster of {kept} replicas: ask for as many");
+        let initialized = bootstrap_members.len() - empty;
+        if initialized > 0 && empty > 0 {
+            bail!("this directory holds a cluster of {initialized} replicas: ask for as many");
         }
-        if kept == 0 {
+        if initialized == 0 {
             let cluster_id = Bytes::copy_from_slice(uuid::Uuid::new_v4().as_bytes());
             let request =
                 InitializeRequest { cluster_id, members: bootstrap_members, ..InitializeRequest::default() };
@@ -323,7 +324,10 @@ impl Cluster {
         for number in 0..self.members.len() {
             while !self.status(number, deadline).await?.ready {
                 if Instant::now() > deadline {
-                    bail!("the cluster did not find a leader within {} s; see the log", TIMEOUT.as_secs());
+                    bail!(
+                        "the cluster did not find a leader within {} s; see the log",
+                        STARTUP_TIMEOUT.as_secs()
+                    );
                 }
                 tokio::time::sleep(PAUSE).await;
             }
@@ -337,7 +341,7 @@ impl Cluster {
         for (number, member) in self.members.iter().enumerate() {
             let member = std::mem::take(&mut *member.lock().await);
             for signal in [Signal::CONT, Signal::TERM] {
-                // One that does not run any more needs no word.
+                // A member that has already exited needs no signal.
                 drop(member.signal(number, signal));
             }
             children.extend(member.child.map(|child| (number, child)));

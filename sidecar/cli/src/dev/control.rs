@@ -1,6 +1,6 @@
 //! Faults on command: HTTP on the cluster's control socket, for any program, and the commands that use it.
 
-use super::cluster::{Action, Cluster, Rejected};
+use super::cluster::{Action, Cluster, FaultError};
 use super::{Fault, Member, Target};
 use anyhow::{Context, bail};
 use axum::Router;
@@ -18,7 +18,7 @@ use tokio::net::{UnixListener, UnixStream};
 pub(super) async fn serve(listener: UnixListener, cluster: Arc<Cluster>) {
     let router = Router::new()
         .route("/members", get(show))
-        .route("/members/{number}/{fault}", post(hurt))
+        .route("/members/{number}/{fault}", post(inject_fault))
         .route("/members/{number}/slow/{by}", post(slow))
         .route(
             "/backup",
@@ -53,7 +53,7 @@ async fn detached(work: impl Future<Output = anyhow::Result<()>> + Send + 'stati
     }
 }
 
-async fn hurt(
+async fn inject_fault(
     State(cluster): State<Arc<Cluster>>,
     Segments((target, name)): Segments<(String, String)>,
 ) -> Response {
@@ -87,7 +87,7 @@ async fn apply(cluster: &Cluster, target: &str, action: Action) -> Response {
     };
     let applied = async {
         let number = cluster.resolve(target).await?;
-        cluster.hurt(number, action).await.map(|()| number)
+        cluster.inject_fault(number, action).await.map(|()| number)
     };
     let why = match applied.await {
         Ok(_) if matches!(target, Target::Number(_)) => return StatusCode::NO_CONTENT.into_response(),
@@ -95,9 +95,9 @@ async fn apply(cluster: &Cluster, target: &str, action: Action) -> Response {
         Err(why) => why,
     };
     let code = match &why {
-        Rejected::NoMember { .. } => StatusCode::NOT_FOUND,
-        Rejected::State { .. } | Rejected::NoRole(_) => StatusCode::CONFLICT,
-        Rejected::System { .. } => StatusCode::INTERNAL_SERVER_ERROR,
+        FaultError::NoMember { .. } => StatusCode::NOT_FOUND,
+        FaultError::State { .. } | FaultError::NoRole(_) => StatusCode::CONFLICT,
+        FaultError::System { .. } => StatusCode::INTERNAL_SERVER_ERROR,
     };
     (code, format!("{why}\n")).into_response()
 }
@@ -118,11 +118,11 @@ pub(super) async fn call(socket: &Path, fault: Fault) -> anyhow::Result<()> {
     };
     let stream = UnixStream::connect(socket).await;
     let mut stream = stream.with_context(|| format!("no dev cluster runs in {}", socket.display()))?;
-    // HTTP/1.0: the answer ends with the connection.
+    // HTTP/1.0: the response ends with the connection.
     stream.write_all(format!("{method} {path} HTTP/1.0\r\nContent-Length: 0\r\n\r\n").as_bytes()).await?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await?;
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((&answer, ""));
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await?;
+    let (head, body) = response.split_once("\r\n\r\n").unwrap_or((&response, ""));
     match head.split_whitespace().nth(1) {
         Some("200" | "204") => {
             print!("{body}");

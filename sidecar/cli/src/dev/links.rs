@@ -17,19 +17,19 @@ pub(super) const PROXY_PORT: u16 = 7401;
 const FIRST: u8 = 10;
 /// How often addresses are looked for.
 const TRIES: usize = 64;
-/// Pieces that are under way on a slow link, each way.
+/// Chunks in flight on a slow link, each way.
 const IN_FLIGHT: usize = 256;
-const PIECE: usize = 16 << 10;
+const CHUNK_BYTES: usize = 16 << 10;
 
 /// A member's links to all others.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Link {
     pub(super) is_cut: bool,
-    /// Of each way.
+    /// In each direction.
     pub(super) delay: Duration,
 }
 
-/// What stands between the members.
+/// The proxies between the members.
 #[derive(Debug)]
 pub(super) struct Links {
     hosts: Vec<Ipv4Addr>,
@@ -81,7 +81,7 @@ async fn listen(count: u8) -> io::Result<(Vec<Ipv4Addr>, Vec<TcpListener>)> {
     let (mut hosts, mut listeners) = (Vec::new(), Vec::new());
     for number in 0..count {
         let host = Ipv4Addr::new(127, second.max(1), third, FIRST + number);
-        // Free now, and nobody else looks for this one.
+        // Check that the port is free; nothing else binds this random address.
         drop(TcpListener::bind((host, MEMBER_PORT)).await?);
         listeners.push(TcpListener::bind((host, PROXY_PORT)).await?);
         hosts.push(host);
@@ -89,7 +89,7 @@ async fn listen(count: u8) -> io::Result<(Vec<Ipv4Addr>, Vec<TcpListener>)> {
     Ok((hosts, listeners))
 }
 
-/// Takes the connections to one member.
+/// Accepts the connections to one member.
 async fn proxy(
     listener: TcpListener,
     host: Ipv4Addr,
@@ -123,7 +123,7 @@ fn is_cut(links: &[Link], (from, to): (usize, usize)) -> bool {
     links[from].is_cut || links[to].is_cut
 }
 
-/// Carries one connection until an end closes it or the link is cut.
+/// Proxies one connection until an end closes it or the link is cut.
 async fn connect(
     stream: TcpStream,
     member: SocketAddr,
@@ -131,16 +131,19 @@ async fn connect(
     links: watch::Receiver<Vec<Link>>,
 ) {
     let mut cut = links.clone();
-    let carrying = async {
+    let forwarding = async {
         let other = TcpStream::connect(member).await?;
         stream.set_nodelay(true)?;
         other.set_nodelay(true)?;
         let ((from_here, to_here), (from_there, to_there)) = (stream.into_split(), other.into_split());
-        tokio::try_join!(carry(from_here, to_there, ends, &links), carry(from_there, to_here, ends, &links))
+        tokio::try_join!(
+            forward(from_here, to_there, ends, &links),
+            forward(from_there, to_here, ends, &links)
+        )
     };
     tokio::select! {
-        carried = carrying => {
-            if let Err(error) = carried {
+        forwarded = forwarding => {
+            if let Err(error) = forwarded {
                 tracing::debug!(%error, %member, "a link ended");
             }
         }
@@ -148,36 +151,36 @@ async fn connect(
     }
 }
 
-/// Carries bytes one way, each piece as late as the link is slow when it comes.
-async fn carry(
+/// Forwards bytes in one direction, delaying each chunk by the link's delay at its arrival.
+async fn forward(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
     (one, other): (usize, usize),
     links: &watch::Receiver<Vec<Link>>,
 ) -> io::Result<()> {
-    let (pieces, mut due) = mpsc::channel::<(Instant, Vec<u8>)>(IN_FLIGHT);
+    let (chunks, mut due) = mpsc::channel::<(Instant, Vec<u8>)>(IN_FLIGHT);
     let reading = async move {
         loop {
-            let mut piece = Vec::with_capacity(PIECE);
-            if from.read_buf(&mut piece).await? == 0 {
+            let mut chunk = Vec::with_capacity(CHUNK_BYTES);
+            if from.read_buf(&mut chunk).await? == 0 {
                 return Ok(());
             }
             let delay = {
                 let links = links.borrow();
                 links[one].delay.max(links[other].delay)
             };
-            if pieces.send((Instant::now() + delay, piece)).await.is_err() {
+            if chunks.send((Instant::now() + delay, chunk)).await.is_err() {
                 return Ok(());
             }
         }
     };
     let writing = async move {
-        while let Some((at, piece)) = due.recv().await {
+        while let Some((at, chunk)) = due.recv().await {
             // A timer goes off a millisecond late, which three members would add up for each append.
             if Instant::now() < at {
                 tokio::time::sleep_until(at).await;
             }
-            to.write_all(&piece).await?;
+            to.write_all(&chunk).await?;
         }
         to.shutdown().await
     };

@@ -5,7 +5,7 @@ mod cluster;
 mod control;
 mod links;
 
-use super::failure::{complain, say};
+use super::failure::{print_line, print_stderr};
 use super::stop_signal;
 use crate::logging::{LogFormat, start_logging};
 use anyhow::{Context, bail};
@@ -20,8 +20,8 @@ use synod_member::storage::{self, StorageError};
 
 /// The control socket's name in the directory.
 const CONTROL: &str = "control.sock";
-/// Between two looks for members that have ended by themselves.
-const LOOK: Duration = Duration::from_millis(100);
+/// Interval between polls for members that have exited on their own.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug, Args)]
 #[command(subcommand_value_name = "FAULT", subcommand_help_heading = "Faults of a running cluster")]
@@ -150,7 +150,7 @@ async fn serve(options: Options) -> anyhow::Result<()> {
         );
     }
     std::fs::create_dir_all(&dir).with_context(|| format!("{} cannot be made", dir.display()))?;
-    // First of all: a second cluster in the same directory is refused before it touches anything.
+    // First of all: a second cluster in the same directory is rejected before it touches anything.
     let (listener, bound) = synod_member::server::listen::unix(&dir.join(CONTROL), 0o600).await?;
     let mut stop = std::pin::pin!(stop_signal());
     let cluster = Arc::new(Cluster::start(&dir, &options).await?);
@@ -161,9 +161,9 @@ async fn serve(options: Options) -> anyhow::Result<()> {
     };
     let outcome = match outcome {
         Ok(true) => {
-            tell(&dir, options.replicas, options.dir.is_some());
+            print_usage(&dir, options.replicas, options.dir.is_some());
             tokio::select! {
-                never = look(&cluster) => match never {},
+                never = report_exits(&cluster) => match never {},
                 signal = &mut stop => signal,
             }
         }
@@ -175,15 +175,15 @@ async fn serve(options: Options) -> anyhow::Result<()> {
     outcome
 }
 
-/// Tells of members that end by themselves; the others go on.
-async fn look(cluster: &Cluster) -> std::convert::Infallible {
+/// Reports members that exit on their own; the others continue.
+async fn report_exits(cluster: &Cluster) -> std::convert::Infallible {
     loop {
         for (number, how) in cluster.ended().await {
-            complain(format_args!(
+            print_stderr(format_args!(
                 "member {number} ended ({how}); the others go on. To start it: synod dev start {number}"
             ));
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -198,13 +198,13 @@ fn program() -> String {
     if on_path { name.to_string_lossy().into_owned() } else { path.display().to_string() }
 }
 
-/// Says how to use the cluster. It runs on if the reader went away.
-fn tell(dir: &Path, replicas: u8, kept: bool) {
+/// Prints how to use the cluster, which keeps running if standard output is closed.
+fn print_usage(dir: &Path, replicas: u8, is_persistent: bool) {
     let socket = |number| dir.join(format!("dev-{number}.sock")).display().to_string();
     let sockets: String = (0..replicas).map(|number| format!("  {}\n", socket(number))).collect();
     let (synod, place) = (program(), dir.display());
-    let end = if kept { "the data stays" } else { "the data goes with it" };
-    drop(say(format_args!(
+    let end = if is_persistent { "the data stays" } else { "the data goes with it" };
+    drop(print_line(format_args!(
         "A cluster of {replicas} runs. Its sockets:\n{sockets}\n\
          Try, in another terminal:\n  export SYNOD_SOCKET={}\n  {synod} append hello\n  {synod} tail -f\n\n\
          Hurt it (kill, start, pause, resume, cut, heal, slow):\n  export SYNOD_DEV_DIR={place}\n  {synod} dev kill leader\n\
