@@ -31,7 +31,7 @@ async fn rejected(cluster: &Cluster, entries: Vec<Bytes>) -> RequestError {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn calls_beyond_their_bounds() {
+async fn oversized_requests_are_rejected() {
     let cluster = Cluster::of(1).await;
     let large = Bytes::from(vec![b'x'; (1 << 20) + 1]);
     let error = rejected(&cluster, vec![large]).await;
@@ -71,7 +71,7 @@ async fn calls_beyond_their_bounds() {
 /// A stream of appends that a stopping member does not read to its end does not look as if all of it were appended.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn a_stream_that_is_not_read_to_its_end_says_so() {
+async fn unfinished_stream_reports_an_error() {
     let mut cluster = Cluster::of(1).await;
     let mut log = LogClient::new(channel(&cluster.members[0].socket).unwrap());
     let append = AppendRequest { entries: vec![Bytes::from("one")], ..Default::default() };
@@ -199,7 +199,7 @@ async fn malformed_messages() {
 /// Regression: an unreadable append ended the stream with all other calls on it.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn a_malformed_append_ends_that_call_only() {
+async fn malformed_append_fails_only_its_request() {
     let cluster = Cluster::of(1).await;
     let good = |tag| {
         let append = AppendRequest { entries: vec!["fine".into()], ..AppendRequest::default() };
@@ -225,7 +225,7 @@ async fn a_malformed_append_ends_that_call_only() {
 /// Regression: at the deadline, a unary append returned UNAVAILABLE and a streamed one DEADLINE_EXCEEDED.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn a_deadline_has_one_code_on_every_call() {
+async fn deadline_has_the_same_code_on_every_rpc() {
     let mut cluster = Cluster::of(3).await;
     let stays = cluster.leader().await;
     for n in (0..3).filter(|n| *n != stays) {
@@ -464,7 +464,7 @@ async fn names_are_rejected_before_the_log() {
 /// A member answers before it belongs to a cluster, and says what to do.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn an_uninitialized_member_says_so() {
+async fn uninitialized_member_reports_its_state() {
     let cluster = Cluster::empty(1).await;
     let error = rejected(&cluster, vec!["early".into()]).await;
     assert_eq!(error.reason, Reason::NotActive);

@@ -74,7 +74,7 @@ async fn entries(member: &Member, from: u64) -> Result<Vec<Entry>, RequestError>
 /// catches up while appends continue, and has the same log (docs: protocol.md, "Snapshots, checkpoints,
 /// trim": each retry is faster).
 #[tokio::test(flavor = "multi_thread")]
-async fn who_falls_behind_again_and_again_gets_there() {
+async fn lagging_follower_catches_up() {
     let mut cluster = Cluster::of(3).await;
     let leader = cluster.leader().await;
     let late = (leader + 1) % 3;

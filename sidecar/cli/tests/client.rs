@@ -37,7 +37,7 @@ async fn together(client: &Client, count: usize) -> Vec<u64> {
 
 /// Regression: a call awaited twice before it took its place, so that later calls overtook it.
 #[tokio::test(flavor = "multi_thread")]
-async fn appends_are_in_the_order_of_their_calls() {
+async fn appends_keep_submission_order() {
     let cluster = Cluster::of(1).await;
     let client = cluster.members[0].client();
     for count in [300, 10_000] {
@@ -74,7 +74,7 @@ async fn appends_do_not_wait_for_readers() {
 /// Regression: a timeout beyond the range of the clock caused a panic.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn any_timeout_will_do() {
+async fn any_timeout_is_accepted() {
     let cluster = Cluster::of(1).await;
     let client = cluster.members[0].client().timeout(Duration::MAX);
     let options = AppendOptions { timeout: Some(Duration::MAX), ..AppendOptions::default() };
@@ -87,7 +87,7 @@ async fn any_timeout_will_do() {
 /// Regression: calls waited without a limit for a member that hangs.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn calls_to_a_member_that_stands_still_end() {
+async fn requests_to_a_paused_member_time_out() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
     let client = member.client().timeout(Duration::from_millis(500));
@@ -117,7 +117,7 @@ async fn subscribed(client: Client) -> Subscription {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn subscriptions_begin_and_end_where_they_are_told() {
+async fn subscriptions_honor_start_and_end() {
     let cluster = Cluster::of(1).await;
     let client = cluster.members[0].client();
     for n in 1..=5 {

@@ -49,7 +49,7 @@ async fn three_members_keep_one_log() {
 /// A call's entries share one slot; `expected_index` is checked when it is applied
 /// (docs: protocol.md, "Sessions").
 #[tokio::test(flavor = "multi_thread")]
-async fn calls_stand_or_fall_together() {
+async fn batch_appends_are_atomic() {
     let cluster = Cluster::of(1).await;
     let client = cluster.members[0].client();
     let many = client.append_many((0..100).map(|n| Bytes::from(format!("{n}"))).collect()).await.unwrap();
@@ -122,7 +122,7 @@ async fn a_subscription_resumes() {
 /// docs: protocol.md, "Configurations": grow, shrink, then restart all members: the configuration
 /// comes from the log.
 #[tokio::test(flavor = "multi_thread")]
-async fn members_come_and_go() {
+async fn members_are_added_and_removed() {
     let mut cluster = Cluster::of(3).await;
     append(&cluster.members[0].client(), "before").await;
     let new = cluster.add().await;
@@ -245,7 +245,7 @@ async fn a_lone_member_still_reads() {
 /// election timeout passes: when its process has ended, another member leads.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn a_leader_that_is_stopped_hands_over() {
+async fn stopping_leader_transfers_leadership() {
     let mut cluster = Cluster::of(3).await;
     for _ in 0..3 {
         let leader = cluster.leader().await;
@@ -264,7 +264,7 @@ async fn a_leader_that_is_stopped_hands_over() {
 /// Calls without a key that arrive while there is no leader wait for one, and each is appended once.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn calls_wait_for_the_next_leader() {
+async fn requests_wait_for_the_next_leader() {
     const CALLS: usize = 300;
     let mut cluster = Cluster::of(3).await;
     let leader = cluster.leader().await;

@@ -17,7 +17,7 @@ fn json(text: &str) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_the_commands_print() {
+async fn commands_print_expected_output() {
     let cluster = Cluster::of(3).await;
     let socket = cluster.members[0].socket.as_path();
     for what in ["ready", "leader", "socket"] {
@@ -127,7 +127,7 @@ fn hurts(dir: &Path, arguments: &[&str]) -> String {
 /// of three members can.
 #[test]
 #[ignore = "suite: process"]
-fn dev_members_are_hurt_on_command() {
+fn dev_injects_faults() {
     let dir = tempfile::tempdir().unwrap();
     let (dev, sockets) = start_dev(dir.path(), "3");
     let sockets: Vec<&Path> = sockets.iter().map(Path::new).collect();
@@ -226,7 +226,7 @@ const ASKING: [&[&str]; 11] = [
 /// docs: guides/troubleshooting.md, "Commands": a member that is paused, and a socket that is missing.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn a_silent_member_is_told_from_one_that_rejects() {
+async fn unreachable_member_differs_from_rejection() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
     let missing = cluster.dir.path().join("missing.sock");
@@ -260,7 +260,7 @@ async fn a_silent_member_is_told_from_one_that_rejects() {
 /// A member that is not active in a cluster says so: within the timeout if it may join one, otherwise at once.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn a_member_that_takes_no_part_says_so() {
+async fn inactive_member_reports_its_state() {
     let mut cluster = Cluster::of(2).await;
     let leader = cluster.leader().await;
     let gone = 1 - leader;
@@ -325,7 +325,7 @@ async fn the_last_entries_of_a_trimmed_log_are_printed() {
 /// 1: rejected, 3: outcome unknown, 4: no response, 5: done but not printed. With `-o json` the error is JSON.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn exit_codes_tell_how_it_ended() {
+async fn exit_codes_report_the_outcome() {
     let cluster = Cluster::of(1).await;
     let (socket, nobody) = (cluster.members[0].socket.clone(), cluster.dir.path().join("nobody.sock"));
     let run = |socket: &Path, arguments: &[&str]| {
@@ -365,7 +365,7 @@ async fn exit_codes_tell_how_it_ended() {
 /// A file is appended whatever headers its lines get. If a line cannot be an entry, what is in the log is said.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn lines_before_one_that_is_no_entry_are_told() {
+async fn lines_before_an_invalid_one_are_reported() {
     let cluster = Cluster::of(1).await;
     let headers: String = (0..9).map(|n| format!(" --header h{n}=1")).collect();
     let typed = format!(
@@ -443,7 +443,7 @@ async fn the_disk_of_a_stopped_leader_shows_what_it_acknowledged() {
 /// Entries are read by index, never beyond the end; the role is printed as one line for scripts.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn entries_are_read_by_index_and_the_role_is_told() {
+async fn read_by_index_and_print_role() {
     let cluster = Cluster::of(1).await;
     let socket = &cluster.members[0].socket;
     at(socket, &["append", "a", "b", "c"]);

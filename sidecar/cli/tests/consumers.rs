@@ -145,7 +145,7 @@ fn run(member: &Member, arguments: &[&str]) -> std::process::Output {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn the_commands_do_the_same() {
+async fn cli_matches_the_api() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
     append(&member.client(), 5).await;

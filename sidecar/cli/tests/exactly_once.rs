@@ -128,7 +128,7 @@ async fn a_killed_member_costs_no_append() {
 /// docs: reliability.md, fault 40: a retry that the log no longer remembers is rejected, and appends nothing.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn a_retry_after_expiry_is_told_so() {
+async fn retry_after_expiry_reports_the_expiry() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
     let session = open_session(member).await;
@@ -378,7 +378,7 @@ async fn leases_are_switched_by_a_log_entry() {
 /// session outlives the entries that it appended.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn what_was_trimmed_is_told_so() {
+async fn trimmed_entries_are_reported() {
     let cluster = Cluster::of(3).await;
     let session = open_session(&cluster.members[0]).await;
     let first = append(&cluster.members[0], call(session, 1, "first")).await.unwrap();

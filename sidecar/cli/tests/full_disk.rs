@@ -180,7 +180,7 @@ async fn full_disks_reject_appends_only() {
 /// room, although not a byte can be appended.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn a_log_without_a_retention_makes_room() {
+async fn log_without_retention_frees_space() {
     let mounts = Mounts::new();
     let (cluster, _) = cluster(&mounts, 160).await;
     let last = fill(&cluster).await;

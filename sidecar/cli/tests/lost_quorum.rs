@@ -53,7 +53,7 @@ async fn stopped(state: &[u8]) -> Cluster {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn a_lost_quorum_takes_the_applications_state_along() {
+async fn recovery_keeps_application_checkpoints() {
     let state: Vec<u8> = (0..3_000_000_u32).flat_map(u32::to_le_bytes).take(3_000_000).collect();
     let cluster = stopped(&state).await;
     let dirs: Vec<&Path> = cluster.members.iter().map(|member| member.data_dir.as_path()).collect();
@@ -115,7 +115,7 @@ async fn a_lost_quorum_takes_the_applications_state_along() {
 /// out if a person specifies its slot and digest.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn an_entry_that_nobody_reads_is_left_out_by_an_explicit_act() {
+async fn undecodable_entry_is_skipped_only_on_request() {
     let cluster = stopped(b"state").await;
     let old = synod_member::storage::Offline::open(&cluster.members[0].data_dir, None).unwrap();
     let mut disk = old.state(synod_member::storage::Rows::All).unwrap();
@@ -182,7 +182,7 @@ async fn nothing_is_recovered_without_a_report() {
 /// from all of them, with everything that they contain.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn copies_of_different_times_begin_a_log_again() {
+async fn recovery_from_copies_of_different_times() {
     let mut cluster = Cluster::of(3).await;
     let place = cluster.dir.path().to_owned();
     let mut copies: Vec<PathBuf> = Vec::new();

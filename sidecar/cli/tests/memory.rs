@@ -42,7 +42,7 @@ fn judge(what: &str, members: &[Member]) {
 /// A follower's disk hangs while the log grows: its queue is bounded, the others continue, and it catches up.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "suite: process"]
-async fn a_follower_whose_disk_stands_still() {
+async fn follower_with_a_hung_disk() {
     let mounts = Mounts::new();
     let seconds = number("SYNOD_MEMORY_SECONDS", 8);
     let cluster = Cluster::prepared(3, |member| {

@@ -20,7 +20,7 @@ fn unprinted(socket: &std::path::Path, arguments: &[&str]) -> Output {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn a_full_output_is_not_told_as_a_full_disk() {
+async fn full_output_is_not_reported_as_full_disk() {
     let cluster = Cluster::of(1).await;
     let socket = &cluster.members[0].socket;
     let appended = stderr(&unprinted(socket, &["append", "entry"]));
@@ -60,7 +60,7 @@ async fn a_member_outlives_a_full_output() {
 /// An append and a read need different messages for an unknown outcome.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn an_outcome_is_told_once_and_of_appends_only() {
+async fn outcome_is_reported_once_and_only_for_appends() {
     let mut cluster = Cluster::of(3).await;
     for member in 1..3 {
         cluster.members[member].kill();

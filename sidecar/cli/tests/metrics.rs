@@ -44,7 +44,7 @@ fn curl(member: &Member, path: &str, arguments: &[&str]) {
 /// Regression: rejections had no metric, a counter was a gauge, and there were neither labels nor durations.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn calls_are_counted_by_name_and_reason() {
+async fn requests_are_counted_by_name_and_reason() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
     let client = member.client();

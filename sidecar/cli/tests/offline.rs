@@ -144,7 +144,7 @@ fn a_damaged_snapshot_is_named_and_not_used() {
 /// The files of a copy that was cut off are no member, and the next copy removes them.
 #[test]
 #[ignore = "suite: process"]
-fn a_copy_is_whole_or_none() {
+fn copy_is_atomic() {
     let (dir, other) = (directory(&[]), tempfile::tempdir().unwrap());
     let half = other.path().join("successor").join(DIRECTORY);
     std::fs::create_dir_all(&half).unwrap();
@@ -160,7 +160,7 @@ fn a_copy_is_whole_or_none() {
 
 #[test]
 #[ignore = "suite: process"]
-fn what_is_no_stopped_member_is_rejected_with_a_hint() {
+fn unusable_directory_is_rejected_with_a_hint() {
     let empty = tempfile::tempdir().unwrap();
     let rejected = run(&["inspect", text(empty.path())]);
     assert!(String::from_utf8(rejected.stderr).unwrap().contains("holds no member"));
@@ -179,7 +179,7 @@ fn what_is_no_stopped_member_is_rejected_with_a_hint() {
 /// the command to run.
 #[test]
 #[ignore = "suite: process"]
-fn every_segment_is_looked_at_and_a_damaged_one_is_named() {
+fn every_segment_is_checked_and_damage_is_named() {
     let dir = directory(&[]);
     let options = Options { max_segment_bytes: 8 << 10, min_segment_bytes: 4 << 10, background: false };
     let mut opened = open_with(dir.path(), None, options).unwrap();
@@ -227,7 +227,7 @@ fn every_segment_is_looked_at_and_a_damaged_one_is_named() {
 /// inspected in a copy.
 #[test]
 #[ignore = "suite: process"]
-fn a_directory_of_format_1_is_looked_at_in_a_copy() {
+fn format_1_directory_is_inspected_in_a_copy() {
     let (dir, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let state = old_state(CLUSTER, batch(4, "four"));
     write_old(&redb::Database::create(dir.path().join(LEGACY)).unwrap(), &state);

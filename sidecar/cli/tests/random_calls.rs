@@ -306,7 +306,7 @@ fn streamed(answer: Bytes) -> Option<&'static str> {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn whatever_is_said_is_answered_with_a_reason() {
+async fn random_requests_fail_only_with_a_reason() {
     let seed = std::env::var("SYNOD_CALLS_SEED").map_or(0x5eed_0fca_1105_eed5, |seed| seed.parse().unwrap());
     println!("SYNOD_CALLS_SEED={seed}");
     let cluster = Cluster::of(1).await;

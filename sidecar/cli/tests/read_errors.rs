@@ -183,13 +183,13 @@ async fn failing(errno: i32) {
 /// A disk that returns `EIO` for a while.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn an_input_output_error_of_an_old_segment_ends_no_member() {
+async fn member_survives_io_error_in_old_segment() {
     failing(5).await;
 }
 
 /// A kernel that is short of memory for a while (`ENOMEM`).
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn a_read_for_which_there_is_no_memory_ends_no_member() {
+async fn member_survives_out_of_memory_read() {
     failing(12).await;
 }

@@ -84,7 +84,7 @@ fn copy(from: &Path, to: &Path) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn one_of_three_goes_on_alone_and_the_old_members_are_barred() {
+async fn single_survivor_recovers_and_rejects_old_members() {
     let mut cluster = Cluster::of(3).await;
     let ids = ids(&cluster).await;
     append(&cluster.members[0], 1..=20).await;

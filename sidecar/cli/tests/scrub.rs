@@ -189,7 +189,7 @@ async fn a_segment_of_which_nothing_is_left_heals() {
 /// and the lost rows are healed.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn a_start_on_a_damaged_newest_segment_goes_on_in_the_next() {
+async fn start_on_damaged_newest_segment_opens_a_new_one() {
     let mut cluster = Cluster::of(3).await;
     let follower = (cluster.leader().await + 1) % 3;
     let client = cluster.members[follower].client();

@@ -32,7 +32,7 @@ async fn read_all(client: &Client) -> Vec<String> {
 /// docs: decisions/0047: exactly once with a key that the SDK creates, across killed leaders
 /// and a killed member.
 #[tokio::test(flavor = "multi_thread")]
-async fn appends_by_minted_keys_stand_once() {
+async fn minted_keys_append_exactly_once() {
     const CALLS: usize = 100;
     let mut cluster = Cluster::of(3).await;
     let leader = cluster.leader().await;
@@ -120,7 +120,7 @@ fn signal(member: &Member, signal: Signal) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn connections_tell_what_becomes_of_them() {
+async fn connection_events_are_reported() {
     let mut cluster = Cluster::of(1).await;
     let client = cluster.members[0].client();
     let mut events = client.connection_events();
@@ -144,7 +144,7 @@ async fn connections_tell_what_becomes_of_them() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn roles_are_told_and_a_silent_member_leads_nothing() {
+async fn roles_are_reported_and_silent_member_is_not_leader() {
     let mut cluster = Cluster::of(3).await;
     let leader = cluster.leader().await;
     let mut watched: Vec<_> = cluster.members.iter().map(|member| member.client().watch_role()).collect();
@@ -180,7 +180,7 @@ async fn roles_are_told_and_a_silent_member_leads_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn a_subscription_gives_up_when_it_is_told_to() {
+async fn subscription_honors_give_up_after() {
     let mut cluster = Cluster::of(1).await;
     let client = cluster.members[0].client();
     client.append("entry").await.unwrap();
@@ -204,7 +204,7 @@ async fn a_subscription_gives_up_when_it_is_told_to() {
 /// Regression: closing must not wait without a limit for a member that hangs.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn closing_does_not_wait_for_a_member_that_stands_still() {
+async fn close_does_not_wait_for_a_paused_member() {
     let cluster = Cluster::of(1).await;
     let client = cluster.members[0].client().timeout(Duration::from_millis(300));
     client.append("entry").await.unwrap();

@@ -36,7 +36,7 @@ async fn append(member: &Member, entries: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn pages_go_both_ways_and_say_where_the_log_is() {
+async fn pages_read_both_ways_and_report_log_bounds() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
     let read = |request| {
@@ -165,7 +165,7 @@ async fn a_subscription_says_when_it_has_caught_up() {
 /// Regression: members that take no part continued to serve, and a subscription at an uninitialized one hung.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn a_member_that_takes_no_part_serves_nothing() {
+async fn inactive_member_serves_nothing() {
     let mut cluster = Cluster::of(3).await;
     append(&cluster.members[0], 2).await;
     let leader = cluster.leader().await;
@@ -228,7 +228,7 @@ async fn serves_nothing(member: &Member, state: MemberState) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn every_answer_names_the_log_and_another_can_be_rejected() {
+async fn responses_carry_log_id_and_mismatch_is_rejected() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
     append(member, 1).await;
@@ -305,7 +305,7 @@ async fn a_role_is_watched_across_a_change() {
 /// leader, with epoch 0.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn a_member_that_starts_anew_says_nothing_before_it_knows_a_leadership() {
+async fn restarted_member_reports_no_role_before_a_leader_is_known() {
     let mut cluster = Cluster::of(3).await;
     cluster.leader().await;
     let watch = |member: &Member| {
@@ -342,7 +342,7 @@ async fn the_former_names_are_answered() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn a_consumer_says_how_far_it_is_behind() {
+async fn consumer_reports_its_lag() {
     use synod_proto::v1::consumers_client::ConsumersClient;
     use synod_proto::v1::{GetConsumerRequest, RegisterConsumerRequest};
     let cluster = Cluster::of(1).await;
@@ -364,7 +364,7 @@ async fn a_consumer_says_how_far_it_is_behind() {
 /// Tools can list the services, and ask whether they are healthy.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn health_and_descriptors_are_told() {
+async fn health_and_descriptors_are_served() {
     use tonic_health::pb::{HealthCheckRequest, health_client::HealthClient};
     use tonic_reflection::pb::v1::server_reflection_client::ServerReflectionClient;
     use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;

@@ -113,7 +113,7 @@ async fn a_flipped_byte_is_healed() {
 /// part or the complete file, and the Save succeeds once they are back.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn killed_members_leave_no_half() {
+async fn kill_leaves_no_partial_checkpoint() {
     let mut cluster = Cluster::of(3).await;
     append(&cluster.members[0].client(), 10).await;
     let state = state(8, 24 * MIB);
@@ -211,7 +211,7 @@ async fn the_log_waits_for_a_quorum() {
 /// docs: decisions/0010: the quorum is that of the members when the Save is answered, not when it began.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn the_quorum_is_that_of_now() {
+async fn checkpoint_quorum_uses_current_configuration() {
     let mut cluster = Cluster::of(3).await;
     let client = cluster.members[0].client();
     append(&client, 20).await;
@@ -293,7 +293,7 @@ async fn a_full_disk_ends_the_save_only() {
 /// The log names the newest eight; every member removes the files of the others.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn what_the_log_names_no_more_is_removed() {
+async fn unreferenced_checkpoints_are_removed() {
     let mut cluster = Cluster::of(3).await;
     let client = cluster.members[0].client();
     append(&client, 20).await;

@@ -21,7 +21,7 @@ use tokio_stream::wrappers::ReceiverStream;
 /// docs: socket.md, "Checkpoints": a state that was saved at one member can be fetched at every other.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn a_state_goes_in_at_one_member_and_out_at_all() {
+async fn saved_checkpoint_is_fetched_from_every_member() {
     let cluster = Cluster::of(3).await;
     append(&cluster.members[0].client(), 100).await;
     assert!(cluster.members[1].client().checkpoints().fetch_newest().await.unwrap().is_none());
@@ -59,7 +59,7 @@ async fn a_state_goes_in_at_one_member_and_out_at_all() {
 /// An interrupted Save is resumed, also after the member was killed.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn a_cut_save_goes_on() {
+async fn interrupted_save_resumes() {
     let mut cluster = Cluster::of(3).await;
     append(&cluster.members[0].client(), 10).await;
     let state = state(3, 8 * MIB + 5);
@@ -101,7 +101,7 @@ async fn a_cut_save_goes_on() {
 /// announced, is never saved.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn what_is_not_whole_is_not_saved() {
+async fn incomplete_checkpoint_is_not_saved() {
     let mut cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
     append(&member.client(), 10).await;
@@ -141,7 +141,7 @@ async fn what_is_not_whole_is_not_saved() {
 /// An interrupted fetch is resumed over another connection and from another source.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn a_cut_fetch_goes_on() {
+async fn interrupted_fetch_resumes() {
     let mut cluster = Cluster::of(3).await;
     append(&cluster.members[0].client(), 10).await;
     let state = state(5, 24 * MIB);
@@ -227,7 +227,7 @@ async fn rejections_have_reasons() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn the_commands_do_the_same() {
+async fn cli_matches_the_api() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
     append(&member.client(), 5).await;

@@ -120,7 +120,7 @@ fn number(member: &Member, name: &str) -> u64 {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn answers_to_deaf_clients_stay_bounded() {
+async fn responses_to_stalled_clients_stay_bounded() {
     let (mut cluster, said) = telling().await;
     let member = &mut cluster.members[0];
     fill(member).await;
@@ -133,7 +133,7 @@ async fn answers_to_deaf_clients_stay_bounded() {
 /// open no window, or never finish their requests.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn clients_that_are_waited_for_delay_no_stop() {
+async fn stalled_clients_do_not_delay_shutdown() {
     let (mut cluster, said) = telling().await;
     let member = &mut cluster.members[0];
     fill(member).await;

@@ -113,7 +113,7 @@ pub(super) async fn beside<F: Future>(member: &Member, hurt: F) -> F::Output {
 /// Calls whose messages begin but do not continue.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn bodies_that_stop() {
+async fn stalled_request_bodies() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
     let hurt = async {
@@ -154,7 +154,7 @@ async fn bodies_that_stop() {
 /// Unread answers of more calls than one connection may have.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn answers_that_are_not_taken() {
+async fn unread_responses() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
     let hurt = async {
@@ -221,7 +221,7 @@ async fn tonic_channel(path: &Path) -> tonic::transport::Channel {
 /// A thousand connections without any call, and others that no longer respond, must not delay a stop.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn silent_connections_delay_no_stop() {
+async fn silent_connections_do_not_delay_shutdown() {
     many_descriptors();
     let (mut cluster, said) = telling().await;
     let member = &mut cluster.members[0];
@@ -249,7 +249,7 @@ async fn silent_connections_delay_no_stop() {
 /// Idle connections make room for others. If none is idle, the next one is rejected at once.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn idle_connections_make_room() {
+async fn idle_connections_are_evicted() {
     many_descriptors();
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];

@@ -113,14 +113,14 @@ async fn a_restarted_member_gets_in(cluster: &mut Cluster) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn silent_connections_keep_no_member_out() {
+async fn silent_connections_do_not_block_peers() {
     let mut cluster = Cluster::of(3).await;
     a_restarted_member_gets_in(&mut cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn silent_connections_keep_no_member_out_with_tls() {
+async fn silent_connections_do_not_block_peers_with_tls() {
     let authority = Authority::new("aaaa");
     let dir = tempfile::tempdir().unwrap();
     let prepare = |member: &mut Member| {

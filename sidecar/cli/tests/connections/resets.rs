@@ -49,7 +49,7 @@ async fn pinged(stream: &mut UnixStream, ping: u32) {
 /// all its other calls.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn cancelled_calls_end_no_others() {
+async fn cancelled_requests_do_not_affect_others() {
     stays_open(500, |id, bytes| {
         bytes.extend(frame(1, 4, id, &HEADERS));
         bytes.extend(frame(3, 0, id, &8_u32.to_be_bytes()));
@@ -62,7 +62,7 @@ async fn cancelled_calls_end_no_others() {
 /// window can hold.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn calls_that_the_member_resets_end_no_others() {
+async fn reset_requests_do_not_affect_others() {
     stays_open(3_000, |id, bytes| {
         bytes.extend(frame(1, 4, id, &HEADERS));
         bytes.extend(frame(8, 0, id, &(u32::MAX >> 1).to_be_bytes()));

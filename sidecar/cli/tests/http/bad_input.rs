@@ -136,7 +136,7 @@ fn file(dir: &Path, name: &str, content: &[u8]) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn each_has_its_reason_and_changes_nothing() {
+async fn bad_requests_have_reasons_and_change_nothing() {
     let cluster = Cluster::of(1).await;
     let (socket, dir) = (&cluster.members[0].socket, cluster.dir.path());
     let large = file(dir, "large", &vec![b'x'; (1 << 20) + 1]);

@@ -88,7 +88,7 @@ fn a_difference_is_found() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn every_request_is_described_and_answers_as_described() {
+async fn responses_match_the_api_description() {
     let cluster = Cluster::of(1).await;
     let socket = &cluster.members[0].socket;
     let document = done(socket, "/openapi.json", &[]).await;

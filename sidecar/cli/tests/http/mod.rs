@@ -92,7 +92,7 @@ fn timeless(entries: &mut Value) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn entries_go_in_and_come_out() {
+async fn entries_round_trip() {
     let cluster = Cluster::of(1).await;
     let socket = &cluster.members[0].socket;
     for (round, spoken) in (0..).zip(SPOKEN) {
@@ -133,7 +133,7 @@ async fn entries_go_in_and_come_out() {
 /// docs: socket.md, "An entry": the headers of an entry are stored and returned with it.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn headers_go_in_and_come_out() {
+async fn headers_round_trip() {
     let cluster = Cluster::of(1).await;
     let socket = &cluster.members[0].socket;
     let named = ["-H", "Synod-Header-Content-Type: text/csv", "-H", "synod-header-x: gr\u{fc}n"];
@@ -195,7 +195,7 @@ async fn another_log_is_rejected() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn a_key_makes_many_tries_one_append() {
+async fn idempotency_key_deduplicates_retries() {
     let cluster = Cluster::of(1).await;
     let socket = &cluster.members[0].socket;
     for (spoken, key, repeated) in
@@ -219,7 +219,7 @@ async fn a_key_makes_many_tries_one_append() {
 /// Without a quorum, only known facts are returned, and calls end at the requested deadline.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn a_deadline_is_told() {
+async fn exceeded_deadline_is_reported() {
     let mut cluster = Cluster::of(3).await;
     cluster.members[1].kill();
     cluster.members[2].kill();
@@ -308,7 +308,7 @@ async fn roles_come_as_events() {
 /// with the last id.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn events_go_on_across_a_killed_leader() {
+async fn events_continue_after_leader_kill() {
     let mut cluster = Cluster::of(3).await;
     let leader = cluster.leader().await;
     let socket = cluster.members[(leader + 1) % 3].socket.clone();

@@ -5,7 +5,7 @@ use crate::common::{Member, stderr};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn consumers_hold_the_log_back_and_what_is_trimmed_is_told() {
+async fn consumers_block_trimming_and_trims_are_reported() {
     let cluster = Cluster::of(1).await;
     let socket = &cluster.members[0].socket;
     let many = json!({"entries": vec![json!({"text": "x"}); 50]}).to_string();
@@ -126,7 +126,7 @@ async fn a_stream_goes_from_a_position_to_an_end() {
 /// Everything that `Cluster.ServerInfo` and `Cluster.History` tell over gRPC.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn a_member_tells_its_features_limits_and_history() {
+async fn member_reports_features_limits_and_history() {
     use synod_proto::v1::ServerInfoRequest;
     use synod_proto::v1::cluster_client::ClusterClient;
     let cluster = Cluster::of(1).await;
@@ -146,7 +146,7 @@ async fn a_member_tells_its_features_limits_and_history() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn a_member_of_no_cluster_says_so() {
+async fn member_without_cluster_reports_its_state() {
     let cluster = Cluster::empty(1).await;
     let socket = &cluster.members[0].socket;
     assert_eq!(done(socket, "/v1/status", &[]).await["state"], "uninitialized");
@@ -181,7 +181,7 @@ fn descriptors(member: &Member) -> usize {
 /// Followers that disconnect leave nothing behind, over either protocol.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn a_stream_ends_when_its_client_goes() {
+async fn stream_ends_when_client_disconnects() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
     done(&member.socket, "/v1/entries", &["-d", "x"]).await;
@@ -204,7 +204,7 @@ async fn a_stream_ends_when_its_client_goes() {
 /// Unread answers over HTTP/1.1 make room for those of others: the call ends, and so does its connection.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn untaken_answers_make_room() {
+async fn unread_responses_are_evicted() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
     let dir = cluster.dir.path();

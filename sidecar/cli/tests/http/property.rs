@@ -31,7 +31,7 @@ async fn led_to(socket: &Path) -> std::net::SocketAddr {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: interop"]
-async fn nothing_is_answered_outside_of_the_document() {
+async fn all_responses_conform_to_the_schema() {
     let here = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/http");
     let installed = Command::new(here.join("schemathesis")).stderr(Stdio::inherit()).output().await.unwrap();
     assert!(installed.status.success());
@@ -41,7 +41,7 @@ async fn nothing_is_answered_outside_of_the_document() {
     let mut tester = Command::new(program.trim());
     tester.arg("--config-file").arg(here.join("schemathesis.toml"));
     tester.arg("run").arg(format!("http://{address}/openapi.json")).args(["--checks", CHECKS]);
-    // Streams do not end: events_go_on_across_a_killed_leader, roles_come_as_events and bad_input cover them.
+    // Streams do not end: events_continue_after_leader_kill, roles_come_as_events and bad_input cover them.
     for stream in ["/v1/entries/stream", "/v1/role"] {
         tester.args(["--exclude-path", stream]);
     }

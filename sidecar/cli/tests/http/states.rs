@@ -31,7 +31,7 @@ async fn with_entries() -> Cluster {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn a_state_goes_in_and_comes_out() {
+async fn checkpoint_round_trips() {
     let cluster = with_entries().await;
     let (member, dir) = (&cluster.members[0], cluster.dir.path());
     let socket = &member.socket;
@@ -84,7 +84,7 @@ async fn a_state_goes_in_and_comes_out() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn a_cut_upload_goes_on() {
+async fn interrupted_upload_resumes() {
     let cluster = with_entries().await;
     let (member, dir) = (&cluster.members[0], cluster.dir.path());
     let socket = &member.socket;
@@ -127,7 +127,7 @@ async fn a_cut_upload_goes_on() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn what_is_no_state_is_rejected() {
+async fn invalid_checkpoint_is_rejected() {
     let cluster = with_entries().await;
     let socket = &cluster.members[0].socket;
     let wrong = digest(b"other");

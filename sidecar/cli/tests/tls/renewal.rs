@@ -143,7 +143,7 @@ impl Secured {
 /// Pairs are renewed before they expire, then expire without a renewal, and are finally renewed: no
 /// member has to restart.
 #[tokio::test(flavor = "multi_thread")]
-async fn pairs_are_renewed_while_members_run() {
+async fn certificates_are_renewed_while_members_run() {
     let authority = Authority::new("aaaa");
     let mut secured = Secured::form(&authority).await;
     let processes: Vec<u32> = secured.cluster.members[..2].iter().map(Member::process).collect();
@@ -190,7 +190,7 @@ async fn pairs_are_renewed_while_members_run() {
 /// If the files are unusable, the old ones stay in use, and the failure is reported.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn a_failed_reload_keeps_the_old_pair() {
+async fn failed_reload_keeps_the_old_certificate() {
     let (authority, other) = (Authority::new("aaaa"), Authority::new("bbbb"));
     let secured = Secured::form(&authority).await;
     let member = &secured.cluster.members[0];
@@ -233,7 +233,7 @@ async fn a_failed_reload_keeps_the_old_pair() {
 /// docs: reliability.md, fault 56: an authority is replaced under load, with bundles that overlap.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn authorities_roll_without_a_failed_call() {
+async fn ca_rotation_fails_no_request() {
     let (old, new) = (Authority::new("aaaa"), Authority::new("aaaa"));
     let secured = Secured::form(&old).await;
     let (stop, appended) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));

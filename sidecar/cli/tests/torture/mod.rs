@@ -172,7 +172,7 @@ async fn volumes_that_change_under_their_members() {
 /// unsynced data survives (docs: reliability.md, faults 10 and 13).
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "suite: torture"]
-async fn power_cuts_take_nothing_acknowledged() {
+async fn power_cuts_lose_nothing_acknowledged() {
     let wanted = std::env::var("SYNOD_POWERCUT").ok().map(|runs| runs.parse().expect("a number"));
     let (runs, began) = (wanted.unwrap_or(CUTS), Instant::now());
     let mut power = PowerCut::start(&[]).await;

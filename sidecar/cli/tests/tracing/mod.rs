@@ -113,7 +113,7 @@ async fn curl(member: &Member, path: &str, arguments: &[&str]) {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: interop"]
-async fn calls_are_in_their_callers_traces() {
+async fn requests_join_their_callers_traces() {
     let dir = tempfile::tempdir().unwrap();
     let collector = Collector::start(dir.path()).await;
     let mut cluster = sending_to(collector.address).await;
@@ -203,7 +203,7 @@ async fn a_trace_goes_through_the_log_to_subscribers() {
 /// A missing collector fails no call, and does not noticeably delay the end.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: interop"]
-async fn a_missing_collector_costs_no_call() {
+async fn missing_collector_fails_no_request() {
     let mut cluster = sending_to(free_address()).await;
     for _ in 0..10 {
         let append = AppendRequest { entries: vec!["traced".into()], ..AppendRequest::default() };
