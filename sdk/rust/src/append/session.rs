@@ -197,8 +197,8 @@ impl Ordered {
         is_transient
     }
 
-    /// Returns the next request to send, oldest first, with its number, request and deadline. It is then in
-    /// flight until [`Ordered::answered`] or [`Ordered::cut`].
+    /// Returns the next request to send, oldest first, with its number and deadline. It is then in
+    /// flight until [`Ordered::on_response`] or [`Ordered::on_disconnect`].
     pub(super) fn take(&mut self, now: Instant) -> Option<(u64, AppendRequest, Instant)> {
         let session = self.session?;
         if self.flow != Flow::Open {
