@@ -289,50 +289,45 @@ fn copy(sources: &[Source<'_>], to: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn print_report(report: &RecoveryReport, output: Format) -> anyhow::Result<()> {
+fn print_report(plan: &RecoveryReport, output: Format) -> anyhow::Result<()> {
     if output == Format::Json {
-        return print_json(report);
+        return print_json(plan);
     }
-    let unsure = Slot(report.kept_through_slot).0 - report.of_which_known_chosen;
-    let lost = match report.lost_slots.iter().filter(|lost| lost.known_chosen).count() {
-        0 => format!("{} slots, none of them known to be chosen", report.lost_slots.len()),
-        chosen => format!("{} slots, {chosen} of them CHOSEN", report.lost_slots.len()),
+    let unsure = Slot(plan.kept_through_slot).0 - plan.of_which_known_chosen;
+    let lost = match plan.lost_slots.iter().filter(|lost| lost.known_chosen).count() {
+        0 => format!("{} slots, none of them known to be chosen", plan.lost_slots.len()),
+        chosen => format!("{} slots, {chosen} of them CHOSEN", plan.lost_slots.len()),
     };
-    let skipped = report.skipped_slots.iter();
+    let skipped = plan.skipped_slots.iter();
     let skipped: Vec<String> =
         skipped.map(|skipped| format!("slot {}, the entry {}", skipped.slot, skipped.digest)).collect();
-    let checkpoints = report.checkpoints.iter().map(|kept| match &kept.from {
+    let checkpoints = plan.checkpoints.iter().map(|kept| match &kept.from {
         Some(dir) => format!("{}, {} MiB, from {dir}", kept.index, kept.bytes >> 20),
         None => format!("{}: LOST, no directory has the whole of it", kept.index),
     });
     let checkpoints = checkpoints.collect::<Vec<_>>().join("\n");
-    let entries = match report.begins_after_index {
-        0 => format!("entries up to {}, slots up to {}", report.last_index, report.kept_through_slot),
+    let entries = match plan.begins_after_index {
+        0 => format!("entries up to {}, slots up to {}", plan.last_index, plan.kept_through_slot),
         begin => {
-            format!(
-                "entries {} to {}, slots up to {}",
-                begin + 1,
-                report.last_index,
-                report.kept_through_slot
-            )
+            format!("entries {} to {}, slots up to {}", begin + 1, plan.last_index, plan.kept_through_slot)
         }
     };
-    let given_up = match report.given_up {
-        true => format!("every entry up to {}, also those that a disk has", report.begins_after_index),
+    let given_up = match plan.given_up {
+        true => format!("every entry up to {}, also those that a disk has", plan.begins_after_index),
         false => String::new(),
     };
-    let later: Vec<String> = report.later_beginnings.iter().map(u64::to_string).collect();
+    let later: Vec<String> = plan.later_beginnings.iter().map(u64::to_string).collect();
     let later = match later.is_empty() {
         true => String::new(),
         false => {
             format!("begin behind the gap, and lose what is before: --begin-after {}", later.join(" or "))
         }
     };
-    let undecided = report.undecided.iter().map(|member| {
+    let undecided = plan.undecided.iter().map(|member| {
         format!("acknowledged entries in the unreadable last WAL record of {member}; a missing voter may have them")
     });
     let mut rows = vec![
-        ("Log of", report.base.clone()),
+        ("Log of", plan.base.clone()),
         ("Kept", entries),
         ("Kept, unsure", format!("{unsure} slots that may never have been acknowledged")),
         ("Given up", given_up),
@@ -341,22 +336,22 @@ fn print_report(report: &RecoveryReport, output: Format) -> anyhow::Result<()> {
         ("You could", later),
         ("Left out", skipped.join("\n")),
         ("Checkpoints", checkpoints),
-        ("Must be destroyed", report.must_be_destroyed.join(", ")),
-        ("Fenced, and taken", report.fenced.join(", ")),
+        ("Must be destroyed", plan.must_be_destroyed.join(", ")),
+        ("Fenced, and taken", plan.fenced.join(", ")),
     ];
     // Most recoveries leave nothing out.
     rows.retain(|(_, what)| !what.is_empty());
-    match (&report.new_cluster_id, &report.new_member) {
+    match (&plan.new_cluster_id, &plan.new_member) {
         (Some(cluster), Some(member)) => {
             rows.push(("New cluster", cluster.clone()));
             rows.push(("New member", member.clone()));
         }
         _ => {
-            let destroyed = report.must_be_destroyed.iter().map(|member| format!(" --destroyed {member}"));
+            let destroyed = plan.must_be_destroyed.iter().map(|member| format!(" --destroyed {member}"));
             let destroyed = destroyed.collect::<String>();
             rows.push((
                 "Done",
-                format!("nothing: to do it, repeat it with --confirm {}{destroyed}", report.confirm),
+                format!("nothing: to do it, repeat it with --confirm {}{destroyed}", plan.confirm),
             ));
         }
     }
