@@ -181,7 +181,7 @@ fn shows_less(older: Image, older_state: &DurableState, acknowledged: &DurableSt
 fn inflict(fault: DiskFault) {
     match fault {
         DiskFault::LostUnsynced => cut("lost"),
-        DiskFault::UntoldSync => cut("kept"),
+        DiskFault::UnreportedSync => cut("kept"),
         DiskFault::TornWrite => cut("torn"),
         DiskFault::FlippedRow => damaged(|image| {
             let (file, offset) = place_of(image, 2);

@@ -1,6 +1,6 @@
 //! Everything that can happen to the simulated members, as typed events.
 //!
-//! A run is a list of steps, whether chance or a file produced it. A step that is impossible when its turn
+//! A run is a list of steps, generated randomly or read from a file. A step that is impossible when its time
 //! comes (a crash of a stopped process, a message that is not in transit) does nothing. So every part of a
 //! list is also a valid list, which shrinking needs.
 
@@ -65,7 +65,7 @@ pub enum Action {
         peer: u64,
     },
     /// A broken connection cannot be opened again, because the address refuses it.
-    Rejected {
+    ConnectionRefused {
         /// The member that tries to connect.
         member: u64,
         /// The member that was at the address.
@@ -126,7 +126,7 @@ pub enum Action {
         /// The requested operation.
         operation: Operation,
     },
-    /// A client gives up a call.
+    /// A client cancels a call.
     Cancel {
         /// The client.
         client: usize,
@@ -201,7 +201,7 @@ pub enum Action {
         /// The member with the disk.
         member: u64,
     },
-    /// A copy of the volume is kept.
+    /// A copy of the volume is saved.
     Copy {
         /// The member.
         member: u64,
@@ -268,7 +268,7 @@ pub enum Operation {
         /// The expected last index, if the append is conditional.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         expected: Option<u64>,
-        /// How a repeat is told from a new call.
+        /// Distinguishes a retry from a new call.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         identity: Option<Identity>,
     },
@@ -296,13 +296,13 @@ pub enum Operation {
         /// The settings version that the change is based on.
         version: u64,
         /// The new settings.
-        wanted: Wanted,
+        wanted: RequestedSettings,
     },
 }
 
 /// The settings that a client requests; all others have their defaults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Wanted {
+pub struct RequestedSettings {
     /// Heartbeat interval, in nanoseconds.
     pub heartbeat: u64,
     /// Election timeout, in nanoseconds.
@@ -326,10 +326,10 @@ fn newest_level() -> u32 {
     Settings::FORMAT_LEVEL
 }
 
-impl Wanted {
+impl RequestedSettings {
     /// Returns the requestable part of a member's settings.
-    pub fn of(settings: &Settings) -> Wanted {
-        Wanted {
+    pub fn of(settings: &Settings) -> RequestedSettings {
+        RequestedSettings {
             heartbeat: nanos(settings.election.heartbeat),
             timeout: nanos(settings.election.timeout),
             leases: settings.leases,
@@ -360,7 +360,7 @@ impl Wanted {
     }
 }
 
-/// The identity of an append, which its client repeats until it knows the outcome.
+/// The identity of an append, which its client retries until it knows the outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Identity {
@@ -390,7 +390,7 @@ pub enum Command {
     Change {
         /// The configuration version that the change is based on.
         version: u64,
-        /// The id of the operation; a repeat has the same one.
+        /// The id of the operation; a retry has the same one.
         operation: u64,
         /// The change.
         change: Change,
@@ -400,7 +400,7 @@ pub enum Command {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         name: Option<u32>,
     },
-    /// Hand leadership over.
+    /// Transfer leadership.
     Transfer {
         /// The next leader; `None` for the most suitable one.
         to: Option<u64>,

@@ -14,9 +14,9 @@ use synod_paxos::{
     Consistency, Digest, Index, Input, MemberId, Rejection, RequestId, SessionId, Settings, limits,
 };
 
-/// An operation that is not answered yet.
+/// An operation in flight.
 #[derive(Clone, Debug)]
-pub struct Open {
+pub struct PendingCall {
     /// The member that it was sent to.
     pub at: MemberId,
     /// Its id at that member.
@@ -27,13 +27,13 @@ pub struct Open {
     pub entries: Vec<Entry>,
     /// When it was first sent, in simulated nanoseconds.
     pub begun: u64,
-    /// The highest index in any answer before the operation began.
+    /// The highest index in any response before the operation began.
     pub floor: Index,
     /// Number of attempts.
     pub tries: u32,
 }
 
-impl Open {
+impl PendingCall {
     fn input(&self, client: usize, drawn: bool) -> Input {
         let request = self.request;
         let operation = match &self.operation {
@@ -81,7 +81,7 @@ impl Open {
         Input::Call { request, operation }
     }
 
-    /// Whether the operation is safe to repeat.
+    /// Whether the operation is safe to retry.
     fn has_identity(&self) -> bool {
         matches!(self.operation, Operation::Append { identity: Some(_), .. })
     }
@@ -104,9 +104,9 @@ fn entries(client: usize, operation: &Operation, padding: usize, level: u32) -> 
 #[derive(Debug, Default)]
 pub struct Client {
     /// The current operation.
-    pub open: Option<Open>,
-    /// An append with an identity and an unknown outcome, which is repeated until the outcome is known.
-    pub unresolved: Option<Open>,
+    pub open: Option<PendingCall>,
+    /// An append with an identity and an unknown outcome, which is retried until the outcome is known.
+    pub unresolved: Option<PendingCall>,
     /// The last index that it has seen.
     pub seen: Index,
     /// Its session, and the sequence number of the last call.
@@ -151,7 +151,7 @@ fn is_settled(outcome: &Outcome) -> bool {
 }
 
 impl World {
-    /// Starts an operation of a client without one, or repeats an earlier one. Returns whether it was sent.
+    /// Starts an operation of a client without one, or retries an earlier one. Returns whether it was sent.
     ///
     /// # Errors
     /// Returns the first violation.
@@ -171,14 +171,14 @@ impl World {
         let system = self.members.get(&at).and_then(|m| m.node.as_ref()?.system());
         let level = system.map_or(1, |system| system.settings.format_level);
         let mut open = match state.unresolved.take() {
-            // For a repeat, keep the time of the first attempt.
+            // For a retry, keep the time of the first attempt.
             Some(earlier) if earlier.operation == *operation => earlier,
             earlier => {
                 state.unresolved = earlier;
                 let (floor, begun) = (self.oracle.floor(), self.now);
                 let entries = entries(client, operation, self.padding, level);
                 let operation = operation.clone();
-                Open { at, request, operation, entries, begun, floor, tries: 0 }
+                PendingCall { at, request, operation, entries, begun, floor, tries: 0 }
             }
         };
         (open.at, open.request) = (at, request);
@@ -219,7 +219,7 @@ impl World {
         Ok(true)
     }
 
-    pub(crate) fn answer(
+    pub(crate) fn respond(
         &mut self,
         id: MemberId,
         request: RequestId,
@@ -237,8 +237,8 @@ impl World {
         let Some(open) = self.clients[client].open.take() else { return Ok(()) };
         self.trace.step(self.now, 4, client as u64, open.request.0);
         self.trace.line(self.now, || format!("client {client} {:?} gets {outcome:?}", open.request));
-        self.count_answer(outcome, &open);
-        self.effects.push(Effect::Answered(client));
+        self.count_response(outcome, &open);
+        self.effects.push(Effect::Responded(client));
         if open.has_identity() && !is_settled(outcome) {
             // Whatever the result of this attempt, an earlier one may have been appended.
             self.clients[client].unresolved = Some(open);
@@ -247,10 +247,10 @@ impl World {
         if open.tries > 1 && matches!(outcome, Outcome::Appended(..)) {
             self.coverage.rule(Rule::RetryAnswered);
         }
-        self.note_answer(client, &open, outcome);
-        self.oracle.answered(&open, outcome, self.now)?;
+        self.record_response(client, &open, outcome);
+        self.oracle.record_response(&open, outcome, self.now)?;
         if matches!(outcome, Outcome::Appended(..)) {
-            self.last_append_served = self.last_append_served.max(Some(open.begun));
+            self.last_acked_append_start = self.last_acked_append_start.max(Some(open.begun));
         }
         if let Some(history) = &mut self.history {
             history.push(Event::of(client, &open, outcome, self.now));
@@ -259,7 +259,7 @@ impl World {
     }
 
     /// Updates what the client knows after a response.
-    fn note_answer(&mut self, client: usize, open: &Open, outcome: &Outcome) {
+    fn record_response(&mut self, client: usize, open: &PendingCall, outcome: &Outcome) {
         let state = &mut self.clients[client];
         let seen = match outcome {
             Outcome::Appended(_, last) => *last,
@@ -294,7 +294,7 @@ impl World {
         matches!(operation, Operation::ChangeSettings { wanted, .. } if wanted.format_level > began)
     }
 
-    fn count_answer(&mut self, outcome: &Outcome, open: &Open) {
+    fn count_response(&mut self, outcome: &Outcome, open: &PendingCall) {
         let read = matches!(open.operation, Operation::Read | Operation::ReadStale { .. });
         self.coverage.rule(match outcome {
             Outcome::Appended(..) => Rule::AppendAcknowledged,

@@ -156,7 +156,7 @@ kinds! {
         HeadersSent = "headers_sent",
         /// An append was rejected without a leader.
         AppendNoLeader = "append_refused_no_leader",
-        /// An append was rejected by a member that does not take part.
+        /// An append was rejected by a member that is not active.
         AppendNotActive = "append_refused_not_active",
         /// An append had an unknown outcome.
         AppendUnknown = "append_outcome_unknown",
@@ -182,7 +182,7 @@ kinds! {
         ReadAnswered = "read_answered",
         /// A read with bounded staleness was answered.
         StaleReadAnswered = "stale_read_answered",
-        /// Sessions: an append with an identity was acknowledged to a repeated call.
+        /// Sessions: an append with an identity was acknowledged to a retry.
         RetryAnswered = "retry_answered",
         /// Sessions: a session was opened.
         SessionOpened = "session_opened",
@@ -221,11 +221,11 @@ kinds! {
         ChangeConfirmed = "change_confirmed",
         /// A membership change was rejected.
         ChangeRejected = "change_refused",
-        /// Leadership was handed over.
+        /// Leadership was transferred.
         Transferred = "handed_over",
         /// A stop was prepared.
         StopPrepared = "stop_prepared",
-        /// A member restarted after it lost an unsynced promise or vote, and took part again.
+        /// A member restarted after it lost an unsynced promise or vote, and became active again.
         RecoveredMember = "recovered_member_active",
     }
 }
@@ -276,8 +276,7 @@ impl Coverage {
 
     /// Adds the counts of another run.
     pub fn merge(&mut self, other: &Coverage) {
-        let add =
-            |checksums: &mut [u64], more: &[u64]| checksums.iter_mut().zip(more).for_each(|(a, b)| *a += b);
+        let add = |counts: &mut [u64], more: &[u64]| counts.iter_mut().zip(more).for_each(|(a, b)| *a += b);
         add(&mut self.faults, &other.faults);
         add(&mut self.disk, &other.disk);
         add(&mut self.messages, &other.messages);

@@ -8,7 +8,7 @@
 
 use crate::image::{Image, Rows};
 use crate::oracle::{Violation, violation};
-use crate::real::{RealDisk, Scrubbed, Unusable, settle};
+use crate::real::{DiskError, RealDisk, ScrubFindings, reconcile};
 use crate::wal::{Undo, WalDamage};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -31,12 +31,12 @@ pub struct SimDisk {
     /// Rows that the last commit made durable, for the invariants.
     pub fresh: Vec<Row>,
     /// What a crash leaves while syncs are acknowledged but not durable.
-    kept: Option<Image>,
-    /// The kept copy.
+    rollback: Option<Image>,
+    /// The saved copy.
     copy: Option<Image>,
     /// The same disk in the real storage engine.
     real: Option<RealDisk>,
-    /// How to take back the last commit of a disk without files.
+    /// How to undo the last commit of a disk without files.
     undo: Option<Undo>,
     /// Whether the WAL was damaged, and no start has read it yet.
     pub wal_damaged: bool,
@@ -69,7 +69,7 @@ impl SimDisk {
             syncing: Vec::new(),
             views: BTreeMap::new(),
             fresh: Vec::new(),
-            kept: None,
+            rollback: None,
             copy: None,
             real: None,
             undo: None,
@@ -91,20 +91,20 @@ impl SimDisk {
     ///
     /// # Errors
     /// Returns an error if the storage engine cannot open the files, or returns data that was not written.
-    pub fn boot(&mut self, cluster: ClusterId) -> Result<DurableState, Unusable> {
+    pub fn boot(&mut self, cluster: ClusterId) -> Result<DurableState, DiskError> {
         self.image.state.boot();
         // A start moves the WAL into the database.
         self.undo = None;
         if let Some(real) = &mut self.real {
-            let shown = real.boot()?;
+            let actual = real.boot()?;
             self.image.rotten = real.flipped > 0;
-            if std::mem::take(&mut self.wal_damaged) && shown.state.undecided {
+            if std::mem::take(&mut self.wal_damaged) && actual.state.undecided {
                 // The engine may lose its last commits only if it says so.
-                self.image.state = DurableState { rows: BTreeMap::new(), ..shown.state.clone() };
-                self.image.rows = Rc::new(shown.rows.iter().map(|row| (row.slot, row.clone())).collect());
+                self.image.state = DurableState { rows: BTreeMap::new(), ..actual.state.clone() };
+                self.image.rows = Rc::new(actual.rows.iter().map(|row| (row.slot, row.clone())).collect());
             }
-            settle(&mut self.image, &shown, cluster)?;
-            return Ok(shown.state);
+            reconcile(&mut self.image, &actual, cluster)?;
+            return Ok(actual.state);
         }
         let mut state = self.image.state.clone();
         state.rows = self.image.rows.range(state.applied.next()..).map(|(s, r)| (*s, r.clone())).collect();
@@ -142,7 +142,7 @@ impl SimDisk {
             self.damage(slot);
             self.fresh.retain(|row| row.slot != slot);
         }
-        if let Some(image) = self.kept.take() {
+        if let Some(image) = self.rollback.take() {
             (self.image, self.undo) = (image, None);
         }
         Ok(lost)
@@ -169,7 +169,7 @@ impl SimDisk {
     pub fn commit_all(
         &mut self,
         batches: Vec<WriteBatch>,
-    ) -> Result<Option<synod_paxos::Completed>, Unusable> {
+    ) -> Result<Option<synod_paxos::Completed>, DiskError> {
         synod_paxos::storage::commit(batches, self)
     }
 
@@ -192,7 +192,7 @@ impl SimDisk {
         true
     }
 
-    /// Returns what a process reads that starts on the kept copy, or else on a copy made now.
+    /// Returns what a process reads that starts on the saved copy, or else on a copy made now.
     pub fn boot_copy(&self) -> DurableState {
         let image = self.copy.as_ref().unwrap_or(&self.image);
         let rows = image.rows.range(image.state.applied.next()..).map(|(slot, row)| (*slot, row.clone()));
@@ -202,7 +202,7 @@ impl SimDisk {
     }
 
     /// Whether bits of its files were flipped, so that any row may be damaged, or none.
-    pub fn is_rotten(&self) -> bool {
+    pub fn has_bit_rot(&self) -> bool {
         self.real.as_ref().is_some_and(|real| real.flipped > 0)
     }
 
@@ -218,14 +218,14 @@ impl SimDisk {
     /// # Errors
     /// Returns a violation if the engine returns a different one.
     pub fn snapshot(&self, slot: Slot) -> Result<Option<bytes::Bytes>, Violation> {
-        let held = self.image.state.snapshots.get(&slot);
-        let Some(real) = &self.real else { return Ok(held.cloned()) };
-        let shown = real.snapshot(slot);
-        match (&shown, held) {
-            (Some(shown), Some(held)) if shown != held => {
+        let expected = self.image.state.snapshots.get(&slot);
+        let Some(real) = &self.real else { return Ok(expected.cloned()) };
+        let actual = real.snapshot(slot);
+        match (&actual, expected) {
+            (Some(actual), Some(expected)) if actual != expected => {
                 violation("a snapshot is shown as it was written", format!("that of {slot:?}"))
             }
-            _ => Ok(shown),
+            _ => Ok(actual),
         }
     }
 
@@ -233,7 +233,7 @@ impl SimDisk {
     ///
     /// # Errors
     /// Returns an error if the newest file cannot be read.
-    pub fn scrub(&mut self) -> Option<Result<Scrubbed, Unusable>> {
+    pub fn scrub(&mut self) -> Option<Result<ScrubFindings, DiskError>> {
         let found = self.real.as_ref()?.scrub();
         if let Ok((rows, _)) = &found {
             for slot in rows {
@@ -285,7 +285,7 @@ impl SimDisk {
         let Some(row) = self.image.rows.get(&slot).filter(|_| slot != over).cloned() else { return false };
         let rows = Rc::make_mut(&mut self.image.rows);
         // The engine derives the slot from the row's place, and the rest from its bytes.
-        let done = rows.get_mut(&over).map(|held| *held = Row { slot: over, ..row }).is_some();
+        let done = rows.get_mut(&over).map(|expected| *expected = Row { slot: over, ..row }).is_some();
         if done {
             self.image.damaged.insert(over);
         }
@@ -311,7 +311,7 @@ impl SimDisk {
         if let Some(real) = &mut self.real {
             real.lose_syncs();
         }
-        self.kept.get_or_insert_with(|| self.image.clone());
+        self.rollback.get_or_insert_with(|| self.image.clone());
     }
 
     /// Makes syncs durable again, including the earlier ones.
@@ -319,28 +319,28 @@ impl SimDisk {
         if let Some(real) = &mut self.real {
             real.keep_syncs();
         }
-        self.kept = None;
+        self.rollback = None;
     }
 
     /// What a crash would leave, if that is less than the disk's contents.
-    pub fn kept(&self) -> Option<&DurableState> {
-        self.kept.as_ref().map(|image| &image.state)
+    pub fn rollback_state(&self) -> Option<&DurableState> {
+        self.rollback.as_ref().map(|image| &image.state)
     }
 
-    /// Keeps a copy of the disk.
-    pub fn put_copy_aside(&mut self) {
+    /// Saves a copy of the disk.
+    pub fn save_copy(&mut self) {
         if let Some(real) = &mut self.real {
-            real.put_copy_aside();
+            real.save_copy();
         }
         self.copy = Some(self.image.clone());
     }
 
-    /// The kept copy.
+    /// The saved copy.
     pub fn copy(&self) -> Option<&DurableState> {
         self.copy.as_ref().map(|image| &image.state)
     }
 
-    /// Replaces the disk by the kept copy. Returns whether there is one.
+    /// Replaces the disk by the saved copy. Returns whether there is one.
     pub fn restore(&mut self) -> bool {
         match &self.copy {
             Some(copy) => {
@@ -348,7 +348,7 @@ impl SimDisk {
                     real.restore();
                 }
                 self.image = copy.clone();
-                (self.kept, self.undo) = (None, None);
+                (self.rollback, self.undo) = (None, None);
                 true
             }
             None => false,
@@ -405,23 +405,26 @@ impl SimDisk {
         image: &BTreeMap<Slot, Row>,
         cluster: ClusterId,
     ) -> Result<(Vec<Row>, bool), Violation> {
-        let shown = self.real.as_ref().and_then(|real| real.read(view, from, bytes));
+        let actual = self.real.as_ref().and_then(|real| real.read(view, from, bytes));
         // The driver repeats a read that fails now.
-        let Some((mut rows, mut end)) = shown else { return Ok((Vec::new(), false)) };
+        let Some((mut rows, mut end)) = actual else { return Ok((Vec::new(), false)) };
         let mut next = from;
         for row in &rows {
             self.check_skipped(image, next..row.slot)?;
             next = row.slot.next();
-            let held = image.get(&row.slot);
+            let expected = image.get(&row.slot);
             let intact = row.is_intact(cluster);
-            let may_differ = |held: &Row| self.is_rotten() && self.image.may_become(held, row);
-            if intact && held.is_some_and(|held| held.is_intact(cluster) && held != row && !may_differ(held))
+            let may_differ = |expected: &Row| self.has_bit_rot() && self.image.may_flip_into(expected, row);
+            if intact
+                && expected.is_some_and(|expected| {
+                    expected.is_intact(cluster) && expected != row && !may_differ(expected)
+                })
             {
-                let evidence = format!("{row:?}, written was {held:?}");
+                let evidence = format!("{row:?}, written was {expected:?}");
                 return violation("a row is shown as it was written", evidence);
             }
-            if !intact && self.image.rows.get(&row.slot) == held {
-                self.image.show(row, cluster)?;
+            if !intact && self.image.rows.get(&row.slot) == expected {
+                self.image.check_row(row, cluster)?;
             }
         }
         if end {
@@ -450,13 +453,13 @@ impl SimDisk {
 }
 
 impl Storage for SimDisk {
-    type Error = Unusable;
+    type Error = DiskError;
 
     fn commit(
         &mut self,
         written: WriteCounter,
         writes: &mut dyn Iterator<Item = &Write>,
-    ) -> Result<(), Unusable> {
+    ) -> Result<(), DiskError> {
         self.fresh.clear();
         let writes: Vec<&Write> = writes.collect();
         if let Some(real) = &mut self.real {

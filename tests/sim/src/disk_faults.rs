@@ -17,7 +17,7 @@ kinds! {
         LostUnsynced = "lost_unsynced",
         /// 1: the current transaction became durable, but the process died before it knew: messages that
         /// waited for it were never sent.
-        UntoldSync = "untold_sync",
+        UnreportedSync = "untold_sync",
         /// 3: a crash tears a write: the current transaction is on disk, but one of its rows is damaged,
         /// which its checksum shows. No message that waited for that write was sent.
         TornWrite = "torn_write",

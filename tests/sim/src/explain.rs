@@ -1,4 +1,4 @@
-//! Shows a failure to a person: a time line of the members, then the trace, step by step.
+//! Explains a failure: a time line of the members, then the trace, step by step.
 
 use crate::action::{Action, Step};
 use crate::replay::replay;
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 const WIDTH: usize = 64;
 
 /// The state of a member in a column, and its character. If several apply, the last one in the list is drawn.
-const MARKS: &[(char, &str)] = &[
+const SYMBOLS: &[(char, &str)] = &[
     (' ', "not there"),
     ('-', "runs"),
     ('.', "down"),
@@ -31,8 +31,8 @@ pub fn time_line(setup: &Setup, steps: &[Step]) -> Vec<String> {
     let (Some(first), Some(last)) = (steps.first(), steps.last()) else { return Vec::new() };
     let span = (last.at - first.at).max(1);
     let column = |at: u64| {
-        let place = u128::from(at - first.at) * (WIDTH as u128 - 1) / u128::from(span);
-        usize::try_from(place).unwrap_or(WIDTH - 1)
+        let position = u128::from(at - first.at) * (WIDTH as u128 - 1) / u128::from(span);
+        usize::try_from(position).unwrap_or(WIDTH - 1)
     };
     let mut rows: BTreeMap<u64, Vec<char>> = BTreeMap::new();
     let mut state: BTreeMap<u64, (usize, char)> = BTreeMap::new();
@@ -46,7 +46,7 @@ pub fn time_line(setup: &Setup, steps: &[Step]) -> Vec<String> {
         }
         row[here] = stronger(row[here], now);
     };
-    for (at, member, now, then) in moments(setup, steps) {
+    for (at, member, now, then) in transitions(setup, steps) {
         mark(member, at, now, then);
     }
     for (member, (since, steady)) in state {
@@ -60,14 +60,14 @@ pub fn time_line(setup: &Setup, steps: &[Step]) -> Vec<String> {
     for (member, row) in rows {
         lines.push(format!("{:<7}{}", format!("m{member:x}"), row.into_iter().collect::<String>()));
     }
-    let legend: Vec<String> = MARKS.iter().skip(1).map(|(c, what)| format!("{c} {what}")).collect();
+    let legend: Vec<String> = SYMBOLS.iter().skip(1).map(|(c, what)| format!("{c} {what}")).collect();
     lines.push(legend[..4].join(", "));
     lines.push(legend[4..].join(", "));
     lines
 }
 
 fn rank(mark: char) -> usize {
-    MARKS.iter().position(|(c, _)| *c == mark).unwrap_or(0)
+    SYMBOLS.iter().position(|(c, _)| *c == mark).unwrap_or(0)
 }
 
 fn stronger(a: char, b: char) -> char {
@@ -75,21 +75,21 @@ fn stronger(a: char, b: char) -> char {
 }
 
 /// Returns when the state of a member changed, with the characters for that moment and for the time after it.
-fn moments(setup: &Setup, steps: &[Step]) -> Vec<(u64, u64, char, char)> {
-    let mut moments = Vec::new();
+fn transitions(setup: &Setup, steps: &[Step]) -> Vec<(u64, u64, char, char)> {
+    let mut transitions = Vec::new();
     for step in steps {
         match &step.action {
-            Action::Start { member, .. } => moments.push((step.at, *member, '^', '-')),
-            Action::Crash { member, .. } => moments.push((step.at, *member, 'x', '.')),
-            Action::Destroy { member } => moments.push((step.at, *member, 'X', ' ')),
+            Action::Start { member, .. } => transitions.push((step.at, *member, '^', '-')),
+            Action::Crash { member, .. } => transitions.push((step.at, *member, 'x', '.')),
+            Action::Destroy { member } => transitions.push((step.at, *member, 'X', ' ')),
             Action::Flip { member, .. }
             | Action::FlipFlag { member, .. }
             | Action::Lose { member, .. }
             | Action::Misdirect { member, .. } => {
-                moments.push((step.at, *member, 'd', '-'));
+                transitions.push((step.at, *member, 'd', '-'));
             }
             Action::LoseSyncs { member } | Action::Restore { member } => {
-                moments.push((step.at, *member, 'd', '-'));
+                transitions.push((step.at, *member, 'd', '-'));
             }
             _ => {}
         }
@@ -97,21 +97,21 @@ fn moments(setup: &Setup, steps: &[Step]) -> Vec<(u64, u64, char, char)> {
     // Roles come from the core's notices in the trace of a replay.
     let replayed = replay(setup, steps, true);
     for line in replayed.world.trace.lines() {
-        let Some((at, member, text)) = said(line) else { continue };
+        let Some((at, member, text)) = parse_trace_line(line) else { continue };
         if text.starts_with("Campaigning") {
-            moments.push((at, member, 'c', '-'));
+            transitions.push((at, member, 'c', '-'));
         } else if text.starts_with("Leading") {
-            moments.push((at, member, 'L', 'L'));
+            transitions.push((at, member, 'L', 'L'));
         } else if text.starts_with("SteppedDown") {
-            moments.push((at, member, '-', '-'));
+            transitions.push((at, member, '-', '-'));
         }
     }
-    moments.sort_by_key(|moment| moment.0);
-    moments
+    transitions.sort_by_key(|moment| moment.0);
+    transitions
 }
 
 /// Splits a trace line "1.234ms  m7: what it says".
-fn said(line: &str) -> Option<(u64, u64, &str)> {
+fn parse_trace_line(line: &str) -> Option<(u64, u64, &str)> {
     let (time, rest) = line.trim_start().split_once("ms  m")?;
     let (member, text) = rest.split_once(": ")?;
     let at = (time.parse::<f64>().ok()? * 1e6) as u64;

@@ -50,12 +50,12 @@ kinds! {
         /// A process started on a disk that was used before.
         Restart = "restart",
         /// 1: the connection to a dead process was reset, and the next one refused.
-        Rejected = "refused_connection",
+        ConnectionRefused = "refused_connection",
         /// 16: the address of a live process refused connections.
-        RejectedAlive = "refused_while_alive",
+        ConnectionRefusedWhileAlive = "refused_while_alive",
         /// 10: all members lost power together.
         PowerLoss = "power_loss",
-        /// 47: a process was told to stop, handed over, and came back.
+        /// 47: a process was told to stop, transferred leadership, and restarted.
         Drain = "drain",
         /// 22: a process was paused for up to about an election timeout.
         Pause = "pause",
@@ -91,7 +91,7 @@ kinds! {
         /// 45: a second process started on a copy of a running member's volume. Responses go to the original,
         /// whose connections exist.
         Cloned = "cloned_member",
-        /// Leadership was handed over on request.
+        /// Leadership was transferred on request.
         TransferLeader = "transfer_leader",
         /// 39: a client gave up waiting.
         ClientTimeout = "client_timeout",

@@ -35,16 +35,16 @@ impl Image {
     /// Whether a single flipped bit can turn one row into the other without a wrong checksum. This is
     /// possible for the chosen byte, in files of a log that began at the first format level (docs:
     /// decisions/0016).
-    pub(crate) fn may_become(&self, held: &Row, row: &Row) -> bool {
+    pub(crate) fn may_flip_into(&self, expected: &Row, row: &Row) -> bool {
         let began = self.state.genesis.as_ref().map_or(0, |genesis| genesis.settings.format_level);
-        began < 2 && Row { chosen: row.chosen, ..held.clone() } == *row
+        began < 2 && Row { chosen: row.chosen, ..expected.clone() } == *row
     }
 
     /// Compares a row that the storage engine returned with the model.
     ///
     /// # Errors
     /// Returns a violation if its checksum is right, but it differs from what was written.
-    pub(crate) fn show(&mut self, row: &Row, cluster: ClusterId) -> Result<(), Violation> {
+    pub(crate) fn check_row(&mut self, row: &Row, cluster: ClusterId) -> Result<(), Violation> {
         let was_damaged = self.damaged.contains(&row.slot);
         if !row.is_intact(cluster) {
             Rc::make_mut(&mut self.rows).insert(row.slot, row.clone());
@@ -52,8 +52,8 @@ impl Image {
             return Ok(());
         }
         match self.rows.get(&row.slot) {
-            Some(held) if held == row => Ok(()),
-            Some(held) if self.rotten && self.may_become(held, row) => {
+            Some(expected) if expected == row => Ok(()),
+            Some(expected) if self.rotten && self.may_flip_into(expected, row) => {
                 Rc::make_mut(&mut self.rows).insert(row.slot, row.clone());
                 Ok(())
             }
@@ -63,7 +63,9 @@ impl Image {
                 self.damaged.remove(&row.slot);
                 Ok(())
             }
-            held => violation("a row is shown as it was written", format!("{row:?}, written was {held:?}")),
+            expected => {
+                violation("a row is shown as it was written", format!("{row:?}, written was {expected:?}"))
+            }
         }
     }
 }

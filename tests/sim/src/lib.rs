@@ -2,14 +2,14 @@
 //!
 //! Each u64 seed produces one run: members with disks that lose unsynced data, a network that drops,
 //! duplicates, delays, reorders and cuts in one direction, crashes, power loss, membership changes, and
-//! clients whose answers an oracle checks. The same seed produces the same run to the last message (docs:
+//! clients whose responses an oracle checks. The same seed produces the same run to the last message (docs:
 //! reliability.md, "Layers of testing", 2).
 //!
 //! ```text
 //!   seed --> Director (chance: order, faults, clients, operator) --steps--> World (members: core + disk)
 //!                                    |                                        |              |
 //!   event file <--write-- typed steps + --read--> replay, shrink --steps----->+   invariants +   oracle on
-//!                                                                                 every step     every answer
+//!                                                                                 every step     every response
 //! ```
 #![forbid(unsafe_code)]
 

@@ -14,7 +14,7 @@ use synod_sim::progress::Progress;
 use synod_sim::replay::{read_events, replay, write_events};
 use synod_sim::run::{Effort, Keep, Outcome, run};
 use synod_sim::setup::Setup;
-use synod_sim::shrink::{Failure, shrink, sooner};
+use synod_sim::shrink::{Failure, find_shorter_run, shrink};
 use synod_sim::sweep::{Report, Seeds, parse_time, sweep};
 use synod_sim::topologies::{Distribution, Topology, measure};
 
@@ -131,15 +131,15 @@ fn sweep_seeds(arguments: &Sweep) -> anyhow::Result<()> {
     };
     let effort = Effort { operations: arguments.operations, ..Effort::default() };
     let progress = Progress::new(arguments.seeds, arguments.for_time);
-    let checksums = sweep(seeds, effort, &|outcome| progress.note(outcome));
+    let totals = sweep(seeds, effort, &|outcome| progress.note(outcome));
     progress.finish();
-    let report = checksums.report();
-    for (seed, violation) in &checksums.failed {
+    let report = totals.report();
+    for (seed, violation) in &totals.failed {
         println!("seed {seed}: {}: {}", violation.property, violation.evidence);
     }
     println!(
         "{} seeds, {:.2} simulated hours, {} operations checked\n({} of them unknown to their clients), {} violations",
-        report.seeds, report.simulated_hours, report.operations_checked, checksums.unknown, report.violations
+        report.seeds, report.simulated_hours, report.operations_checked, totals.unknown, report.violations
     );
     if !report.unreached.is_empty() {
         println!("never reached: {}", report.unreached.join(", "));
@@ -147,7 +147,7 @@ fn sweep_seeds(arguments: &Sweep) -> anyhow::Result<()> {
     if let Some(path) = &arguments.report {
         write_report(path, &report)?;
     }
-    match checksums.failed.first_key_value() {
+    match totals.failed.first_key_value() {
         Some((seed, _)) => bail!("seed {seed} failed; see it with: make sim-explain SEED={seed}"),
         None => Ok(()),
     }
@@ -166,12 +166,12 @@ fn write(path: &Path, text: &str) -> anyhow::Result<()> {
 }
 
 /// Silences the panic hook: assertions of the core are reported as violations, with their message.
-fn hush() {
+fn silence_panics() {
     std::panic::set_hook(Box::new(|_| {}));
 }
 
 fn one_seed(seed: u64, trace: bool, events: Option<PathBuf>, history: Option<PathBuf>) -> anyhow::Result<()> {
-    hush();
+    silence_panics();
     let keep = Keep { trace, steps: events.is_some(), history: history.is_some() };
     let outcome = run(seed, Effort::default(), keep);
     outcome.trace.iter().for_each(|line| println!("{line}"));
@@ -202,7 +202,7 @@ fn conclude_one(outcome: &Outcome) -> anyhow::Result<()> {
 }
 
 fn explain_seed(seed: u64, timeout: Duration, events: Option<&Path>) -> anyhow::Result<()> {
-    hush();
+    silence_panics();
     let outcome = run(seed, Effort::default(), Keep { steps: true, ..Keep::default() });
     let Some(violation) = &outcome.violation else {
         println!("seed {seed} breaks nothing: {} operations", outcome.operations);
@@ -213,7 +213,7 @@ fn explain_seed(seed: u64, timeout: Duration, events: Option<&Path>) -> anyhow::
     let setup = outcome.setup.clone().context("it broke before its members had started")?;
     let mut failure = Failure { setup, steps: outcome.steps, violation: violation.clone() };
     let bar = ProgressBar::new_spinner();
-    let found = sooner(seed, failure.violation.property, Instant::now() + timeout / 3, &|events| {
+    let found = find_shorter_run(seed, failure.violation.property, Instant::now() + timeout / 3, &|events| {
         bar.set_message(format!("it breaks within {events} events"));
     });
     bar.finish_and_clear();
@@ -225,7 +225,7 @@ fn explain_seed(seed: u64, timeout: Duration, events: Option<&Path>) -> anyhow::
 }
 
 fn replay_file(file: &Path, shrinks: bool) -> anyhow::Result<()> {
-    hush();
+    silence_panics();
     let text = std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
     let (setup, steps) = read_events(&text)
         .map_err(|(line, error)| anyhow::anyhow!("{} line {line}: {error}", file.display()))?;

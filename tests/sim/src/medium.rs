@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use synod_storage::Files;
 
-/// What Linux answers if a disk cannot read a sector: `EIO`.
+/// What Linux returns if a disk cannot read a sector: `EIO`.
 const INPUT_OUTPUT_ERROR: i32 = 5;
 
 /// An operation on the disk. Files keep their number; their names depend on the directory.
@@ -148,7 +148,7 @@ pub struct Disk(Arc<Mutex<Medium>>);
 
 /// An open file on the disk.
 #[derive(Debug)]
-struct Open {
+struct OpenFile {
     disk: Disk,
     file: usize,
 }
@@ -220,13 +220,13 @@ impl Files for Disk {
 
     fn open(&self, name: &str, _write: bool) -> io::Result<Box<dyn StorageBackend>> {
         let file = self.medium().image.names.get(name).copied().ok_or(io::ErrorKind::NotFound)?;
-        Ok(Box::new(Open { disk: self.clone(), file }))
+        Ok(Box::new(OpenFile { disk: self.clone(), file }))
     }
 
     fn create(&self, name: &str) -> io::Result<Box<dyn StorageBackend>> {
         let file = self.medium().image.files.keys().last().map_or(0, |last| last + 1);
         self.ask(Operation::Create { file, name: name.to_owned() })?;
-        Ok(Box::new(Open { disk: self.clone(), file }))
+        Ok(Box::new(OpenFile { disk: self.clone(), file }))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -242,7 +242,7 @@ impl Files for Disk {
     }
 }
 
-impl StorageBackend for Open {
+impl StorageBackend for OpenFile {
     fn len(&self) -> io::Result<u64> {
         Ok(self.disk.medium().image.files[&self.file].len() as u64)
     }
@@ -274,7 +274,7 @@ impl StorageBackend for Open {
     }
 }
 
-fn is_of_directory(operation: &Operation) -> bool {
+fn is_directory_operation(operation: &Operation) -> bool {
     matches!(operation, Operation::Create { .. } | Operation::Rename { .. } | Operation::Remove { .. })
 }
 
@@ -291,7 +291,7 @@ impl Power {
     /// Records an operation.
     pub fn ask(&mut self, operation: &Operation) {
         let lasts = |behind: &Operation| match (operation, behind) {
-            (Operation::SyncDirectory, behind) => is_of_directory(behind),
+            (Operation::SyncDirectory, behind) => is_directory_operation(behind),
             (
                 Operation::Sync { file },
                 Operation::Write { file: other, .. } | Operation::SetLength { file: other, .. },
@@ -327,10 +327,10 @@ impl Power {
                 images.push(("reordered, the last alone", with(&mut [last].into_iter())));
                 images.push(("reordered, every second", with(&mut behind.iter().skip(1).step_by(2))));
             }
-            if behind.iter().any(is_of_directory) && !behind.iter().all(is_of_directory) {
-                let names = with(&mut behind.iter().filter(|behind| is_of_directory(behind)));
+            if behind.iter().any(is_directory_operation) && !behind.iter().all(is_directory_operation) {
+                let names = with(&mut behind.iter().filter(|behind| is_directory_operation(behind)));
                 images.push(("reordered, names alone", names));
-                let bytes = with(&mut behind.iter().filter(|behind| !is_of_directory(behind)));
+                let bytes = with(&mut behind.iter().filter(|behind| !is_directory_operation(behind)));
                 images.push(("reordered, bytes alone", bytes));
             }
         }

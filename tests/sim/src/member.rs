@@ -45,7 +45,7 @@ impl Clock {
 
 /// Rows that the core has requested and not received.
 #[derive(Clone, Copy, Debug)]
-pub struct AskedRead {
+pub struct PendingRead {
     /// The view.
     pub view: ViewId,
     /// The first slot.
@@ -70,19 +70,19 @@ pub struct Member {
     /// When the next tick is scheduled.
     pub tick_at: Option<u64>,
     /// Requested reads of views, oldest first.
-    pub reads: VecDeque<AskedRead>,
+    pub reads: VecDeque<PendingRead>,
     /// Whether its volume is destroyed, so that it never returns.
     pub destroyed: bool,
     /// The last index that a subscriber at this member has received, also across restarts.
     pub streamed: Index,
-    /// Whether the process has taken part since it started.
+    /// Whether the process has been active since it started.
     pub was_active: bool,
     /// Rows above the applied slot that were damaged when the process started.
-    pub began_damaged: BTreeSet<Slot>,
+    pub damaged_at_start: BTreeSet<Slot>,
     /// Whether the disk said at the start that a chosen entry had removed the member.
-    pub began_removed: bool,
+    pub removed_at_start: bool,
     /// Number of bytes of a snapshot that were fetched before the start.
-    pub began_fetched: Option<u64>,
+    pub fetched_at_start: Option<u64>,
 }
 
 impl Member {
@@ -99,9 +99,9 @@ impl Member {
             destroyed: false,
             streamed: Index(0),
             was_active: false,
-            began_damaged: BTreeSet::new(),
-            began_removed: false,
-            began_fetched: None,
+            damaged_at_start: BTreeSet::new(),
+            removed_at_start: false,
+            fetched_at_start: None,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The simulator with mutants in the core, of which `--mutants` selects one.
+//! The simulator with mutants in the core, of which `--mutant` selects one.
 
 #[path = "main.rs"]
 mod program;

@@ -6,7 +6,7 @@
 //! linearizable read includes every append that was acknowledged before it began.
 
 use crate::action::Operation;
-use crate::client::Open;
+use crate::client::PendingCall;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use synod_paxos::sessions::IdentityRejected;
@@ -54,15 +54,15 @@ pub struct Oracle {
     /// The entry and time at each index, from the member that applied it first.
     log: BTreeMap<Index, (Entry, Option<Time>)>,
     /// The index of each payload.
-    places: BTreeMap<Bytes, Index>,
+    indexes: BTreeMap<Bytes, Index>,
     /// Payloads whose appends were certainly rejected.
     rejected: BTreeSet<Bytes>,
-    /// The highest index in any answer.
+    /// The highest index in any response.
     floor: Index,
     /// Every increase of `floor` with its time, ascending.
     floors: Vec<(u64, Index)>,
     /// Acknowledged appends that no live member has applied yet.
-    owed: Vec<(Index, Vec<Entry>)>,
+    unverified: Vec<(Index, Vec<Entry>)>,
     /// Number of checked operations.
     pub checked: u64,
     /// Number of operations with an unknown outcome.
@@ -70,7 +70,7 @@ pub struct Oracle {
 }
 
 impl Oracle {
-    /// The highest index in any answer so far, which every new operation must respect.
+    /// The highest index in any response so far, which every new operation must respect.
     pub fn floor(&self) -> Index {
         self.floor
     }
@@ -103,14 +103,14 @@ impl Oracle {
                     format!("{index:?} is of {time:?}, the entry in front of it of {before:?}"),
                 );
             }
-            if let Some(other) = self.places.get(payload) {
+            if let Some(other) = self.indexes.get(payload) {
                 return violation("no duplicates", format!("{payload:?} at {other:?} and at {index:?}"));
             }
             if self.rejected.contains(payload) {
                 return violation("refused means not appended", format!("{payload:?} at {index:?}"));
             }
             self.log.insert(index, (entry.clone(), time));
-            self.places.insert(payload.clone(), index);
+            self.indexes.insert(payload.clone(), index);
         }
         Ok(())
     }
@@ -133,26 +133,31 @@ impl Oracle {
     ///
     /// # Errors
     /// Returns a violation if the response cannot be right.
-    pub fn answered(&mut self, open: &Open, outcome: &Outcome, now: u64) -> Result<(), Violation> {
+    pub fn record_response(
+        &mut self,
+        open: &PendingCall,
+        outcome: &Outcome,
+        now: u64,
+    ) -> Result<(), Violation> {
         self.checked += 1;
-        self.judge(open, outcome)?;
+        self.check_response(open, outcome)?;
         if self.floors.last().is_none_or(|(_, floor)| *floor < self.floor) {
             self.floors.push((now, self.floor));
         }
         Ok(())
     }
 
-    /// The highest index in any answer up to `moment`.
+    /// The highest index in any response up to `moment`.
     fn floor_at(&self, moment: u64) -> Index {
         let before = self.floors.partition_point(|(at, _)| *at <= moment);
-        before.checked_sub(1).map_or(Index(0), |place| self.floors[place].1)
+        before.checked_sub(1).map_or(Index(0), |position| self.floors[position].1)
     }
 
-    fn judge(&mut self, open: &Open, outcome: &Outcome) -> Result<(), Violation> {
+    fn check_response(&mut self, open: &PendingCall, outcome: &Outcome) -> Result<(), Violation> {
         match (&open.operation, outcome) {
             (_, Outcome::Unknown) => self.unknown += 1,
             (Operation::Append { expected, .. }, Outcome::Appended(first, last)) => {
-                self.judge_append(open, &open.entries, expected.map(Index), *first, *last)?;
+                self.check_append(open, &open.entries, expected.map(Index), *first, *last)?;
             }
             (Operation::Append { .. }, Outcome::Rejected(Rejection::Identity(why))) => {
                 if matches!(why, IdentityRejected::SequenceGap { .. } | IdentityRejected::Reused) {
@@ -162,7 +167,7 @@ impl Oracle {
                 self.unknown += 1;
             }
             (Operation::Append { expected, .. }, Outcome::Rejected(rejection)) => {
-                self.judge_rejection(open, &open.entries, expected.map(Index), rejection)?;
+                self.check_rejection(open, &open.entries, expected.map(Index), rejection)?;
             }
             (Operation::Read, Outcome::Read(index)) => {
                 if *index < open.floor {
@@ -179,7 +184,8 @@ impl Oracle {
                     return violation("reads of bounded staleness", evidence);
                 }
             }
-            (Operation::SetConsumer { index }, Outcome::Consumer(stands)) if stands >= &Index(*index) => {}
+            (Operation::SetConsumer { index }, Outcome::Consumer(position)) if position >= &Index(*index) => {
+            }
             (Operation::OpenSession, Outcome::Session(_))
             | (Operation::SaveCheckpoint { .. }, Outcome::Checkpoint) => {}
             (Operation::ChangeSettings { version, .. }, Outcome::Settings(made)) if *made == version + 1 => {}
@@ -199,9 +205,9 @@ impl Oracle {
         Ok(())
     }
 
-    fn judge_append(
+    fn check_append(
         &mut self,
-        open: &Open,
+        open: &PendingCall,
         entries: &[Entry],
         expected: Option<Index>,
         first: Index,
@@ -222,13 +228,13 @@ impl Oracle {
             return violation("expected_index", format!("{first:?}, expected behind {expected:?}"));
         }
         self.floor = self.floor.max(last);
-        self.owed.push((first, entries.to_vec()));
-        self.settle_owed()
+        self.unverified.push((first, entries.to_vec()));
+        self.check_acknowledged()
     }
 
-    fn judge_rejection(
+    fn check_rejection(
         &mut self,
-        open: &Open,
+        open: &PendingCall,
         entries: &[Entry],
         expected: Option<Index>,
         rejection: &Rejection,
@@ -239,7 +245,7 @@ impl Oracle {
             return violation("expected_index", format!("refused at tail {tail:?}, expected {expected:?}"));
         }
         for Entry { payload, .. } in entries {
-            if let Some(index) = self.places.get(payload) {
+            if let Some(index) = self.indexes.get(payload) {
                 let evidence = format!("{payload:?} was refused ({rejection}) and stands at {index:?}");
                 return violation("refused means not appended", evidence);
             }
@@ -252,10 +258,10 @@ impl Oracle {
     ///
     /// # Errors
     /// Returns a violation if an acknowledged entry is not at the returned index.
-    pub fn settle_owed(&mut self) -> Result<(), Violation> {
+    pub fn check_acknowledged(&mut self) -> Result<(), Violation> {
         let newest = self.log.last_key_value().map_or(Index(0), |(last, _)| *last);
         let mut open = Vec::new();
-        for (first, entries) in std::mem::take(&mut self.owed) {
+        for (first, entries) in std::mem::take(&mut self.unverified) {
             if first.plus(entries.len() as u64 - 1) > newest {
                 open.push((first, entries));
                 continue;
@@ -269,7 +275,7 @@ impl Oracle {
                 }
             }
         }
-        self.owed = open;
+        self.unverified = open;
         Ok(())
     }
 
@@ -278,8 +284,8 @@ impl Oracle {
     /// # Errors
     /// Returns a violation if something is.
     pub fn finish(&mut self) -> Result<(), Violation> {
-        self.settle_owed()?;
-        match self.owed.first() {
+        self.check_acknowledged()?;
+        match self.unverified.first() {
             Some((first, entries)) => violation(
                 "acknowledged is durable",
                 format!("{entries:?} acknowledged at {first:?} is not in the log"),

@@ -1,9 +1,9 @@
-//! Handles the outputs of the core (sends, writes, reads, answers), and checks and counts each of them.
+//! Handles the outputs of the core (sends, writes, reads, responses), and checks and counts each of them.
 
 use crate::coverage::Rule;
 use crate::faults::Fault;
 use crate::invariants::{epochs, leases, leaving, memory, stream, told, votes};
-use crate::member::AskedRead;
+use crate::member::PendingRead;
 use crate::oracle::{Outcome, Violation, violation};
 use crate::world::{Effect, World};
 use synod_paxos::messages::{Learned, Message, Promise, SnapshotRequest, Welcome};
@@ -26,15 +26,15 @@ impl World {
             });
             let Some(output) = output else { break };
             applied |= matches!(output, Output::Applied(_));
-            self.take_output(id, output)?;
+            self.handle_output(id, output)?;
         }
-        self.want_tick(id);
+        self.schedule_tick(id);
         self.check(id, applied)
     }
 
     fn check(&mut self, id: MemberId, applied: bool) -> Result<(), Violation> {
         let Some(member) = self.members.get(&id) else { return Ok(()) };
-        let (local, began_removed) = (member.clock.local(self.now), member.began_removed);
+        let (local, removed_at_start) = (member.clock.local(self.now), member.removed_at_start);
         let Some(node) = &member.node else { return Ok(()) };
         node.check_invariants();
         memory::check(id, node, &self.bounds, (self.clients.len(), self.padding, self.largest_value))?;
@@ -47,8 +47,8 @@ impl World {
                 self.chosen.check(node, system.applied)?;
                 self.oracle.dense(system.applied)?;
             }
-            self.oracle.settle_owed()?;
-            let rests = node.next_deadline().is_none() && !began_removed;
+            self.oracle.check_acknowledged()?;
+            let rests = node.next_deadline().is_none() && !removed_at_start;
             if rests && node.status(local).state == MemberState::Removed {
                 self.check_retired(id)?;
             }
@@ -56,7 +56,7 @@ impl World {
         self.proposals.check(&self.chosen, node)
     }
 
-    fn want_tick(&mut self, id: MemberId) {
+    fn schedule_tick(&mut self, id: MemberId) {
         let now = self.now;
         let Some(member) = self.members.get_mut(&id) else { return };
         let Some(deadline) = member.node.as_ref().and_then(Node::next_deadline) else { return };
@@ -67,10 +67,10 @@ impl World {
         }
     }
 
-    fn take_output(&mut self, id: MemberId, output: Output) -> Result<(), Violation> {
+    fn handle_output(&mut self, id: MemberId, output: Output) -> Result<(), Violation> {
         match output {
             Output::Send(outgoing) => {
-                self.check_leaving(id, outgoing.message())?;
+                self.check_outgoing(id, outgoing.message())?;
                 self.effects.push(Effect::Sent(Box::new(outgoing.to_incoming())));
             }
             Output::Persist(batch) => {
@@ -102,7 +102,7 @@ impl World {
             }
             Output::ReadView { view, from, bytes } => {
                 if let Some(member) = self.members.get_mut(&id) {
-                    member.reads.push_back(AskedRead { view, from, bytes });
+                    member.reads.push_back(PendingRead { view, from, bytes });
                     self.effects.push(Effect::Reading(id));
                 }
             }
@@ -120,14 +120,14 @@ impl World {
                     }
                 }
             }
-            Output::Applied(applied) => self.take_applied(id, &applied)?,
+            Output::Applied(applied) => self.handle_applied(id, &applied)?,
             Output::Installed { slot, index } => {
                 self.trace.line(self.now, || format!("{id:?} installs a snapshot at {slot:?}, {index:?}"));
                 self.coverage.rule(Rule::Installed);
                 if let Some(member) = self.members.get_mut(&id) {
                     if let Some(node) = &member.node {
                         self.snapshots.installed(id, slot, node)?;
-                        votes::kept(id, self.genesis.cluster, &member.disk, node)?;
+                        votes::check_retained(id, self.genesis.cluster, &member.disk, node)?;
                     }
                     // A subscriber that was behind is told that the log now begins later.
                     member.streamed = member.streamed.max(index);
@@ -161,28 +161,28 @@ impl World {
                     Err(Rejection::OutcomeUnknown) => Outcome::Unknown,
                     Err(rejection) => Outcome::Rejected(rejection),
                 };
-                self.answer(id, request, &outcome)?;
+                self.respond(id, request, &outcome)?;
             }
             Output::ReadReady { request, outcome } => {
                 let outcome = outcome.map_or_else(Outcome::Rejected, Outcome::Read);
-                self.answer(id, request, &outcome)?;
+                self.respond(id, request, &outcome)?;
             }
             Output::AdminReply { request, outcome } => {
-                self.judge_admin(request, &outcome)?;
+                self.check_admin(request, &outcome)?;
                 self.trace.line(self.now, || format!("{id:?} answers {request:?}: {outcome:?}"));
             }
             Output::LeaderChanged { leader } => {
                 self.trace.line(self.now, || format!("{id:?} follows {leader:?}"));
             }
             Output::Notice(notice) => {
-                self.judge_notice(id, &notice)?;
-                self.take_notice(id, &notice);
+                self.check_notice(id, &notice)?;
+                self.handle_notice(id, &notice);
             }
         }
         Ok(())
     }
 
-    fn check_leaving(&mut self, id: MemberId, message: &Message) -> Result<(), Violation> {
+    fn check_outgoing(&mut self, id: MemberId, message: &Message) -> Result<(), Violation> {
         let Some(member) = self.members.get(&id) else { return Ok(()) };
         leaving::check(&member.disk, self.genesis.cluster, &self.chosen, message)?;
         if self.rolled_back.contains(&id) {
@@ -212,7 +212,7 @@ impl World {
                 }
             }
             Message::SnapshotRequest(SnapshotRequest { offset, .. }) if *offset > 0 => {
-                let resumes = member.began_fetched == Some(*offset);
+                let resumes = member.fetched_at_start == Some(*offset);
                 self.coverage.rule(if resumes { Rule::FetchResumed } else { Rule::FetchedInParts });
             }
             Message::Learned(Learned { rows, .. }) if !rows.is_empty() => {
@@ -224,7 +224,7 @@ impl World {
         Ok(())
     }
 
-    fn take_applied(&mut self, id: MemberId, applied: &Applied) -> Result<(), Violation> {
+    fn handle_applied(&mut self, id: MemberId, applied: &Applied) -> Result<(), Violation> {
         self.trace.step(self.now, 3, id.0, applied.slot.0);
         self.trace.line(self.now, || format!("{id:?} applies {:?}", applied.slot));
         if let Some(member) = self.members.get_mut(&id) {
@@ -294,7 +294,7 @@ impl World {
         system.is_some_and(|s| s.leaders.iter().any(|(at, ballot)| *at < slot && taken < *ballot))
     }
 
-    fn judge_notice(&mut self, id: MemberId, notice: &Notice) -> Result<(), Violation> {
+    fn check_notice(&mut self, id: MemberId, notice: &Notice) -> Result<(), Violation> {
         match notice {
             Notice::Leading { ballot, .. } => leases::check(&self.members, self.now, *ballot),
             Notice::Removed => self.check_retired(id),
@@ -319,7 +319,7 @@ impl World {
         }
     }
 
-    fn take_notice(&mut self, id: MemberId, notice: &Notice) {
+    fn handle_notice(&mut self, id: MemberId, notice: &Notice) {
         self.trace.line(self.now, || format!("{id:?}: {notice:?}"));
         match notice {
             Notice::Campaigning(_)
@@ -327,7 +327,7 @@ impl World {
             | Notice::SteppedDown { .. }
             | Notice::DiskSlow { .. }
             | Notice::Configured(_)
-            | Notice::Installed { .. } => self.effects.push(Effect::Moment(id)),
+            | Notice::Installed { .. } => self.effects.push(Effect::Transition(id)),
             Notice::Diverged { .. } => self.effects.push(Effect::Halted(id)),
             _ => {}
         }
@@ -378,7 +378,7 @@ impl World {
     }
 
     /// Counts a fault that only the driver of the world can detect.
-    pub fn met(&mut self, fault: Fault) {
+    pub fn count_fault(&mut self, fault: Fault) {
         self.coverage.fault(fault);
     }
 }

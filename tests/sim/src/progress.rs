@@ -12,15 +12,15 @@ pub struct Progress {
     /// Whether the sweep is limited by time instead of a number of seeds.
     timed: bool,
     began: Instant,
-    checksums: Mutex<Checksums>,
+    totals: Mutex<Totals>,
 }
 
 #[derive(Debug, Default)]
-struct Checksums {
+struct Totals {
     seeds: u64,
     operations: u64,
     simulated: Duration,
-    told: Duration,
+    last_printed: Duration,
 }
 
 impl Progress {
@@ -29,24 +29,24 @@ impl Progress {
         let bar = ProgressBar::new(time.map_or(seeds, |time| time.as_secs()).max(1));
         let style = ProgressStyle::with_template("{elapsed_precise} {wide_bar} {msg}");
         bar.set_style(style.expect("the template names only fields that indicatif has"));
-        Progress { bar, timed: time.is_some(), began: Instant::now(), checksums: Mutex::default() }
+        Progress { bar, timed: time.is_some(), began: Instant::now(), totals: Mutex::default() }
     }
 
     /// Records a finished run.
     pub fn note(&self, outcome: &Outcome) {
         let elapsed = self.began.elapsed();
-        let mut checksums = self.checksums.lock().unwrap_or_else(PoisonError::into_inner);
-        checksums.seeds += 1;
-        checksums.operations += outcome.operations;
-        checksums.simulated += outcome.simulated;
-        let hours = checksums.simulated.as_secs_f64() / 3_600.0;
-        let millions = checksums.operations as f64 / 1e6;
-        let line = format!("{} seeds, {hours:.1} h, {millions:.2} M operations", checksums.seeds);
+        let mut totals = self.totals.lock().unwrap_or_else(PoisonError::into_inner);
+        totals.seeds += 1;
+        totals.operations += outcome.operations;
+        totals.simulated += outcome.simulated;
+        let hours = totals.simulated.as_secs_f64() / 3_600.0;
+        let millions = totals.operations as f64 / 1e6;
+        let line = format!("{} seeds, {hours:.1} h, {millions:.2} M operations", totals.seeds);
         if !self.bar.is_hidden() {
-            self.bar.set_position(if self.timed { elapsed.as_secs() } else { checksums.seeds });
+            self.bar.set_position(if self.timed { elapsed.as_secs() } else { totals.seeds });
             self.bar.set_message(line);
-        } else if elapsed >= checksums.told + Duration::from_secs(30) {
-            checksums.told = elapsed;
+        } else if elapsed >= totals.last_printed + Duration::from_secs(30) {
+            totals.last_printed = elapsed;
             println!("{:>5} s  {line}", elapsed.as_secs());
         }
     }

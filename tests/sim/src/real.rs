@@ -22,11 +22,11 @@ use synod_storage::{
 const OPTIONS: Options =
     Options { max_segment_bytes: 48 << 10, min_segment_bytes: 6 << 10, background: false };
 /// Number of bytes in one piece of a scrub.
-const PIECE: u64 = 4 << 10;
+const SCRUB_CHUNK_BYTES: u64 = 4 << 10;
 
 /// What the engine returns at a start.
 #[derive(Debug)]
-pub struct Shown {
+pub struct BootState {
     /// The state for the core, with the rows above the applied position.
     pub state: DurableState,
     /// All rows that are not trimmed.
@@ -34,26 +34,26 @@ pub struct Shown {
 }
 
 /// Slots of rows, and of snapshots, that a scrub finds damaged or missing.
-pub type Scrubbed = (Vec<Slot>, Vec<Slot>);
+pub type ScrubFindings = (Vec<Slot>, Vec<Slot>);
 
 /// Why a member cannot continue with its files.
 #[derive(Debug)]
-pub enum Unusable {
+pub enum DiskError {
     /// The engine reported damage, or panicked.
     Damaged(String),
     /// The engine returned data that was never written.
     Wrong(Violation),
 }
 
-impl From<StorageError> for Unusable {
-    fn from(error: StorageError) -> Unusable {
-        Unusable::Damaged(error.to_string())
+impl From<StorageError> for DiskError {
+    fn from(error: StorageError) -> DiskError {
+        DiskError::Damaged(error.to_string())
     }
 }
 
-impl From<Violation> for Unusable {
-    fn from(violation: Violation) -> Unusable {
-        Unusable::Wrong(violation)
+impl From<Violation> for DiskError {
+    fn from(violation: Violation) -> DiskError {
+        DiskError::Wrong(violation)
     }
 }
 
@@ -64,8 +64,8 @@ pub struct RealDisk {
     opened: Option<Opened>,
     views: BTreeMap<ViewId, View>,
     /// What a crash leaves while syncs are acknowledged but not durable.
-    kept: Option<Image>,
-    /// The kept copy.
+    rollback: Option<Image>,
+    /// The saved copy.
     copy: Option<Image>,
     /// Number of flipped bits so far.
     pub flipped: u64,
@@ -79,16 +79,16 @@ impl Debug for RealDisk {
 }
 
 /// Converts a panic of the database into an error, since both end a member's process.
-fn guarded<T>(work: impl FnOnce() -> Result<T, StorageError>) -> Result<T, Unusable> {
+fn catch_panic<T>(work: impl FnOnce() -> Result<T, StorageError>) -> Result<T, DiskError> {
     match catch_unwind(AssertUnwindSafe(work)) {
-        Ok(done) => done.map_err(Unusable::from),
-        Err(panic) => Err(Unusable::Damaged(crate::run::assertion(&*panic).evidence)),
+        Ok(done) => done.map_err(DiskError::from),
+        Err(panic) => Err(DiskError::Damaged(crate::run::assertion(&*panic).evidence)),
     }
 }
 
 /// Opens files and reads all their rows.
-fn look(files: Arc<dyn Files>) -> Result<(Opened, Vec<Row>), Unusable> {
-    guarded(|| {
+fn open_and_read(files: Arc<dyn Files>) -> Result<(Opened, Vec<Row>), DiskError> {
+    catch_panic(|| {
         let opened = open_on(files, None, OPTIONS)?;
         let (rows, _) = opened.reader.view()?.read(Slot(0), usize::MAX)?;
         Ok((opened, rows))
@@ -96,7 +96,7 @@ fn look(files: Arc<dyn Files>) -> Result<(Opened, Vec<Row>), Unusable> {
 }
 
 /// Returns a pseudo-random number derived from another.
-fn mixed(number: u64) -> u64 {
+fn mix(number: u64) -> u64 {
     let number = (number ^ number >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     (number ^ number >> 27).wrapping_mul(0x94d0_49bb_1331_11eb) ^ number >> 31
 }
@@ -116,7 +116,7 @@ impl RealDisk {
             power: Power { synced: image, behind: Vec::new() },
             opened: None,
             views: BTreeMap::new(),
-            kept: None,
+            rollback: None,
             copy: None,
             flipped: 0,
             commits: 0,
@@ -127,32 +127,32 @@ impl RealDisk {
     ///
     /// # Errors
     /// Returns an error if they cannot be read.
-    pub fn boot(&mut self) -> Result<Shown, Unusable> {
+    pub fn boot(&mut self) -> Result<BootState, DiskError> {
         self.disk.medium().recorded = Some(Vec::new());
         let files = self.disk.files();
-        let (opened, rows) = look(files)?;
+        let (opened, rows) = open_and_read(files)?;
         let state = opened.state.clone();
         self.opened = Some(opened);
-        self.follow();
-        Ok(Shown { state, rows })
+        self.apply_recorded();
+        Ok(BootState { state, rows })
     }
 
     /// Makes writes durable.
     ///
     /// # Errors
     /// Returns an error if the engine fails.
-    pub fn commit(&mut self, written: WriteCounter, writes: &[&Write]) -> Result<(), Unusable> {
+    pub fn commit(&mut self, written: WriteCounter, writes: &[&Write]) -> Result<(), DiskError> {
         let Some(opened) = &mut self.opened else { return Ok(()) };
         self.commits += 1;
         let tidy = self.commits.is_multiple_of(5);
-        let done = guarded(|| {
+        let done = catch_panic(|| {
             opened.storage.commit(written, &mut writes.iter().copied())?;
             if tidy {
                 opened.storage.run_background_work();
             }
             Ok(())
         });
-        self.follow();
+        self.apply_recorded();
         done
     }
 
@@ -160,14 +160,14 @@ impl RealDisk {
     pub fn applied(&mut self, applied: &Applied, level: u32) {
         let Some(opened) = &mut self.opened else { return };
         let count = u32::try_from(applied.entries.len()).unwrap_or(u32::MAX);
-        let mark =
+        let extent =
             IndexExtent { first: applied.first, slot: applied.slot, count, skipped: applied.skipped.clone() };
-        opened.storage.add_extents((count > 0).then_some(mark), applied.slot);
+        opened.storage.add_extents((count > 0).then_some(extent), applied.slot);
         opened.storage.note_level(level);
     }
 
     /// Applies the engine's recorded file operations to `power`.
-    fn follow(&mut self) {
+    fn apply_recorded(&mut self) {
         let mut medium = self.disk.medium();
         for operation in medium.recorded.iter_mut().flat_map(std::mem::take) {
             self.power.ask(&operation);
@@ -190,44 +190,44 @@ impl RealDisk {
             Power { synced: self.power.synced.clone(), behind: std::mem::take(&mut self.power.behind) };
         if let (Some((written, writes)), Some(opened)) = (in_flight, &mut self.opened) {
             // If a flipped bit makes the commit fail, the files keep whatever was written.
-            drop(guarded(|| opened.storage.commit(written, &mut writes.iter().copied())));
-            let asked = self.disk.medium().recorded.take().unwrap_or_default();
+            drop(catch_panic(|| opened.storage.commit(written, &mut writes.iter().copied())));
+            let operations = self.disk.medium().recorded.take().unwrap_or_default();
             // At the last position, the commit was complete and only its response was lost.
-            let place = usize::try_from(chance % (asked.len() as u64 + 1)).unwrap_or(0);
-            asked[..place].iter().for_each(|operation| power.ask(operation));
+            let position = usize::try_from(chance % (operations.len() as u64 + 1)).unwrap_or(0);
+            operations[..position].iter().for_each(|operation| power.ask(operation));
         }
         self.views.clear();
         let cuts = power.cuts();
-        let (_, mut image) = cuts[usize::try_from(mixed(chance) % cuts.len() as u64).unwrap_or(0)].clone();
+        let (_, mut image) = cuts[usize::try_from(mix(chance) % cuts.len() as u64).unwrap_or(0)].clone();
         image.forget_nameless();
         // When the engine is dropped, it must write to files that are no longer used.
         let disk = Disk::with(image.clone());
         self.disk = disk;
-        drop(guarded(|| {
+        drop(catch_panic(|| {
             drop(self.opened.take());
             Ok(())
         }));
         self.power = Power { synced: image, behind: Vec::new() };
-        let there = match in_flight {
-            Some((written, writes)) => self.holds(before, written, writes)?,
+        let is_present = match in_flight {
+            Some((written, writes)) => self.is_committed(before, written, writes)?,
             None => false,
         };
-        if let Some(kept) = self.kept.take() {
+        if let Some(kept) = self.rollback.take() {
             self.replace(kept);
         }
-        Ok(there)
+        Ok(is_present)
     }
 
     /// Whether a start on the current files would return `writes`. Otherwise it must return exactly the state
     /// `before`.
-    fn holds(
+    fn is_committed(
         &self,
         before: &DurableState,
         written: WriteCounter,
         writes: &[&Write],
     ) -> Result<bool, Violation> {
         let scratch = Disk::with(self.power.synced.clone());
-        let (shown, rows) = match look(scratch.files()) {
+        let (actual, rows) = match open_and_read(scratch.files()) {
             Ok((opened, rows)) => (opened.state, rows),
             Err(_) if self.flipped > 0 => return Ok(false),
             Err(why) => return violation("a disk that only lost power opens", format!("{why:?}")),
@@ -236,20 +236,20 @@ impl RealDisk {
         writes.iter().for_each(|write| after.apply(write));
         after.written = written;
         let is = |state: &DurableState| {
-            let held = DurableState { incarnation: shown.incarnation, ..state.clone() };
-            with_lists_of(&held, &shown) == held
+            let expected = DurableState { incarnation: actual.incarnation, ..state.clone() };
+            with_model_lists(&expected, &actual) == expected
         };
         match (is(&after), is(before)) {
             // Writes of a handshake do not raise the counter. If they are only rows, compare the rows.
             (true, true) => {
-                let there = |row: &Row| {
+                let is_present = |row: &Row| {
                     rows.binary_search_by_key(&row.slot, |row| row.slot).is_ok_and(|at| rows[at] == *row)
                 };
-                Ok(writes.iter().all(|write| !matches!(write, Write::Row(row) if !there(row))))
+                Ok(writes.iter().all(|write| !matches!(write, Write::Row(row) if !is_present(row))))
             }
             (true, false) => Ok(true),
             (false, true) => Ok(false),
-            _ => violation("a commit is there as a whole or not at all", differences(before, &shown)),
+            _ => violation("a commit is there as a whole or not at all", differences(before, &actual)),
         }
     }
 
@@ -260,23 +260,23 @@ impl RealDisk {
 
     /// From now on, acknowledges syncs without making them durable.
     pub fn lose_syncs(&mut self) {
-        self.kept.get_or_insert_with(|| self.power.synced.clone());
+        self.rollback.get_or_insert_with(|| self.power.synced.clone());
     }
 
     /// Makes syncs durable again, including the earlier ones.
     pub fn keep_syncs(&mut self) {
-        self.kept = None;
+        self.rollback = None;
     }
 
-    /// Keeps a copy of the files.
-    pub fn put_copy_aside(&mut self) {
+    /// Saves a copy of the files.
+    pub fn save_copy(&mut self) {
         self.copy = Some(self.power.synced.clone());
     }
 
-    /// Replaces the files by the kept copy.
+    /// Replaces the files by the saved copy.
     pub fn restore(&mut self) {
         if let Some(copy) = self.copy.clone() {
-            self.kept = None;
+            self.rollback = None;
             self.replace(copy);
         }
     }
@@ -298,14 +298,14 @@ impl RealDisk {
             return false;
         };
         let found = self.power.synced.files.get(file).and_then(|bytes| {
-            let from = usize::try_from(mixed(chance) % bytes.len().max(1) as u64).unwrap_or(0);
-            let written = |place: &usize| bytes[*place] != 0;
+            let from = usize::try_from(mix(chance) % bytes.len().max(1) as u64).unwrap_or(0);
+            let written = |position: &usize| bytes[*position] != 0;
             (from..bytes.len()).find(written).or_else(|| (0..from).find(written))
         });
-        let Some(place) = found else { return false };
-        let bit = 1 << (mixed(chance ^ 1) % 8);
-        self.power.synced.bytes_mut(*file)[place] ^= bit;
-        if let Some(byte) = self.disk.medium().image.bytes_mut(*file).get_mut(place) {
+        let Some(position) = found else { return false };
+        let bit = 1 << (mix(chance ^ 1) % 8);
+        self.power.synced.bytes_mut(*file)[position] ^= bit;
+        if let Some(byte) = self.disk.medium().image.bytes_mut(*file).get_mut(position) {
             *byte ^= bit;
         }
         self.flipped += 1;
@@ -315,7 +315,7 @@ impl RealDisk {
     /// Opens a view of the rows that are durable now.
     pub fn open(&mut self, view: ViewId) {
         if let Some(opened) = &self.opened
-            && let Ok(opened) = guarded(|| opened.reader.view())
+            && let Ok(opened) = catch_panic(|| opened.reader.view())
         {
             self.views.insert(view, opened);
         }
@@ -330,26 +330,27 @@ impl RealDisk {
     /// ends with them. `None` if the engine cannot read them now.
     pub fn read(&self, view: ViewId, from: Slot, bytes: usize) -> Option<(Vec<Row>, bool)> {
         let view = self.views.get(&view)?;
-        guarded(|| view.read(from, bytes)).ok()
+        catch_panic(|| view.read(from, bytes)).ok()
     }
 
     /// Returns the snapshot at a slot, if it is readable.
     pub fn snapshot(&self, slot: Slot) -> Option<bytes::Bytes> {
         let opened = self.opened.as_ref()?;
-        guarded(|| opened.reader.snapshot(slot)).ok()
+        catch_panic(|| opened.reader.snapshot(slot)).ok()
     }
 
     /// Scrubs everything and returns the slots of damaged or missing rows and snapshots.
     ///
     /// # Errors
     /// Returns an error if the newest segment cannot be read.
-    pub fn scrub(&self) -> Result<Scrubbed, Unusable> {
-        let (mut rows, mut snapshots, mut place) = (Vec::new(), Vec::new(), Some(ScrubPosition::default()));
-        while let (Some(from), Some(opened)) = (place, &self.opened) {
-            let found = guarded(|| opened.reader.scrub(from, PIECE))?;
+    pub fn scrub(&self) -> Result<ScrubFindings, DiskError> {
+        let (mut rows, mut snapshots, mut position) =
+            (Vec::new(), Vec::new(), Some(ScrubPosition::default()));
+        while let (Some(from), Some(opened)) = (position, &self.opened) {
+            let found = catch_panic(|| opened.reader.scrub(from, SCRUB_CHUNK_BYTES))?;
             rows.extend(found.damaged);
             snapshots.extend(found.snapshots);
-            place = found.next;
+            position = found.next;
         }
         Ok((rows, snapshots))
     }
@@ -360,14 +361,14 @@ impl RealDisk {
 /// # Errors
 /// Returns a violation if the engine returned data that was never written, or if data is missing without an
 /// error.
-pub fn settle(model: &mut Model, shown: &Shown, cluster: ClusterId) -> Result<(), Violation> {
-    let (state, held) = (&shown.state, &model.state);
-    let same = with_lists_of(held, state);
-    if same != *held {
-        return violation("a start finds what was acknowledged", differences(held, &same));
+pub fn reconcile(model: &mut Model, actual: &BootState, cluster: ClusterId) -> Result<(), Violation> {
+    let (state, expected) = (&actual.state, &model.state);
+    let same = with_model_lists(expected, state);
+    if same != *expected {
+        return violation("a start finds what was acknowledged", differences(expected, &same));
     }
     let mut written = std::mem::take(&mut model.unread);
-    written.extend(held.snapshots.clone());
+    written.extend(expected.snapshots.clone());
     let other = state.snapshots.iter().find(|(slot, bytes)| written.remove(slot).as_ref() != Some(*bytes));
     if let Some((slot, _)) = other {
         return violation("a snapshot is shown as it was written", format!("that of {slot:?}"));
@@ -376,7 +377,7 @@ pub fn settle(model: &mut Model, shown: &Shown, cluster: ClusterId) -> Result<()
     model.state.snapshots = state.snapshots.clone();
     model.state.fetched = state.fetched.clone();
     let trim = model.state.trim_through;
-    let found: BTreeMap<Slot, &Row> = shown.rows.iter().map(|row| (row.slot, row)).collect();
+    let found: BTreeMap<Slot, &Row> = actual.rows.iter().map(|row| (row.slot, row)).collect();
     let missing: Vec<Slot> =
         model.rows.keys().copied().filter(|slot| *slot > trim && !found.contains_key(slot)).collect();
     for slot in missing {
@@ -387,23 +388,23 @@ pub fn settle(model: &mut Model, shown: &Shown, cluster: ClusterId) -> Result<()
         model.lose(slot);
     }
     for row in found.values() {
-        model.show(row, cluster)?;
+        model.check_row(row, cluster)?;
     }
     Ok(())
 }
 
-/// Returns the shown state with the model's rows and snapshots, which are compared separately. Unreadable
+/// Returns the actual state with the model's rows and snapshots, which are compared separately. Unreadable
 /// snapshots are not listed, and parts of a fetched one are fetched again.
-fn with_lists_of(held: &DurableState, shown: &DurableState) -> DurableState {
+fn with_model_lists(expected: &DurableState, actual: &DurableState) -> DurableState {
     DurableState {
-        rows: held.rows.clone(),
-        snapshots: held.snapshots.clone(),
-        fetched: held.fetched.clone(),
-        ..shown.clone()
+        rows: expected.rows.clone(),
+        snapshots: expected.snapshots.clone(),
+        fetched: expected.fetched.clone(),
+        ..actual.clone()
     }
 }
 
-fn differences(held: &DurableState, shown: &DurableState) -> String {
+fn differences(expected: &DurableState, actual: &DurableState) -> String {
     let text = |state: &DurableState| {
         format!(
             "{:?} {:?} {:?} {:?} {:?} chosen {:?} trim {:?} applied {:?} {} bytes of state, lease {:?}, peers {:?}, {:?} {:?}",
@@ -422,5 +423,5 @@ fn differences(held: &DurableState, shown: &DurableState) -> String {
             state.fenced,
         )
     };
-    format!("acknowledged {}; shown {}", text(held), text(shown))
+    format!("acknowledged {}; shown {}", text(expected), text(actual))
 }

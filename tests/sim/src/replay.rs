@@ -19,7 +19,7 @@ type Pool = BTreeMap<(u64, u64, MessageKind), VecDeque<Incoming>>;
 
 /// The result of a replay.
 #[derive(Debug)]
-pub struct Replayed {
+pub struct ReplayResult {
     /// The violation, if there was one.
     pub violation: Option<Violation>,
     /// Positions of the steps that had an effect before the violation.
@@ -29,22 +29,22 @@ pub struct Replayed {
 }
 
 /// Performs `steps` in a world with the given `setup`.
-pub fn replay(setup: &Setup, steps: &[Step], keep_trace: bool) -> Replayed {
+pub fn replay(setup: &Setup, steps: &[Step], keep_trace: bool) -> ReplayResult {
     let mut world = World::new(setup, keep_trace);
     let mut pool = Pool::new();
     let mut effective = Vec::new();
     let mut violation = None;
-    for (place, step) in steps.iter().enumerate() {
+    for (position, step) in steps.iter().enumerate() {
         world.now = world.now.max(step.at);
         let done = catch_unwind(AssertUnwindSafe(|| perform(&mut world, &mut pool, &step.action)));
         match done {
             Ok(Ok(false)) => {}
-            Ok(Ok(true)) => effective.push(place),
+            Ok(Ok(true)) => effective.push(position),
             Ok(Err(broken)) => violation = Some(broken),
             Err(panic) => violation = Some(assertion(&*panic)),
         }
         if violation.is_some() {
-            effective.push(place);
+            effective.push(position);
             break;
         }
         for effect in std::mem::take(&mut world.effects) {
@@ -54,7 +54,7 @@ pub fn replay(setup: &Setup, steps: &[Step], keep_trace: bool) -> Replayed {
             }
         }
     }
-    Replayed { violation, effective, world }
+    ReplayResult { violation, effective, world }
 }
 
 /// Performs one step. Returns false if it was impossible.
@@ -68,7 +68,9 @@ fn perform(world: &mut World, pool: &mut Pool, action: &Action) -> Result<bool, 
         Action::Crash { member, kept, torn } => world.crash(id(member), *kept, *torn),
         Action::Connect { member, peer } => world.connection(id(member), id(peer), true),
         Action::Disconnect { member, peer } => world.connection(id(member), id(peer), false),
-        Action::Rejected { member, peer, incarnation } => world.rejected(id(member), id(peer), *incarnation),
+        Action::ConnectionRefused { member, peer, incarnation } => {
+            world.connection_refused(id(member), id(peer), *incarnation)
+        }
         Action::Deliver { from, to, kind, nth, again } => {
             let waiting = pool.entry((*from, *to, *kind)).or_default();
             let message = match again {
@@ -112,7 +114,7 @@ fn perform(world: &mut World, pool: &mut Pool, action: &Action) -> Result<bool, 
         }
         Action::LoseSyncs { member } => Ok(with_disk(world, id(member), |m| m.disk.lose_syncs())),
         Action::KeepSyncs { member } => Ok(with_disk(world, id(member), |m| m.disk.keep_syncs())),
-        Action::Copy { member } => Ok(with_disk(world, id(member), |m| m.disk.put_copy_aside())),
+        Action::Copy { member } => Ok(with_disk(world, id(member), |m| m.disk.save_copy())),
         Action::Restore { member } => Ok(world.restore(id(member))),
         Action::DamageWal { member, damage, chance } => Ok(world.damage_wal(id(member), *damage, *chance)),
         Action::StartCopy { member, seed } => Ok(world.start_copy(id(member), *seed)),

@@ -1,4 +1,4 @@
-//! A run: first faults while clients work, then everything is healed and must come to rest.
+//! A run: first faults while clients work, then everything is healed and must converge.
 
 use crate::action::Step;
 use crate::coverage::Coverage;
@@ -75,9 +75,9 @@ pub struct Outcome {
 }
 
 /// Simulated time within which a healed cluster must answer everything and agree (liveness).
-const REST: Duration = Duration::from_secs(60);
-/// Interval between checks whether everything has come to rest.
-const LOOK: Duration = Duration::from_millis(20);
+const LIVENESS_TIMEOUT: Duration = Duration::from_secs(60);
+/// Interval between checks whether everything has converged.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Runs one seed. A failed assertion of the core counts as a violation.
 pub fn run(seed: u64, effort: Effort, keep: Keep) -> Outcome {
@@ -99,7 +99,7 @@ pub fn run_kind(seed: u64, swarm: Swarm, random: Random, effort: Effort, keep: K
     if keep.history {
         director.world.history = Some(Vec::new());
     }
-    let ended = catch_unwind(AssertUnwindSafe(|| live(&mut director, effort)));
+    let ended = catch_unwind(AssertUnwindSafe(|| drive(&mut director, effort)));
     let violation = match ended {
         Ok(result) => result.err(),
         Err(panic) => Some(assertion(&*panic)),
@@ -145,14 +145,14 @@ impl Outcome {
 
 /// Converts a failed assertion of the core into a violation.
 pub fn assertion(panic: &(dyn std::any::Any + Send)) -> Violation {
-    let said = panic.downcast_ref::<String>().cloned();
-    let said = said.or_else(|| panic.downcast_ref::<&str>().map(|s| (*s).to_owned()));
-    Violation { property: "the core's own assertions", evidence: said.unwrap_or_default() }
+    let message = panic.downcast_ref::<String>().cloned();
+    let message = message.or_else(|| panic.downcast_ref::<&str>().map(|s| (*s).to_owned()));
+    Violation { property: "the core's own assertions", evidence: message.unwrap_or_default() }
 }
 
-fn live(director: &mut Director, effort: Effort) -> Result<(), Violation> {
-    director.schedule(director.swarm.timeout * 3 / 2, Event::Trouble);
-    director.hire_operator();
+fn drive(director: &mut Director, effort: Effort) -> Result<(), Violation> {
+    director.schedule(director.swarm.timeout * 3 / 2, Event::NextFault);
+    director.start_operator();
     // Few operations succeed while every leader is hit, and elections among seven members are expensive.
     let longest = if director.swarm.leader_faults > 0 { effort.longest / 2 } else { effort.longest };
     let enough = |world: &World| {
@@ -167,7 +167,7 @@ fn live(director: &mut Director, effort: Effort) -> Result<(), Violation> {
     }
     match director.swarm.mode {
         Mode::Bounded => settle(director),
-        Mode::Unbounded => director.world.oracle.settle_owed(),
+        Mode::Unbounded => director.world.oracle.check_acknowledged(),
     }
 }
 
@@ -175,12 +175,12 @@ fn live(director: &mut Director, effort: Effort) -> Result<(), Violation> {
 fn settle(director: &mut Director) -> Result<(), Violation> {
     director.heal()?;
     director.check_space_liveness()?;
-    let until = director.world.now + u64::try_from(REST.as_nanos()).unwrap_or(u64::MAX);
-    while !director.is_at_rest() {
+    let until = director.world.now + u64::try_from(LIVENESS_TIMEOUT.as_nanos()).unwrap_or(u64::MAX);
+    while !director.has_converged() {
         if director.world.now > until {
             return violation("liveness after healing", director.describe());
         }
-        director.pass(LOOK)?;
+        director.pass(POLL_INTERVAL)?;
     }
     director.world.oracle.finish()
 }
@@ -188,8 +188,8 @@ fn settle(director: &mut Director) -> Result<(), Violation> {
 impl Director {
     /// Whether every operation is answered, a leader serves, and every member of its configuration has all
     /// chosen slots.
-    fn is_at_rest(&self) -> bool {
-        if !self.world.is_quiet() {
+    fn has_converged(&self) -> bool {
+        if !self.world.clients_are_idle() {
             return false;
         }
         let Some(leader) = self.serving_leader() else { return false };

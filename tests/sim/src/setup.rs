@@ -1,6 +1,6 @@
 //! The initial conditions of a run.
 
-use crate::action::Wanted;
+use crate::action::RequestedSettings;
 use serde::{Deserialize, Serialize};
 use synod_paxos::{ClusterId, Genesis, MemberId};
 
@@ -15,7 +15,7 @@ pub struct Setup {
     pub alpha: u32,
     /// The initial settings.
     #[serde(flatten)]
-    pub settings: Wanted,
+    pub settings: RequestedSettings,
     /// Number of simulated applications.
     pub clients: usize,
     /// Number of bytes added to every entry.

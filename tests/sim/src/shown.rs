@@ -5,7 +5,7 @@ pub const TABLE: &str = include_str!("../mutants.txt");
 
 /// How a mutant is detected.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Shown {
+pub enum Detector {
     /// A seed of the simulator has a violation.
     Seed(u64),
     /// A test of `sidecar/paxos/tests` fails.
@@ -17,37 +17,37 @@ pub enum Shown {
     },
 }
 
-impl Shown {
+impl Detector {
     /// Parses an entry of the table: `seed 7`, or `protocol rules::already_chosen_is_no_vote`.
-    fn read(words: &str) -> Option<Shown> {
+    fn read(words: &str) -> Option<Detector> {
         let (kind, which) = words.split_once(' ')?;
         Some(match kind {
-            "seed" => Shown::Seed(which.parse().ok()?),
-            program => Shown::Test { program: program.to_owned(), name: which.to_owned() },
+            "seed" => Detector::Seed(which.parse().ok()?),
+            program => Detector::Test { program: program.to_owned(), name: which.to_owned() },
         })
     }
 }
 
-impl std::fmt::Display for Shown {
+impl std::fmt::Display for Detector {
     fn fmt(&self, out: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Shown::Seed(seed) => write!(out, "seed {seed}"),
-            Shown::Test { program, name } => write!(out, "{program} {name}"),
+            Detector::Seed(seed) => write!(out, "seed {seed}"),
+            Detector::Test { program, name } => write!(out, "{program} {name}"),
         }
     }
 }
 
 /// Returns the lines of the table: a bug's name as in `sidecar/paxos/src/mutants.rs`, and how it is detected.
-pub fn table() -> impl Iterator<Item = (&'static str, Shown)> {
+pub fn table() -> impl Iterator<Item = (&'static str, Detector)> {
     let lines = TABLE.lines().filter(|line| !line.starts_with('#'));
     lines.filter_map(|line| {
         let (bug, shown) = line.split_once(' ')?;
-        Some((bug, Shown::read(shown.trim())?))
+        Some((bug, Detector::read(shown.trim())?))
     })
 }
 
 /// Returns how `bug` is detected; `None` if the table does not have it.
-pub fn shown(bug: &str) -> Option<Shown> {
+pub fn shown(bug: &str) -> Option<Detector> {
     table().find(|(name, _)| *name == bug).map(|(_, shown)| shown)
 }
 
@@ -61,7 +61,7 @@ mod tests {
 
     /// An unreadable line would silently omit its bug.
     #[test]
-    fn every_line_is_read() {
+    fn every_line_parses() {
         let lines = TABLE.lines().filter(|line| !line.starts_with('#')).count();
         assert_eq!(table().count(), lines);
         assert!(lines >= 40);

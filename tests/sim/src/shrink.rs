@@ -1,9 +1,9 @@
-//! Shortens a failure for a person: first it looks for a similar run that fails sooner, then it removes
+//! Minimizes a failure: first it looks for a similar run that fails sooner, then it removes
 //! steps.
 
 use crate::action::{Action, Command, Step};
 use crate::coverage::MessageKind;
-use crate::director::swarm::{Swarm, Trouble};
+use crate::director::swarm::{InjectedFault, Swarm};
 use crate::oracle::Violation;
 use crate::random::Random;
 use crate::replay::replay;
@@ -34,7 +34,7 @@ struct Kind {
 /// same kind, or of a simpler one with fewer faults, members or clients. Chance is sufficient: a failure
 /// after a minute often also occurs within a second, and steps that were never made need not be removed.
 /// Returns `None` if no such run is found, or if the run fails before it begins.
-pub fn sooner(seed: u64, property: &str, end: Instant, progress: &dyn Fn(u64)) -> Option<Failure> {
+pub fn find_shorter_run(seed: u64, property: &str, end: Instant, progress: &dyn Fn(u64)) -> Option<Failure> {
     let mut chance = Random::new(seed);
     let mut best = Kind { swarm: Swarm::draw(&mut chance), random: chance.clone() };
     let mut events = u64::MAX;
@@ -70,7 +70,7 @@ fn simplify(swarm: &mut Swarm, chance: &mut Random) {
         (swarm.several, swarm.conditions) = (0, 0);
     }
     if chance.chance(300) {
-        let dropped = chance.below(Trouble::ALL.len() as u64);
+        let dropped = chance.below(InjectedFault::ALL.len() as u64);
         let dropped = usize::try_from(dropped).unwrap_or(0);
         swarm.weights[dropped] = 0;
     }
@@ -78,7 +78,7 @@ fn simplify(swarm: &mut Swarm, chance: &mut Random) {
 
 /// Returns fewer steps with the same violation, as few as can be found until `end`.
 ///
-/// First it removes steps by theme (a client, a member, a kind of step), then pieces of decreasing size
+/// First it removes steps by group (a client, a member, a kind of step), then pieces of decreasing size
 /// (delta debugging), together with steps that have no effect in a replay.
 pub fn shrink(mut failure: Failure, end: Instant, progress: &dyn Fn(usize)) -> Failure {
     let first = replay(&failure.setup, &failure.steps, false);
@@ -86,24 +86,24 @@ pub fn shrink(mut failure: Failure, end: Instant, progress: &dyn Fn(usize)) -> F
         failure.steps = pick(&failure.steps, &first.effective);
         failure.violation = violation;
     }
-    let mut shrinking = Shrinking { failure, end, progress };
+    let mut shrinker = Shrinker { failure, end, progress };
     loop {
-        let before = shrinking.failure.steps.len();
-        shrinking.leave_out_themes();
-        shrinking.leave_out_pieces();
-        if shrinking.is_over() || shrinking.failure.steps.len() == before {
-            return shrinking.failure;
+        let before = shrinker.failure.steps.len();
+        shrinker.remove_groups();
+        shrinker.remove_chunks();
+        if shrinker.is_over() || shrinker.failure.steps.len() == before {
+            return shrinker.failure;
         }
     }
 }
 
-struct Shrinking<'a> {
+struct Shrinker<'a> {
     failure: Failure,
     end: Instant,
     progress: &'a dyn Fn(usize),
 }
 
-impl Shrinking<'_> {
+impl Shrinker<'_> {
     fn is_over(&self) -> bool {
         Instant::now() > self.end
     }
@@ -122,21 +122,22 @@ impl Shrinking<'_> {
         }
     }
 
-    fn leave_out_themes(&mut self) {
-        let themes: BTreeSet<Theme> = self.failure.steps.iter().flat_map(Theme::of).collect();
-        for theme in themes {
+    fn remove_groups(&mut self) {
+        let groups: BTreeSet<StepGroup> = self.failure.steps.iter().flat_map(StepGroup::of).collect();
+        for group in groups {
             if self.is_over() {
                 return;
             }
             let steps = self.failure.steps.iter();
-            let fewer: Vec<Step> = steps.filter(|step| !Theme::of(step).contains(&theme)).cloned().collect();
+            let fewer: Vec<Step> =
+                steps.filter(|step| !StepGroup::of(step).contains(&group)).cloned().collect();
             if fewer.len() < self.failure.steps.len() {
                 self.take(&fewer);
             }
         }
     }
 
-    fn leave_out_pieces(&mut self) {
+    fn remove_chunks(&mut self) {
         let mut piece = self.failure.steps.len() / 2;
         while piece > 0 {
             let before = self.failure.steps.len();
@@ -162,64 +163,74 @@ impl Shrinking<'_> {
 
 /// A group of related steps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Theme {
+enum StepGroup {
     /// The actions of a client.
     Client(usize),
     /// Events at a member, or between it and others.
     Member(u64),
     /// The delivery of a kind of message.
-    Mail(MessageKind),
+    Message(MessageKind),
     /// A fault, or an action of a person.
-    Trouble(&'static str),
+    Fault(&'static str),
 }
 
-impl Theme {
-    fn of(step: &Step) -> Vec<Theme> {
+impl StepGroup {
+    fn of(step: &Step) -> Vec<StepGroup> {
         match &step.action {
             Action::Deliver { from, to, kind, .. } | Action::Drop { from, to, kind, .. } => {
-                vec![Theme::Member(*from), Theme::Member(*to), Theme::Mail(*kind)]
+                vec![StepGroup::Member(*from), StepGroup::Member(*to), StepGroup::Message(*kind)]
             }
-            Action::Call { client, member, .. } => vec![Theme::Client(*client), Theme::Member(*member)],
-            Action::Cancel { client, .. } => vec![Theme::Client(*client), Theme::Trouble("cancel")],
-            Action::Connect { member, peer } => vec![Theme::Member(*member), Theme::Member(*peer)],
+            Action::Call { client, member, .. } => {
+                vec![StepGroup::Client(*client), StepGroup::Member(*member)]
+            }
+            Action::Cancel { client, .. } => vec![StepGroup::Client(*client), StepGroup::Fault("cancel")],
+            Action::Connect { member, peer } => vec![StepGroup::Member(*member), StepGroup::Member(*peer)],
             Action::Disconnect { member, peer } => {
-                vec![Theme::Member(*member), Theme::Member(*peer), Theme::Trouble("disconnect")]
+                vec![StepGroup::Member(*member), StepGroup::Member(*peer), StepGroup::Fault("disconnect")]
             }
-            Action::Rejected { member, peer, .. } => {
-                vec![Theme::Member(*member), Theme::Member(*peer), Theme::Trouble("refuse")]
+            Action::ConnectionRefused { member, peer, .. } => {
+                vec![StepGroup::Member(*member), StepGroup::Member(*peer), StepGroup::Fault("refuse")]
             }
-            Action::Crash { member, .. } => vec![Theme::Member(*member), Theme::Trouble("crash")],
-            Action::Jump { member, .. } => vec![Theme::Member(*member), Theme::Trouble("jump")],
-            Action::Flip { member, .. } => vec![Theme::Member(*member), Theme::Trouble("flip")],
-            Action::FlipFlag { member, .. } => vec![Theme::Member(*member), Theme::Trouble("flip flag")],
-            Action::Lose { member, .. } => vec![Theme::Member(*member), Theme::Trouble("lose")],
-            Action::Scrub { member, .. } => vec![Theme::Member(*member), Theme::Trouble("scrub")],
-            Action::Misdirect { member, .. } => vec![Theme::Member(*member), Theme::Trouble("misdirect")],
+            Action::Crash { member, .. } => vec![StepGroup::Member(*member), StepGroup::Fault("crash")],
+            Action::Jump { member, .. } => vec![StepGroup::Member(*member), StepGroup::Fault("jump")],
+            Action::Flip { member, .. } => vec![StepGroup::Member(*member), StepGroup::Fault("flip")],
+            Action::FlipFlag { member, .. } => {
+                vec![StepGroup::Member(*member), StepGroup::Fault("flip flag")]
+            }
+            Action::Lose { member, .. } => vec![StepGroup::Member(*member), StepGroup::Fault("lose")],
+            Action::Scrub { member, .. } => vec![StepGroup::Member(*member), StepGroup::Fault("scrub")],
+            Action::Misdirect { member, .. } => {
+                vec![StepGroup::Member(*member), StepGroup::Fault("misdirect")]
+            }
             Action::LoseSyncs { member } | Action::KeepSyncs { member } => {
-                vec![Theme::Member(*member), Theme::Trouble("lose syncs")]
+                vec![StepGroup::Member(*member), StepGroup::Fault("lose syncs")]
             }
-            Action::DamageWal { member, .. } => vec![Theme::Member(*member), Theme::Trouble("damage WAL")],
-            Action::StartCopy { member, .. } => vec![Theme::Member(*member), Theme::Trouble("start copy")],
+            Action::DamageWal { member, .. } => {
+                vec![StepGroup::Member(*member), StepGroup::Fault("damage WAL")]
+            }
+            Action::StartCopy { member, .. } => {
+                vec![StepGroup::Member(*member), StepGroup::Fault("start copy")]
+            }
             Action::Copy { member } | Action::Restore { member } => {
-                vec![Theme::Member(*member), Theme::Trouble("old copy")]
+                vec![StepGroup::Member(*member), StepGroup::Fault("old copy")]
             }
             Action::Admin { member, command, .. } => match command {
-                Command::Transfer { .. } => vec![Theme::Member(*member), Theme::Trouble("transfer")],
-                Command::PrepareStop => vec![Theme::Member(*member), Theme::Trouble("prepare stop")],
-                Command::Change { .. } => vec![Theme::Member(*member), Theme::Trouble("change")],
-                _ => vec![Theme::Member(*member)],
+                Command::Transfer { .. } => vec![StepGroup::Member(*member), StepGroup::Fault("transfer")],
+                Command::PrepareStop => vec![StepGroup::Member(*member), StepGroup::Fault("prepare stop")],
+                Command::Change { .. } => vec![StepGroup::Member(*member), StepGroup::Fault("change")],
+                _ => vec![StepGroup::Member(*member)],
             },
             Action::Add { member }
             | Action::Start { member, .. }
             | Action::Tick { member }
             | Action::Synced { member }
             | Action::Read { member, .. }
-            | Action::Destroy { member } => vec![Theme::Member(*member)],
+            | Action::Destroy { member } => vec![StepGroup::Member(*member)],
             _ => Vec::new(),
         }
     }
 }
 
-fn pick(steps: &[Step], places: &[usize]) -> Vec<Step> {
-    places.iter().filter_map(|place| steps.get(*place).cloned()).collect()
+fn pick(steps: &[Step], positions: &[usize]) -> Vec<Step> {
+    positions.iter().filter_map(|position| steps.get(*position).cloned()).collect()
 }

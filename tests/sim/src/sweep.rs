@@ -27,7 +27,7 @@ pub struct Seeds {
 
 /// The combined results of several runs.
 #[derive(Debug, Default)]
-pub struct Checksums {
+pub struct Totals {
     /// Number of runs.
     pub seeds: u64,
     /// Total simulated time.
@@ -52,7 +52,7 @@ pub struct Report {
     /// Number of checked client operations.
     pub operations_checked: u64,
     /// Number of operations that the oracle could not check. It is always 0, since the oracle checks each
-    /// answer against a single log: an append that timed out is unknown to its client, but is still checked
+    /// response against a single log: an append that timed out is unknown to its client, but is still checked
     /// against the log.
     pub inconclusive: u64,
     /// Number of runs with a violation.
@@ -63,7 +63,7 @@ pub struct Report {
     pub unreached: Vec<String>,
 }
 
-impl Checksums {
+impl Totals {
     fn add(&mut self, outcome: Outcome) {
         self.seeds += 1;
         self.simulated += outcome.simulated;
@@ -75,7 +75,7 @@ impl Checksums {
         }
     }
 
-    fn merge(&mut self, other: Checksums) {
+    fn merge(&mut self, other: Totals) {
         self.seeds += other.seeds;
         self.simulated += other.simulated;
         self.operations += other.operations;
@@ -102,12 +102,12 @@ impl Checksums {
 
 /// Runs seeds until all are finished or one fails. The result does not depend on which thread ran which seed.
 /// Assertions of the core are caught and reported as violations.
-pub fn sweep(seeds: Seeds, effort: Effort, progress: &(dyn Fn(&Outcome) + Sync)) -> Checksums {
+pub fn sweep(seeds: Seeds, effort: Effort, progress: &(dyn Fn(&Outcome) + Sync)) -> Totals {
     let next = AtomicU64::new(seeds.first);
     let last = seeds.first.saturating_add(seeds.count.saturating_mul(seeds.step));
     let work = || {
         let _silent = SilentPanics::begin();
-        let mut checksums = Checksums::default();
+        let mut totals = Totals::default();
         while seeds.end.is_none_or(|end| Instant::now() < end) {
             let seed = next.fetch_add(seeds.step, Ordering::Relaxed);
             if seed >= last {
@@ -118,17 +118,17 @@ pub fn sweep(seeds: Seeds, effort: Effort, progress: &(dyn Fn(&Outcome) + Sync))
             if outcome.violation.is_some() {
                 next.store(last, Ordering::Relaxed);
             }
-            checksums.add(outcome);
+            totals.add(outcome);
         }
-        checksums
+        totals
     };
     std::thread::scope(|scope| {
         let others: Vec<_> = (1..seeds.threads).map(|_| scope.spawn(work)).collect();
-        let mut checksums = work();
+        let mut totals = work();
         for other in others {
-            checksums.merge(other.join().expect("a run catches its own panics"));
+            totals.merge(other.join().expect("a run catches its own panics"));
         }
-        checksums
+        totals
     })
 }
 

@@ -102,8 +102,8 @@ pub fn measure(
     })?;
     all.sort_unstable_by_key(|recovery| recovery.after);
     let at = |permille: usize| {
-        let place = (all.len() * permille / 1_000).min(all.len().saturating_sub(1));
-        all.get(place).map_or(0, |r| u64::try_from(r.after.as_millis()).unwrap_or(u64::MAX))
+        let position = (all.len() * permille / 1_000).min(all.len().saturating_sub(1));
+        all.get(position).map_or(0, |r| u64::try_from(r.after.as_millis()).unwrap_or(u64::MAX))
     };
     Ok(Distribution {
         topology: topology.name(),
@@ -116,7 +116,7 @@ pub fn measure(
 }
 
 /// Maximum simulated time for a recovery.
-const LONGEST: Duration = Duration::from_secs(60);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Reduces the links of a cluster, created from `seed`, to `topology`, and waits until it serves.
 ///
@@ -147,8 +147,8 @@ pub fn recover(topology: Topology, seed: u64) -> Result<Recovery, Violation> {
         }
     }
     let cut = director.world.now;
-    while director.world.last_append_served.is_none_or(|begun| begun <= cut) {
-        if director.world.now - cut > u64::try_from(LONGEST.as_nanos()).unwrap_or(u64::MAX) {
+    while director.world.last_acked_append_start.is_none_or(|begun| begun <= cut) {
+        if director.world.now - cut > u64::try_from(RECOVERY_TIMEOUT.as_nanos()).unwrap_or(u64::MAX) {
             return stuck(&director.describe());
         }
         director.step()?;

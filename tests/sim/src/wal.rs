@@ -105,7 +105,7 @@ impl Undo {
         Some(undo)
     }
 
-    /// Takes the commit back. The write counter stays, as the witness of a real WAL restores it.
+    /// Undoes the commit. The write counter stays, as the witness of a real WAL restores it.
     pub(crate) fn apply(self, model: &mut Model) {
         self.writes.iter().for_each(|write| model.state.apply(write));
         let rows = Rc::make_mut(&mut model.rows);

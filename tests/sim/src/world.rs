@@ -17,15 +17,15 @@ use crate::history;
 use crate::invariants::agreement::Agreement;
 use crate::invariants::chosen::Chosen;
 use crate::invariants::counters::Counters;
-use crate::invariants::hearing::Hearing;
-use crate::invariants::names::Names;
+use crate::invariants::hearing::LeaderStickiness;
+use crate::invariants::names::RequestIds;
 use crate::invariants::promises::Promises;
 use crate::invariants::proposals::Proposals;
 use crate::invariants::recovery::Recovery;
 use crate::invariants::retirement::Retirement;
 use crate::invariants::snapshots::Snapshots;
 use crate::invariants::trims::Trims;
-use crate::invariants::whole_promises::WholePromises;
+use crate::invariants::whole_promises::CompletePromises;
 use crate::member::{Clock, Member};
 use crate::oracle::{Oracle, Outcome, Violation, violation};
 use crate::setup::Setup;
@@ -52,12 +52,12 @@ pub enum Effect {
     Tick(MemberId, u64),
     /// A member's process died.
     Died(MemberId),
-    /// A member reached a turning point: a campaign, a new leader, a configuration or a snapshot.
-    Moment(MemberId),
-    /// A member halted, and a person must look at it.
+    /// A member reached a state transition: a campaign, a new leader, a configuration or a snapshot.
+    Transition(MemberId),
+    /// A member halted, and an administrator must inspect it.
     Halted(MemberId),
     /// A client's operation has ended.
-    Answered(usize),
+    Responded(usize),
 }
 
 /// The complete state of a run.
@@ -79,10 +79,10 @@ pub struct World {
     pub trace: Trace,
     /// The operations from call to return, if they are recorded.
     pub history: Option<Vec<history::Event>>,
-    /// Effects of the steps since the driver last looked.
+    /// Effects of the steps since the driver last took them.
     pub effects: Vec<Effect>,
     /// When the most recently started acknowledged append began.
-    pub last_append_served: Option<u64>,
+    pub last_acked_append_start: Option<u64>,
     /// Members whose disk has lost acknowledged data: none of them may ever vote again.
     pub rolled_back: BTreeSet<MemberId>,
     /// Members whose state was changed, which must be detected.
@@ -101,12 +101,12 @@ pub struct World {
     pub(crate) counters: Counters,
     pub(crate) promises: Promises,
     pub(crate) proposals: Proposals,
-    pub(crate) whole_promises: WholePromises,
+    pub(crate) whole_promises: CompletePromises,
     pub(crate) recovery: Recovery,
     pub(crate) retirement: Retirement,
-    pub(crate) names: Names,
+    pub(crate) names: RequestIds,
     pub(crate) trims: Trims,
-    pub(crate) hearing: Hearing,
+    pub(crate) hearing: LeaderStickiness,
     pub(crate) snapshots: Snapshots,
     /// The version on which each membership change is based, by its request.
     pub(crate) planned: BTreeMap<RequestId, u64>,
@@ -125,7 +125,7 @@ impl World {
             trace: Trace::new(keep_trace),
             history: None,
             effects: Vec::new(),
-            last_append_served: None,
+            last_acked_append_start: None,
             rolled_back: BTreeSet::new(),
             diverged: BTreeSet::new(),
             padding: setup.padding,
@@ -138,12 +138,12 @@ impl World {
             counters: Counters::default(),
             promises: Promises::default(),
             proposals: Proposals::default(),
-            whole_promises: WholePromises::default(),
+            whole_promises: CompletePromises::default(),
             recovery: Recovery::default(),
             retirement: Retirement::default(),
-            names: Names::default(),
+            names: RequestIds::default(),
             trims: Trims::default(),
-            hearing: Hearing::default(),
+            hearing: LeaderStickiness::default(),
             snapshots: Snapshots::default(),
             planned: BTreeMap::new(),
         }
@@ -197,8 +197,8 @@ impl World {
             Ok(state) => state,
             Err(why) => return self.unusable(id, why).map(|()| false),
         };
-        member.began_removed = state.tombstone.is_some();
-        if member.began_removed {
+        member.removed_at_start = state.tombstone.is_some();
+        if member.removed_at_start {
             self.coverage.fault(Fault::RemovedReturns);
         }
         // A bit that was flipped twice may be right again.
@@ -206,11 +206,11 @@ impl World {
             member.disk.rows().get(slot).is_none_or(|row| !row.is_intact(self.genesis.cluster))
         };
         let damaged = member.disk.damaged().range(state.applied.next()..);
-        member.began_damaged = damaged.filter(lost).copied().collect();
+        member.damaged_at_start = damaged.filter(lost).copied().collect();
         // The last process may have ended before it knew that its last write was durable.
-        self.retirement.holds(id, state.chosen_through);
+        self.retirement.record_prefix(id, state.chosen_through);
         self.trims.started(id);
-        member.began_fetched = state.fetched.last().map(SnapshotChunk::end);
+        member.fetched_at_start = state.fetched.last().map(SnapshotChunk::end);
         let node = Node::new(state, clock.local(now), seed);
         let mut node = node.expect("a simulated disk holds what the core wrote");
         node.set_bounds(self.bounds);
@@ -245,7 +245,7 @@ impl World {
         self.counters.died(id);
         member.reads.clear();
         let syncing = member.disk.syncing.len();
-        let lied = member.disk.kept().is_some();
+        let lied = member.disk.rollback_state().is_some();
         let lost = member.disk.crash(kept, torn)?;
         let fresh = std::mem::take(&mut member.disk.fresh);
         self.coverage.fault(Fault::Crash);
@@ -262,7 +262,7 @@ impl World {
         if torn && syncing > 0 && kept > 0 {
             self.coverage.fault(DiskFault::TornWrite);
         } else if syncing > 0 && kept >= syncing {
-            self.coverage.fault(DiskFault::UntoldSync);
+            self.coverage.fault(DiskFault::UnreportedSync);
         }
         if lost > 0 {
             self.coverage.fault(DiskFault::LostUnsynced);
@@ -296,10 +296,10 @@ impl World {
     ///
     /// # Errors
     /// Returns the first violation.
-    pub fn connection(&mut self, at: MemberId, peer: MemberId, stands: bool) -> Result<bool, Violation> {
-        let input = if stands { Input::PeerConnected(peer) } else { Input::PeerDisconnected(peer) };
-        self.trace.step(self.now, 7, at.0, peer.0 << 1 | u64::from(stands));
-        self.trims.connection(at, peer, stands);
+    pub fn connection(&mut self, at: MemberId, peer: MemberId, is_up: bool) -> Result<bool, Violation> {
+        let input = if is_up { Input::PeerConnected(peer) } else { Input::PeerDisconnected(peer) };
+        self.trace.step(self.now, 7, at.0, peer.0 << 1 | u64::from(is_up));
+        self.trims.connection(at, peer, is_up);
         self.input(at, input)?;
         Ok(self.is_running(at))
     }
@@ -309,16 +309,25 @@ impl World {
     ///
     /// # Errors
     /// Returns the first violation.
-    pub fn rejected(&mut self, at: MemberId, peer: MemberId, incarnation: u64) -> Result<bool, Violation> {
+    pub fn connection_refused(
+        &mut self,
+        at: MemberId,
+        peer: MemberId,
+        incarnation: u64,
+    ) -> Result<bool, Violation> {
         if !self.is_running(at) {
             return Ok(false);
         }
         let lives = self.members.get(&peer).filter(|m| m.node.is_some()).map(|m| m.disk.state().incarnation);
         let is_true = lives != Some(Incarnation(incarnation));
-        self.coverage.fault(if is_true { Fault::Rejected } else { Fault::RejectedAlive });
+        self.coverage.fault(if is_true {
+            Fault::ConnectionRefused
+        } else {
+            Fault::ConnectionRefusedWhileAlive
+        });
         self.trace.step(self.now, 13, at.0, peer.0);
         self.trace.line(self.now, || format!("{at:?} is refused by the address of {peer:?}"));
-        self.hearing.rejected(at, peer);
+        self.hearing.connection_refused(at, peer);
         self.input(at, Input::PeerGone { member: peer, incarnation: Incarnation(incarnation) })?;
         Ok(true)
     }
@@ -452,7 +461,7 @@ impl World {
     ///
     /// # Errors
     /// Returns a violation if a change with an outdated base took effect.
-    pub(crate) fn judge_admin(
+    pub(crate) fn check_admin(
         &mut self,
         request: RequestId,
         outcome: &Result<AdminOutcome, Rejection>,
@@ -481,7 +490,7 @@ impl World {
     }
 
     /// Whether no client has an open operation, or an append whose outcome it still has to determine.
-    pub fn is_quiet(&self) -> bool {
+    pub fn clients_are_idle(&self) -> bool {
         self.clients.iter().all(|client| client.open.is_none() && client.unresolved.is_none())
     }
 

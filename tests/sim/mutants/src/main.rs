@@ -1,4 +1,4 @@
-//! Plants each bug of `sidecar/paxos/src/mutants.rs` on its own, and reports which test detects it and how
+//! Enables each mutant of `sidecar/paxos/src/mutants.rs` on its own, and reports which test detects it and how
 //! soon (docs: protocol.md, "Mutants"; reliability.md, "Mutation").
 //!
 //! The simulator runs first, then the core's own tests. All of them are built with the feature `mutants`, and
@@ -10,12 +10,12 @@ use anyhow::{Context, bail};
 use clap::Parser;
 use comfy_table::{ContentArrangement, Table, presets};
 use indicatif::{ProgressBar, ProgressStyle};
-use programs::{Programs, Seen};
+use programs::{Detection, Programs};
 use serde::Serialize;
 use std::path::PathBuf;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use synod_sim::shown::{self, Shown};
+use synod_sim::shown::{self, Detector};
 
 /// The source of the list; names follow `=`.
 const LIST: &str = include_str!("../../../../sidecar/paxos/src/mutants.rs");
@@ -55,7 +55,7 @@ struct Line {
     caught_by: String,
     seconds: f64,
     #[serde(skip)]
-    shown: Option<Shown>,
+    shown: Option<Detector>,
 }
 
 fn names() -> Vec<String> {
@@ -102,17 +102,17 @@ fn try_all(programs: &Programs, bugs: &[String], options: &Options) -> anyhow::R
                     let at = next.fetch_add(1, Ordering::Relaxed);
                     let Some(name) = bugs.get(at) else { break };
                     progress.set_message(name.clone());
-                    let seen = match options.verify {
-                        true => programs.demand(name),
-                        false => programs.try_bug(name, options.timeout),
+                    let detection = match options.verify {
+                        true => programs.verify(name),
+                        false => programs.try_mutant(name, options.timeout),
                     };
-                    let line = seen.map(|seen| line(name, seen));
+                    let line = detection.map(|detection| line(name, detection));
                     if let Ok(line) = &line {
-                        let said = format!("{:<58} {:>6.1} s  {}", line.name, line.seconds, line.caught_by);
+                        let text = format!("{:<58} {:>6.1} s  {}", line.name, line.seconds, line.caught_by);
                         // A hidden progress bar prints no lines.
                         match progress.is_hidden() {
-                            true => eprintln!("{said}"),
-                            false => progress.println(said),
+                            true => eprintln!("{text}"),
+                            false => progress.println(text),
                         }
                     }
                     progress.inc(1);
@@ -127,10 +127,10 @@ fn try_all(programs: &Programs, bugs: &[String], options: &Options) -> anyhow::R
     lines.into_iter().map(|(_, line)| line).collect()
 }
 
-fn line(name: &str, seen: Option<Seen>) -> Line {
+fn line(name: &str, detection: Option<Detection>) -> Line {
     let name = name.to_owned();
-    match seen {
-        Some(Seen { by, property, seconds }) => {
+    match detection {
+        Some(Detection { by, property, seconds }) => {
             let caught_by = [by.to_string(), property].join(" ").trim_end().to_owned();
             Line { name, caught: true, caught_by, seconds, shown: Some(by) }
         }
@@ -164,7 +164,7 @@ fn main() -> anyhow::Result<()> {
         return Ok(());
     }
     if !options.verify {
-        programs.pass_without_a_bug()?;
+        programs.check_baseline()?;
     }
     let lines = try_all(&programs, &bugs, &options)?;
     if let Some(folder) = options.report.parent() {
@@ -186,7 +186,7 @@ fn main() -> anyhow::Result<()> {
 mod tests {
     /// docs: protocol.md, "Mutants": at least forty.
     #[test]
-    fn the_list_is_read() {
+    fn mutant_list_parses() {
         let names = super::names();
         assert!(names.len() >= 40, "{names:?}");
         assert!(

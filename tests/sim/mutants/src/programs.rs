@@ -5,9 +5,9 @@ use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::Instant;
-use synod_sim::shown::{SEEDS, Shown, shown};
+use synod_sim::shown::{Detector, SEEDS, shown};
 
-/// The test modules that plant the bug in `SYNOD_MUTANT`, each with its executable.
+/// The test modules that enable the mutant in `SYNOD_MUTANT`, each with its executable.
 const TESTS: &[(&str, &str)] = &[
     ("protocol", "paxos"),
     ("sessions", "paxos"),
@@ -17,13 +17,13 @@ const TESTS: &[(&str, &str)] = &[
     ("wal", "sim"),
 ];
 /// Number of seeds that must pass without a bug.
-const SOUND_SEEDS: &str = "200";
+const BASELINE_SEEDS: &str = "200";
 
 /// How a bug was detected.
 #[derive(Debug)]
-pub(crate) struct Seen {
+pub(crate) struct Detection {
     /// The simulator's seed, or the test's name.
-    pub(crate) by: Shown,
+    pub(crate) by: Detector,
     /// The violated property of the simulator.
     pub(crate) property: String,
     /// How long the successful attempt took, in seconds on one core, without earlier unsuccessful ones.
@@ -55,8 +55,8 @@ fn executables(mut command: Command) -> anyhow::Result<Vec<(String, PathBuf)>> {
     if !output.status.success() {
         bail!("the programs with mutants do not build");
     }
-    let said = String::from_utf8_lossy(&output.stdout);
-    let messages = said.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
+    let text = String::from_utf8_lossy(&output.stdout);
+    let messages = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
     let named = messages.filter_map(|message| {
         let path = message.get("executable")?.as_str()?.into();
         Some((message.pointer("/target/name")?.as_str()?.to_owned(), path))
@@ -81,8 +81,8 @@ impl Programs {
     }
 
     /// Checks that the programs pass without a bug: one that always fails would seem to detect every bug.
-    pub(crate) fn pass_without_a_bug(&self) -> anyhow::Result<()> {
-        let sound = Command::new(&self.simulator).args(["sweep", "--seeds", SOUND_SEEDS]).output()?;
+    pub(crate) fn check_baseline(&self) -> anyhow::Result<()> {
+        let sound = Command::new(&self.simulator).args(["sweep", "--seeds", BASELINE_SEEDS]).output()?;
         if !sound.status.success() {
             bail!("without a mutant: {}", String::from_utf8_lossy(&sound.stdout));
         }
@@ -100,31 +100,31 @@ impl Programs {
         Ok(())
     }
 
-    /// Looks for the bug with the simulator for `patience` seconds, and then with the core's tests. Returns
+    /// Looks for the bug with the simulator for `timeout` seconds, and then with the core's tests. Returns
     /// `None` if nothing detects it.
-    pub(crate) fn try_bug(&self, bug: &str, timeout: u64) -> anyhow::Result<Option<Seen>> {
+    pub(crate) fn try_mutant(&self, bug: &str, timeout: u64) -> anyhow::Result<Option<Detection>> {
         let limit = format!("{timeout}s");
-        let seen = self.simulate(bug, &[&["--for", &limit][..], members_of(bug)].concat())?;
-        if seen.is_some() { Ok(seen) } else { self.test(bug) }
+        let detection = self.simulate(bug, &[&["--for", &limit][..], sweep_options(bug)].concat())?;
+        if detection.is_some() { Ok(detection) } else { self.test(bug) }
     }
 
     /// Checks that what the table lists still detects the bug. A seed may not, since every change of the core
     /// or the simulator produces other runs; then another seed must.
-    pub(crate) fn demand(&self, bug: &str) -> anyhow::Result<Option<Seen>> {
+    pub(crate) fn verify(&self, bug: &str) -> anyhow::Result<Option<Detection>> {
         match shown(bug) {
-            Some(Shown::Seed(seed)) => {
+            Some(Detector::Seed(seed)) => {
                 let one = ["--first", &seed.to_string(), "--seeds", "1"];
-                let seen = self.simulate(bug, &one)?;
+                let detection = self.simulate(bug, &one)?;
                 // A seed that also fails without the bug shows nothing.
-                if seen.is_some() && self.sweep(&one)?.status.success() {
-                    return Ok(seen);
+                if detection.is_some() && self.sweep(&one)?.status.success() {
+                    return Ok(detection);
                 }
-                let files = members_of(bug);
+                let files = sweep_options(bug);
                 // One of twenty seeds uses them, and takes as long as ten others.
                 let seeds = if files.is_empty() { SEEDS } else { SEEDS / 10 };
                 self.simulate(bug, &[&["--seeds", &seeds.to_string()][..], files].concat())
             }
-            Some(Shown::Test { program, name }) => {
+            Some(Detector::Test { program, name }) => {
                 let program = self.tests.iter().find(|(test, _)| *test == program);
                 let program = program.with_context(|| format!("{bug}: there is no such test program"))?;
                 let only = ["--exact", &format!("{}::{name}", program.0)];
@@ -140,28 +140,28 @@ impl Programs {
         Command::new(&self.simulator).args(["sweep", "--threads", "1"]).args(arguments).output()
     }
 
-    fn simulate(&self, bug: &str, limit: &[&str]) -> anyhow::Result<Option<Seen>> {
+    fn simulate(&self, bug: &str, limit: &[&str]) -> anyhow::Result<Option<Detection>> {
         let began = Instant::now();
         let swept = self.sweep(&[&["--mutants", bug][..], limit].concat())?;
-        let said = String::from_utf8_lossy(&swept.stdout);
+        let text = String::from_utf8_lossy(&swept.stdout);
         // If a run failed for another reason than a violation, no seed is printed.
-        let named = said.lines().find(|line| line.starts_with("seed ")).filter(|_| !swept.status.success());
+        let named = text.lines().find(|line| line.starts_with("seed ")).filter(|_| !swept.status.success());
         Ok(named.and_then(|line| {
-            let (seed, said) = line.strip_prefix("seed ")?.split_once(": ")?;
-            let property = said.split(": ").next().unwrap_or_default().to_owned();
-            let by = Shown::Seed(seed.parse().ok()?);
-            Some(Seen { by, property, seconds: began.elapsed().as_secs_f64() })
+            let (seed, text) = line.strip_prefix("seed ")?.split_once(": ")?;
+            let property = text.split(": ").next().unwrap_or_default().to_owned();
+            let by = Detector::Seed(seed.parse().ok()?);
+            Some(Detection { by, property, seconds: began.elapsed().as_secs_f64() })
         }))
     }
 
-    fn test(&self, bug: &str) -> anyhow::Result<Option<Seen>> {
+    fn test(&self, bug: &str) -> anyhow::Result<Option<Detection>> {
         // The tests of slow disks and links take ten times as long as all others together.
         for skip in [&["--skip", "slow"][..], &[]] {
             for program in &self.tests {
                 let module = format!("{}::", program.0);
-                let seen = run_test(program, Some(bug), &[&[module.as_str()], skip].concat())?;
-                if seen.is_some() {
-                    return Ok(seen);
+                let detection = run_test(program, Some(bug), &[&[module.as_str()], skip].concat())?;
+                if detection.is_some() {
+                    return Ok(detection);
                 }
             }
         }
@@ -170,7 +170,7 @@ impl Programs {
 }
 
 /// Options for seeds that can show a bug: a bug of the WAL needs members with the real storage engine.
-fn members_of(bug: &str) -> &'static [&'static str] {
+fn sweep_options(bug: &str) -> &'static [&'static str] {
     if bug.contains("wal") || bug.contains("-wal-") { &["--files"] } else { &[] }
 }
 
@@ -179,16 +179,16 @@ fn run_test(
     (name, path): &(String, PathBuf),
     bug: Option<&str>,
     only: &[&str],
-) -> anyhow::Result<Option<Seen>> {
+) -> anyhow::Result<Option<Detection>> {
     let began = Instant::now();
     let mutant = bug.map(|bug| ("SYNOD_MUTANT", bug));
     let run =
         Command::new(path).arg("--include-ignored").args(only).envs(mutant).current_dir(core()).output()?;
-    let said = String::from_utf8_lossy(&run.stdout);
+    let text = String::from_utf8_lossy(&run.stdout);
     let prefix = format!("test {name}::");
-    let failed = said.lines().find_map(|line| line.strip_prefix(&prefix)?.strip_suffix(" ... FAILED"));
-    Ok(failed.filter(|_| !run.status.success()).map(|test| Seen {
-        by: Shown::Test { program: name.clone(), name: test.to_owned() },
+    let failed = text.lines().find_map(|line| line.strip_prefix(&prefix)?.strip_suffix(" ... FAILED"));
+    Ok(failed.filter(|_| !run.status.success()).map(|test| Detection {
+        by: Detector::Test { program: name.clone(), name: test.to_owned() },
         property: String::new(),
         seconds: began.elapsed().as_secs_f64(),
     }))

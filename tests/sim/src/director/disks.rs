@@ -1,6 +1,6 @@
 //! Faults of members' disks, within what is survivable by design.
 
-use super::swarm::Trouble;
+use super::swarm::InjectedFault;
 use super::{Director, Event};
 use crate::action::Action;
 use crate::disk_faults::DiskFault;
@@ -22,18 +22,18 @@ impl Director {
         Ok(())
     }
 
-    pub(super) fn disk_trouble(&mut self, trouble: Trouble, victim: MemberId) {
+    pub(super) fn inject_disk_fault(&mut self, trouble: InjectedFault, victim: MemberId) {
         let (now, timeout) = (self.world.now, self.swarm.timeout);
         let lasting = self.random.between(timeout / 5, self.swarm.lasting);
         let until = now + u64::try_from(lasting.as_nanos()).unwrap_or(0);
         let floor = self.random.between(timeout / 100, timeout / 2);
         let condition = self.condition(victim);
         let fault = match trouble {
-            Trouble::SlowDisk => {
+            InjectedFault::SlowDisk => {
                 condition.sync_floor = floor;
                 DiskFault::Slow
             }
-            Trouble::StallDisk => {
+            InjectedFault::StallDisk => {
                 condition.stalled_until = until;
                 DiskFault::Stalled
             }
@@ -42,9 +42,9 @@ impl Director {
                 DiskFault::FailedWrite
             }
         };
-        if trouble != Trouble::FailWrite {
+        if trouble != InjectedFault::FailWrite {
             self.world.coverage.fault(fault);
-            self.schedule(lasting, Event::DiskInOrder(victim));
+            self.schedule(lasting, Event::DiskRecovered(victim));
         }
         self.note(victim, || format!("disk: {}", fault.name()));
     }
@@ -54,7 +54,7 @@ impl Director {
         if self.conditions.get(&member).is_some_and(|c| c.fails) {
             self.condition(member).fails = false;
             self.world.coverage.fault(DiskFault::FailedWrite);
-            return self.crash_for_a_while(member);
+            return self.crash_and_restart(member);
         }
         self.record(|| Action::Synced { member: member.0 });
         self.world.synced(member).map(drop)
@@ -68,7 +68,7 @@ impl Director {
         self.condition(victim).full = true;
         self.world.coverage.fault(DiskFault::Full);
         self.note(victim, || "disk: full".into());
-        self.schedule(lasting, Event::DiskInOrder(victim));
+        self.schedule(lasting, Event::DiskRecovered(victim));
         if self.random.chance(250) {
             // It cannot start again before there is space.
             self.world.coverage.fault(DiskFault::FullBeyondReserve);
@@ -79,12 +79,12 @@ impl Director {
     }
 
     /// Damages or overwrites a row of one member, if no other member's row of that slot is damaged.
-    pub(super) fn damage(&mut self, trouble: Trouble, victim: MemberId) -> Result<(), Violation> {
+    pub(super) fn damage(&mut self, trouble: InjectedFault, victim: MemberId) -> Result<(), Violation> {
         if !self.can_spare(victim) {
             return Ok(());
         }
         if self.setup.files {
-            return self.rot(victim);
+            return self.flip_bits(victim);
         }
         let Some(member) = self.world.members.get(&victim) else { return Ok(()) };
         let slots: Vec<Slot> = match self.random.chance(700) {
@@ -99,7 +99,7 @@ impl Director {
         if elsewhere {
             return Ok(());
         }
-        if trouble == Trouble::Flip {
+        if trouble == InjectedFault::Flip {
             self.flip(victim, slot);
         } else if slot != other {
             self.record(|| Action::Misdirect { member: victim.0, slot: other.0, over: slot.0 });
@@ -107,7 +107,7 @@ impl Director {
         }
         match self.random.below(10) {
             // Usually the damage is found when the member restarts.
-            0..5 => self.crash_for_a_while(victim),
+            0..5 => self.crash_and_restart(victim),
             5..7 => {
                 self.record(|| Action::Scrub { member: victim.0, slot: slot.0 });
                 self.world.scrub(victim, slot).map(drop)
@@ -118,23 +118,23 @@ impl Director {
 
     /// Flips bits in the files of one member, usually while it is stopped. No other member's files are
     /// damaged before this one is destroyed.
-    fn rot(&mut self, victim: MemberId) -> Result<(), Violation> {
+    fn flip_bits(&mut self, victim: MemberId) -> Result<(), Violation> {
         let other = self.rotten.filter(|rotten| *rotten != victim);
         let stays = |id: &MemberId| self.world.members.get(id).is_some_and(|member| !member.destroyed);
         if other.as_ref().is_some_and(stays) {
             return Ok(());
         }
         self.rotten = Some(victim);
-        let lies_down = self.random.chance(600);
-        if lies_down {
-            self.crash_for_a_while(victim)?;
+        let is_stopped = self.random.chance(600);
+        if is_stopped {
+            self.crash_and_restart(victim)?;
         }
         for _ in 0..1 + self.random.below(3) {
             let chance = self.random.below(u64::MAX);
             self.record(|| Action::FlipByte { member: victim.0, chance });
             self.world.disk(victim, DiskFault::FlippedByte, |m| m.disk.flip_byte(chance));
         }
-        if !lies_down && self.random.chance(500) {
+        if !is_stopped && self.random.chance(500) {
             self.record(|| Action::Scrub { member: victim.0, slot: 0 });
             self.world.scrub(victim, Slot(0))?;
         }
@@ -163,7 +163,7 @@ impl Director {
 
     /// Makes the disk acknowledge syncs that are not durable; usually a crash soon reveals it.
     pub(super) fn lose_syncs(&mut self, victim: MemberId) -> Result<(), Violation> {
-        if !self.can_spare(victim) || !self.others_are_well(victim) {
+        if !self.can_spare(victim) || !self.others_are_healthy(victim) {
             return Ok(());
         }
         self.record(|| Action::LoseSyncs { member: victim.0 });
@@ -177,20 +177,20 @@ impl Director {
         Ok(())
     }
 
-    /// Keeps a copy of a member's volume, or replaces the volume by an earlier copy.
+    /// Saves a copy of a member's volume, or replaces the volume by an earlier copy.
     pub(super) fn old_copy(&mut self, victim: MemberId) -> Result<(), Violation> {
         let Some(member) = self.world.members.get(&victim) else { return Ok(()) };
         let copy = member.disk.copy().cloned();
         let fenced = copy.is_some_and(|copy| self.would_be_fenced(victim, &copy));
-        if !fenced || !self.can_spare(victim) || !self.others_are_well(victim) {
+        if !fenced || !self.can_spare(victim) || !self.others_are_healthy(victim) {
             self.record(|| Action::Copy { member: victim.0 });
             if let Some(member) = self.world.members.get_mut(&victim) {
-                member.disk.put_copy_aside();
+                member.disk.save_copy();
             }
             if self.random.chance(400) {
                 // A backup that is restored soon lacks little.
                 let soon = self.random.between(Duration::from_millis(1), self.swarm.timeout);
-                self.schedule(soon, Event::Strike(victim, Some(Trouble::OldCopy)));
+                self.schedule(soon, Event::InjectFault(victim, Some(InjectedFault::OldCopy)));
             }
             return Ok(());
         }
@@ -219,7 +219,7 @@ impl Director {
         self.world.start_copy(victim, seed);
     }
 
-    pub(super) fn others_are_well(&self, id: MemberId) -> bool {
+    pub(super) fn others_are_healthy(&self, id: MemberId) -> bool {
         let voters: BTreeSet<MemberId> = self.world.configurations().into_iter().flatten().collect();
         voters.iter().all(|v| *v == id || !self.is_impaired(*v))
     }
@@ -238,10 +238,10 @@ impl Director {
         let (boot, written) = (shown.incarnation.next(), shown.written.next());
         let remembers = |member: &MemberId| {
             self.world.members.get(member).is_some_and(|m| {
-                let known = m.disk.kept().unwrap_or(m.disk.state()).peers.get(&id).copied();
-                let told =
-                    m.disk.kept().is_none() && self.world.counters.must_remember(*member, id) > written;
-                told || known.is_some_and(|known| known.incarnation > boot || known.written > written)
+                let known = m.disk.rollback_state().unwrap_or(m.disk.state()).peers.get(&id).copied();
+                let reported = m.disk.rollback_state().is_none()
+                    && self.world.counters.must_remember(*member, id) > written;
+                reported || known.is_some_and(|known| known.incarnation > boot || known.written > written)
             })
         };
         self.world.configurations().iter().all(|voters| {
@@ -263,10 +263,10 @@ impl Director {
     /// Changes a member's state while it is stopped.
     pub(super) fn diverge(&mut self, victim: MemberId) -> Result<(), Violation> {
         // With real files it would be a fault of the engine.
-        if self.setup.files || !self.can_spare(victim) || !self.others_are_well(victim) {
+        if self.setup.files || !self.can_spare(victim) || !self.others_are_healthy(victim) {
             return Ok(());
         }
-        self.crash_for_a_while(victim)?;
+        self.crash_and_restart(victim)?;
         self.record(|| Action::Diverge { member: victim.0 });
         self.world.diverge(victim);
         Ok(())

@@ -19,13 +19,13 @@ use synod_paxos::{Incoming, MemberId, Message};
 /// State of the duels: which messages are withheld.
 #[derive(Debug, Default)]
 pub(super) struct Duels {
-    deposed: Option<Deposed>,
-    contested: Option<Contested>,
+    deposed: Option<DeposedLeader>,
+    contested: Option<ContestedChange>,
 }
 
 /// A leader that was cut off while only its own disk has its change.
 #[derive(Debug)]
-struct Contested {
+struct ContestedChange {
     leader: MemberId,
     links: Vec<Link>,
     /// What the next leader is told as well, as another operation.
@@ -34,7 +34,7 @@ struct Contested {
 
 /// A leader that learns of the next one late.
 #[derive(Clone, Copy, Debug)]
-struct Deposed {
+struct DeposedLeader {
     leader: MemberId,
     /// A member that learns what is chosen, but promises nothing to the next leader, so that it still answers
     /// the first.
@@ -53,8 +53,8 @@ impl Director {
         self.note(leader, || "cut off while others take over, and not told of them".into());
         let links = self.cut_off(leader);
         let back = self.random.between(timeout / 8, timeout / 3);
-        self.schedule(back, Event::Mend(links));
-        self.duels.deposed = Some(Deposed { leader, witness, until: self.world.now + nanos(timeout) });
+        self.schedule(back, Event::HealLinks(links));
+        self.duels.deposed = Some(DeposedLeader { leader, witness, until: self.world.now + nanos(timeout) });
     }
 
     /// Gives the leader a change that reaches no other member. The next leader will get one with the same
@@ -63,20 +63,22 @@ impl Director {
     pub(super) fn contest(&mut self, leader: MemberId, change: Command) {
         let timeout = self.swarm.timeout;
         let later = self.random.between(timeout / 8, timeout / 2);
-        self.schedule(later, Event::Tell(leader, change.clone()));
+        self.schedule(later, Event::Admin(leader, change.clone()));
         if self.duels.contested.is_none() {
             self.note(leader, || "cut off with a change".into());
             let links = self.cut_off(leader);
-            self.schedule(timeout, Event::Rival);
+            self.schedule(timeout, Event::RivalChange);
             // If there is no next leader by then, this ends like any cut.
-            self.schedule(timeout * 6, Event::Contested);
-            self.duels.contested = Some(Contested { leader, links, change });
+            self.schedule(timeout * 6, Event::EndContest);
+            self.duels.contested = Some(ContestedChange { leader, links, change });
         }
     }
 
     /// Tells the next leader the same change as another operation, as soon as there is one.
     pub(super) fn rival(&mut self) -> Result<(), Violation> {
-        let Some(Contested { leader: first, change, .. }) = &self.duels.contested else { return Ok(()) };
+        let Some(ContestedChange { leader: first, change, .. }) = &self.duels.contested else {
+            return Ok(());
+        };
         let (first, mut change) = (*first, change.clone());
         match self.serving_leader() {
             Some(second) if second != first => {
@@ -86,7 +88,7 @@ impl Director {
                 self.admin(second, change)
             }
             _ => {
-                self.schedule(self.swarm.timeout / 8, Event::Rival);
+                self.schedule(self.swarm.timeout / 8, Event::RivalChange);
                 Ok(())
             }
         }
@@ -94,11 +96,11 @@ impl Director {
 
     /// The second leader's change is in transit: cuts that leader off, and reconnects the first.
     pub(super) fn end_contest(&mut self) {
-        let Some(Contested { leader: first, links, .. }) = self.duels.contested.take() else { return };
-        self.mend(&links);
+        let Some(ContestedChange { leader: first, links, .. }) = self.duels.contested.take() else { return };
+        self.heal_links(&links);
         if let Some(second) = self.serving_leader().filter(|leader| *leader != first && !self.settling) {
             let links = self.cut_off(second);
-            self.schedule(self.swarm.timeout, Event::Mend(links));
+            self.schedule(self.swarm.timeout, Event::HealLinks(links));
         }
     }
 
@@ -109,8 +111,8 @@ impl Director {
         links.iter().for_each(|link| self.network.cut(*link));
         for (peer, _) in links.iter().filter(|(from, _)| *from != victim) {
             let broken = Duration::from_micros(100);
-            self.schedule(broken, Event::Connection { at: *peer, peer: victim, stands: false });
-            self.find_refused(broken, *peer, victim);
+            self.schedule(broken, Event::Connection { at: *peer, peer: victim, is_up: false });
+            self.schedule_refusal(broken, *peer, victim);
         }
         links
     }
@@ -118,7 +120,7 @@ impl Director {
     /// Whether a duel needs this message to be lost.
     pub(super) fn is_withheld(&mut self, incoming: &Incoming) -> bool {
         let kind = MessageKind::of(&incoming.message);
-        if let Some(Deposed { leader, witness, until }) = self.duels.deposed
+        if let Some(DeposedLeader { leader, witness, until }) = self.duels.deposed
             && self.world.now < until
         {
             let binds = [MessageKind::Accept, MessageKind::Prepare].contains(&kind);
@@ -126,7 +128,7 @@ impl Director {
             return incoming.to == leader && tells
                 || incoming.to == witness && incoming.from != leader && binds;
         }
-        let Some(Contested { leader: first, .. }) = &self.duels.contested else { return false };
+        let Some(ContestedChange { leader: first, .. }) = &self.duels.contested else { return false };
         let Message::Accept(Accept { slot, value, .. }) = &incoming.message else { return false };
         if incoming.from == *first {
             return false;
@@ -139,7 +141,7 @@ impl Director {
             return !matches!(Value::decode(value.clone()), Ok(Value::LeaderStart { .. }));
         }
         if is_change(value.clone()) {
-            self.schedule(self.swarm.near * 2 + self.swarm.sync, Event::Contested);
+            self.schedule(self.swarm.near * 2 + self.swarm.sync, Event::EndContest);
         }
         false
     }

@@ -1,7 +1,7 @@
 //! The events of a simulation, in the order of their times.
 
 use super::network::Link;
-use super::swarm::Trouble;
+use super::swarm::InjectedFault;
 use crate::action::Command;
 use std::cmp::Ordering;
 use synod_paxos::{Incoming, MemberId, RequestId};
@@ -16,43 +16,43 @@ pub(crate) enum Event {
     Connection {
         at: MemberId,
         peer: MemberId,
-        stands: bool,
+        is_up: bool,
     },
     /// `at` finds that `peer` refuses connections, as if its process in that incarnation had ended.
-    Rejected {
+    ConnectionRefused {
         at: MemberId,
         peer: MemberId,
         incarnation: u64,
     },
     Client(usize),
-    GiveUp {
+    ClientTimeout {
         client: usize,
         request: RequestId,
     },
     Restart(MemberId),
     Crash(MemberId, u64, bool),
-    Trouble,
-    Mend(Vec<Link>),
-    Clear,
-    DiskInOrder(MemberId),
+    NextFault,
+    HealLinks(Vec<Link>),
+    ClearFaultRates,
+    DiskRecovered(MemberId),
     Space(super::space::SpaceEvent),
     Operate,
     /// A fault for this member; chosen at random if `None`.
-    Strike(MemberId, Option<Trouble>),
+    InjectFault(MemberId, Option<InjectedFault>),
     /// The stalled streams on these links resume.
     Release(Vec<Link>),
     /// These links break or recover; this repeats as often as the number says.
     Flap(Vec<Link>, u32),
     /// An operator's call.
-    Tell(MemberId, Command),
-    /// The peers of this member take it for dead.
+    Admin(MemberId, Command),
+    /// The peers of this member suspect that it is dead.
     Suspect(MemberId),
     /// The next leader of a duel gets the change that the first one has.
-    Rival,
+    RivalChange,
     /// Both leaders of a duel have got their change, or had enough time for it.
-    Contested,
+    EndContest,
     /// A person has checked a halted member, and restarts it.
-    Reopen(MemberId),
+    RestartHalted(MemberId),
 }
 
 #[derive(Debug)]

@@ -110,7 +110,7 @@ impl Director {
         if phase >= planned {
             self.filters.planned = None;
             if phase < Phase::Serving {
-                self.world.met(Fault::RecoveringLeader);
+                self.world.count_fault(Fault::RecoveringLeader);
             }
             self.target_leader(incoming.from);
         }
@@ -143,7 +143,7 @@ impl Director {
         }
     }
 
-    /// Breaks a member's connections for a moment, so that its peers take it for dead.
+    /// Breaks a member's connections for a moment, so that its peers suspect that it is dead.
     pub(super) fn suspect(&mut self, member: MemberId) {
         if self.settling || !self.world.is_running(member) {
             return;
@@ -151,7 +151,7 @@ impl Director {
         self.note(member, || "is taken for dead".into());
         let links = self.cut_off(member);
         let back = self.random.between(self.swarm.heartbeat / 4, self.swarm.heartbeat * 2);
-        self.schedule(back, Event::Mend(links));
+        self.schedule(back, Event::HealLinks(links));
     }
 
     fn filter_span(&mut self) -> Duration {
@@ -175,7 +175,7 @@ impl Director {
         kinds: Vec<MessageKind>,
         span: Duration,
     ) {
-        self.world.met(Fault::Filter);
+        self.world.count_fault(Fault::Filter);
         self.note(MemberId::NONE, || format!("{kinds:?} from {from:?} to {to:?} are dropped for {span:?}"));
         self.filters.active.push(Filter { from, to, kinds, until: self.world.now + nanos(span) });
     }

@@ -1,7 +1,7 @@
 //! Faults of the links between members.
 
-use super::network::{Link, Weather};
-use super::swarm::Trouble;
+use super::network::{FaultRates, Link};
+use super::swarm::InjectedFault;
 use super::{Director, Event};
 use crate::action::Action;
 use crate::faults::Fault;
@@ -12,16 +12,16 @@ use synod_paxos::MemberId;
 use synod_paxos::messages::Lane;
 
 impl Director {
-    pub(super) fn cut_some(&mut self, trouble: Trouble, victim: MemberId, running: &[MemberId]) {
+    pub(super) fn partition(&mut self, trouble: InjectedFault, victim: MemberId, running: &[MemberId]) {
         let (fault, permille) = match trouble {
-            Trouble::Isolate => (Fault::Isolation, 1_000),
-            Trouble::OneWay => (Fault::OneWayCut, 600),
-            Trouble::Split => (Fault::Partition, 1_000),
-            Trouble::Hub => (Fault::HubTopology, 1_000),
-            Trouble::Chain => (Fault::ChainTopology, 1_000),
+            InjectedFault::Isolate => (Fault::Isolation, 1_000),
+            InjectedFault::OneWay => (Fault::OneWayCut, 600),
+            InjectedFault::Split => (Fault::Partition, 1_000),
+            InjectedFault::Hub => (Fault::HubTopology, 1_000),
+            InjectedFault::Chain => (Fault::ChainTopology, 1_000),
             _ => (Fault::PartialPartition, 350),
         };
-        self.world.met(fault);
+        self.world.count_fault(fault);
         let side: BTreeSet<MemberId> = running.iter().copied().filter(|_| self.random.chance(500)).collect();
         let mut row: Vec<(u64, MemberId)> = running.iter().map(|m| (self.random.bits(), *m)).collect();
         row.sort_unstable();
@@ -30,11 +30,11 @@ impl Director {
         for &a in running {
             for &b in running.iter().filter(|b| **b != a) {
                 let concerned = match trouble {
-                    Trouble::Isolate => a == victim || b == victim,
-                    Trouble::OneWay => a == victim,
-                    Trouble::Split => side.contains(&a) != side.contains(&b),
-                    Trouble::Hub => a != victim && b != victim,
-                    Trouble::Chain => place(a).abs_diff(place(b)) > 1,
+                    InjectedFault::Isolate => a == victim || b == victim,
+                    InjectedFault::OneWay => a == victim,
+                    InjectedFault::Split => side.contains(&a) != side.contains(&b),
+                    InjectedFault::Hub => a != victim && b != victim,
+                    InjectedFault::Chain => place(a).abs_diff(place(b)) > 1,
                     _ => true,
                 };
                 if concerned && self.random.chance(permille) {
@@ -47,24 +47,24 @@ impl Director {
             self.network.cut(link);
             if breaks {
                 let delay = self.random.between(Duration::from_micros(100), self.swarm.timeout);
-                self.schedule(delay, Event::Connection { at: link.0, peer: link.1, stands: false });
+                self.schedule(delay, Event::Connection { at: link.0, peer: link.1, is_up: false });
             }
         }
         self.note(victim, || format!("{}: cut {}", fault.name(), named(&links)));
         let lasting = self.random.between(self.swarm.timeout / 5, self.swarm.lasting);
-        self.schedule(lasting, Event::Mend(links));
+        self.schedule(lasting, Event::HealLinks(links));
     }
 
     /// Schedules when `at` finds that the address of `peer` refuses connections, shortly after one broke.
-    pub(super) fn find_refused(&mut self, broken: Duration, at: MemberId, peer: MemberId) {
+    pub(super) fn schedule_refusal(&mut self, broken: Duration, at: MemberId, peer: MemberId) {
         let incarnation = self.world.members.get(&peer).map_or(0, |m| m.disk.state().incarnation.0);
-        let look = self.random.between(Duration::from_micros(50), Duration::from_millis(3));
-        self.schedule(broken + look, Event::Rejected { at, peer, incarnation });
+        let delay = self.random.between(Duration::from_micros(50), Duration::from_millis(3));
+        self.schedule(broken + delay, Event::ConnectionRefused { at, peer, incarnation });
     }
 
     /// Handles a refused connection. A dead process cannot refuse through a cut link. For a live one,
-    /// something in front of the link rejects.
-    pub(super) fn rejected(
+    /// something in front of the link refuses.
+    pub(super) fn connection_refused(
         &mut self,
         at: MemberId,
         peer: MemberId,
@@ -76,46 +76,46 @@ impl Director {
         if !(is_open || lives) || !self.world.is_running(at) {
             return Ok(());
         }
-        self.record(|| Action::Rejected { member: at.0, peer: peer.0, incarnation });
-        self.world.rejected(at, peer, incarnation).map(drop)
+        self.record(|| Action::ConnectionRefused { member: at.0, peer: peer.0, incarnation });
+        self.world.connection_refused(at, peer, incarnation).map(drop)
     }
 
-    /// Makes a proxy in front of a member reject some of its peers, while the member is alive and heard.
-    pub(super) fn reject_alive(&mut self, victim: MemberId) {
+    /// Makes a proxy in front of a member refuse some of its peers, while the member is alive and heard.
+    pub(super) fn refuse_while_alive(&mut self, victim: MemberId) {
         let permille = if self.random.chance(500) { 1_000 } else { 400 };
         for peer in self.world.running() {
             if peer != victim && self.random.chance(permille) {
                 let delay = self.random.between(Duration::from_micros(100), self.swarm.near);
-                self.schedule(delay, Event::Connection { at: peer, peer: victim, stands: false });
-                self.find_refused(delay, peer, victim);
+                self.schedule(delay, Event::Connection { at: peer, peer: victim, is_up: false });
+                self.schedule_refusal(delay, peer, victim);
             }
         }
     }
 
-    pub(crate) fn mend(&mut self, links: &[Link]) {
+    pub(crate) fn heal_links(&mut self, links: &[Link]) {
         for &(a, b) in links {
-            if self.network.mend((a, b)) {
+            if self.network.heal_link((a, b)) {
                 let delay = self.random.between(Duration::from_millis(1), Duration::from_millis(50));
-                self.schedule(delay, Event::Connection { at: a, peer: b, stands: true });
-                self.schedule(delay, Event::Connection { at: b, peer: a, stands: true });
+                self.schedule(delay, Event::Connection { at: a, peer: b, is_up: true });
+                self.schedule(delay, Event::Connection { at: b, peer: a, is_up: true });
             }
         }
         self.note(MemberId::NONE, || format!("{} links are mended", links.len()));
     }
 
-    pub(super) fn bad_weather(&mut self) {
-        let weather = Weather {
+    pub(super) fn degrade_network(&mut self) {
+        let fault_rates = FaultRates {
             drop: self.random.below(200),
             duplicate: self.random.below(200),
             delay: self.random.below(250),
         };
-        self.network.weather = weather;
+        self.network.fault_rates = fault_rates;
         self.note(MemberId::NONE, || {
-            let Weather { drop, duplicate, delay } = weather;
+            let FaultRates { drop, duplicate, delay } = fault_rates;
             format!("weather: of 1000 messages {drop} lost, {duplicate} doubled, {delay} late")
         });
         let lasting = self.random.between(self.swarm.timeout / 2, self.swarm.lasting);
-        self.schedule(lasting, Event::Clear);
+        self.schedule(lasting, Event::ClearFaultRates);
     }
 
     /// Stalls streams between a member and some others: everything sent there arrives later.
@@ -143,8 +143,8 @@ impl Director {
     }
 
     /// Resumes streams: the waiting messages arrive soon, in any order.
-    pub(super) fn release(&mut self, which: impl Fn(Link) -> bool) {
-        for (incoming, number) in self.network.release(which) {
+    pub(super) fn release(&mut self, matches: impl Fn(Link) -> bool) {
+        for (incoming, number) in self.network.release(matches) {
             let soon = self.random.between(Duration::from_micros(50), self.swarm.near);
             self.schedule(soon, Event::Deliver(incoming, number));
         }
@@ -152,7 +152,7 @@ impl Director {
 
     /// Makes links of a member, or any links, break and recover repeatedly.
     pub(super) fn begin_flapping(&mut self, victim: MemberId, running: &[MemberId]) {
-        self.world.met(Fault::Flapping);
+        self.world.count_fault(Fault::Flapping);
         let own = self.random.chance(600);
         let permille = if self.random.chance(500) { 1_000 } else { 400 };
         let mut links: Vec<Link> = Vec::new();
@@ -178,7 +178,7 @@ impl Director {
             }
             // Often only long enough for one or two messages.
             false => {
-                self.mend(&links);
+                self.heal_links(&links);
                 if self.random.chance(500) { self.swarm.heartbeat * 2 } else { self.swarm.timeout }
             }
         };

@@ -1,4 +1,4 @@
-//! Drives a world by chance: the order of events, the faults, the clients and the operator, all from one
+//! Drives a world randomly: the order of events, the faults, the clients and the operator, all from one
 //! seed.
 //!
 //! It can record everything that it does to the world as typed steps ([`crate::action`]).
@@ -17,7 +17,7 @@ mod trouble;
 mod wal;
 mod workload;
 
-use crate::action::{Action, Command, Step, Wanted};
+use crate::action::{Action, Command, RequestedSettings, Step};
 use crate::faults::Fault;
 use crate::member::Clock;
 use crate::oracle::Violation;
@@ -46,13 +46,13 @@ pub(crate) struct Condition {
     pub(crate) stalled_until: u64,
     /// Its process is paused until this time.
     pub(crate) paused_until: u64,
-    /// Whether its disk has no room for appends.
+    /// Whether its disk has no space for appends.
     pub(crate) full: bool,
     /// Whether its next sync fails.
     pub(crate) fails: bool,
 }
 
-/// The source of chance, with the world that it drives.
+/// The random scheduler and fault injector, with the world that it drives.
 #[derive(Debug)]
 pub struct Director {
     /// The members, and everything that is checked.
@@ -64,7 +64,7 @@ pub struct Director {
     pub(crate) random: Random,
     pub(crate) network: Network,
     pub(crate) operator: Operator,
-    /// Whether there are no more new faults and operations, so that everything can come to rest.
+    /// Whether there are no more new faults and operations, so that everything can converge.
     pub(crate) settling: bool,
     pub(crate) conditions: BTreeMap<MemberId, Condition>,
     /// Number of operations that each client has begun.
@@ -72,7 +72,7 @@ pub struct Director {
     identities: Vec<Identities>,
     /// For clients that stay with a member, the current one.
     homes: Vec<Option<MemberId>>,
-    names: u64,
+    created_members: u64,
     requests: u64,
     heap: BinaryHeap<Scheduled>,
     scheduled: u64,
@@ -115,7 +115,7 @@ impl Director {
             seed,
             bootstrap_members,
             alpha: swarm.alpha,
-            settings: Wanted {
+            settings: RequestedSettings {
                 heartbeat: nanos(swarm.heartbeat),
                 timeout: nanos(swarm.timeout),
                 leases: swarm.leases,
@@ -143,7 +143,7 @@ impl Director {
             operator: Operator::default(),
             settling: false,
             conditions: BTreeMap::new(),
-            names: 100,
+            created_members: 100,
             requests: 0,
             heap: BinaryHeap::new(),
             scheduled: 0,
@@ -189,10 +189,14 @@ impl Director {
     }
 
     /// Creates a member with an unused id.
-    pub(crate) fn mint(&mut self) -> Result<MemberId, Violation> {
+    pub(crate) fn create_member(&mut self) -> Result<MemberId, Violation> {
         // Use ids above and below those of the bootstrap members, since they also order ballots.
-        self.names += 1;
-        let id = MemberId(if self.random.chance(500) { self.names } else { 10_000 - self.names });
+        self.created_members += 1;
+        let id = MemberId(if self.random.chance(500) {
+            self.created_members
+        } else {
+            10_000 - self.created_members
+        });
         self.add(id)?;
         Ok(id)
     }
@@ -233,8 +237,8 @@ impl Director {
             self.schedule_at(resumed, event);
             return Ok(true);
         }
-        self.happen(event)?;
-        self.absorb();
+        self.handle_event(event)?;
+        self.schedule_effects();
         Ok(true)
     }
 
@@ -253,14 +257,14 @@ impl Director {
         let member = match event {
             Event::Deliver(incoming, _) => incoming.to,
             Event::Tick(member, _) | Event::Synced(member, _) | Event::Read(member, _) => *member,
-            Event::Connection { at, .. } | Event::Rejected { at, .. } => *at,
+            Event::Connection { at, .. } | Event::ConnectionRefused { at, .. } => *at,
             _ => return None,
         };
         let until = self.conditions.get(&member)?.paused_until;
         (until > self.world.now).then_some(until)
     }
 
-    fn happen(&mut self, event: Event) -> Result<(), Violation> {
+    fn handle_event(&mut self, event: Event) -> Result<(), Violation> {
         match event {
             Event::Deliver(incoming, number) => self.deliver(*incoming, number),
             Event::Tick(member, wanted) => {
@@ -270,45 +274,47 @@ impl Director {
                 }
                 Ok(())
             }
-            Event::Synced(member, boot) if self.lives(member, boot) => self.synced(member),
-            Event::Read(member, boot) if self.lives(member, boot) => {
+            Event::Synced(member, boot) if self.is_same_process(member, boot) => self.synced(member),
+            Event::Read(member, boot) if self.is_same_process(member, boot) => {
                 let rows = self.swarm.rows;
                 self.record(|| Action::Read { member: member.0, rows });
                 self.world.read_rows(member, rows).map(drop)
             }
-            Event::Crash(member, boot, recovering) if self.lives(member, boot) => {
+            Event::Crash(member, boot, recovering) if self.is_same_process(member, boot) => {
                 if recovering {
-                    self.world.met(Fault::CrashInRecovery);
+                    self.world.count_fault(Fault::CrashInRecovery);
                 }
-                self.crash_for_a_while(member)
+                self.crash_and_restart(member)
             }
             Event::Synced(..) | Event::Read(..) | Event::Crash(..) => Ok(()),
-            Event::Connection { at, peer, stands } => self.connection(at, peer, stands),
-            Event::Rejected { at, peer, incarnation } => self.rejected(at, peer, incarnation),
-            Event::Client(client) => self.client_turn(client),
-            Event::GiveUp { client, request } => {
+            Event::Connection { at, peer, is_up } => self.connection(at, peer, is_up),
+            Event::ConnectionRefused { at, peer, incarnation } => {
+                self.connection_refused(at, peer, incarnation)
+            }
+            Event::Client(client) => self.step_client(client),
+            Event::ClientTimeout { client, request } => {
                 self.record(|| Action::Cancel { client, request: request.0 });
                 self.world.cancel(client, request).map(drop)
             }
             Event::Restart(member) => self.restart(member),
-            Event::Trouble => self.trouble(),
-            Event::Mend(links) => {
-                self.mend(&links);
+            Event::NextFault => self.inject_next_fault(),
+            Event::HealLinks(links) => {
+                self.heal_links(&links);
                 Ok(())
             }
-            Event::Clear => {
-                self.network.weather = network::Weather::default();
+            Event::ClearFaultRates => {
+                self.network.fault_rates = network::FaultRates::default();
                 self.note(MemberId::NONE, || "the weather clears".into());
                 Ok(())
             }
-            Event::DiskInOrder(member) => {
+            Event::DiskRecovered(member) => {
                 let paused_until = self.condition(member).paused_until;
                 *self.condition(member) = Condition { paused_until, ..Condition::default() };
                 Ok(())
             }
             Event::Space(event) => self.space_event(&event),
-            Event::Operate => self.operate_and_go_on(),
-            Event::Strike(victim, trouble) => self.strike_at(victim, trouble),
+            Event::Operate => self.operate_and_reschedule(),
+            Event::InjectFault(victim, trouble) => self.inject_at(victim, trouble),
             Event::Release(links) => {
                 self.release(|link| links.contains(&link));
                 Ok(())
@@ -317,36 +323,36 @@ impl Director {
                 self.flap(links, left);
                 Ok(())
             }
-            Event::Tell(..) if self.settling => Ok(()),
-            Event::Tell(member, command) => self.admin(member, command),
+            Event::Admin(..) if self.settling => Ok(()),
+            Event::Admin(member, command) => self.admin(member, command),
             Event::Suspect(member) => {
                 self.suspect(member);
                 Ok(())
             }
-            Event::Rival => self.rival(),
-            Event::Contested => {
+            Event::RivalChange => self.rival(),
+            Event::EndContest => {
                 self.end_contest();
                 Ok(())
             }
-            Event::Reopen(member) => self.reopen(member),
+            Event::RestartHalted(member) => self.restart_halted(member),
         }
     }
 
-    fn lives(&self, member: MemberId, boot: u64) -> bool {
+    fn is_same_process(&self, member: MemberId, boot: u64) -> bool {
         self.world.members.get(&member).is_some_and(|m| m.boot == boot && m.node.is_some())
     }
 
     /// Schedules what the last step made possible.
-    fn absorb(&mut self) {
+    fn schedule_effects(&mut self) {
         let mut effects = std::mem::take(&mut self.effects);
         std::mem::swap(&mut effects, &mut self.world.effects);
         for effect in effects.drain(..) {
-            self.absorb_one(effect);
+            self.schedule_effect(effect);
         }
         self.effects = effects;
     }
 
-    fn absorb_one(&mut self, effect: Effect) {
+    fn schedule_effect(&mut self, effect: Effect) {
         match effect {
             Effect::Sent(incoming) => self.send(incoming),
             Effect::Syncing(member) => {
@@ -365,20 +371,20 @@ impl Director {
             Effect::Tick(member, at) => self.schedule_at(at, Event::Tick(member, at)),
             Effect::Died(member) => {
                 // If the machine or its network failed with the process, nothing refuses connections.
-                let rejects = self.random.chance(700);
+                let refuses = self.random.chance(700);
                 for peer in self.world.running() {
                     let delay = self.random.between(Duration::from_micros(100), self.swarm.timeout / 4);
-                    self.schedule(delay, Event::Connection { at: peer, peer: member, stands: false });
-                    if rejects {
-                        self.find_refused(delay, peer, member);
+                    self.schedule(delay, Event::Connection { at: peer, peer: member, is_up: false });
+                    if refuses {
+                        self.schedule_refusal(delay, peer, member);
                     }
                 }
             }
-            Effect::Answered(client) => self.think(client),
-            Effect::Moment(member) => self.moment(member),
+            Effect::Responded(client) => self.schedule_client(client),
+            Effect::Transition(member) => self.on_transition(member),
             Effect::Halted(member) => {
                 let pause = self.random.between(self.swarm.timeout, self.swarm.timeout * 4);
-                self.schedule(pause, Event::Reopen(member));
+                self.schedule(pause, Event::RestartHalted(member));
             }
         }
     }
@@ -403,9 +409,9 @@ impl Director {
             self.schedule(delay, Event::Deliver(incoming.clone(), number));
         }
         if let Some(delay) = delays[0] {
-            match self.network.keep((incoming, number)) {
+            match self.network.pass_or_hold((incoming, number)) {
                 Some((incoming, number)) => self.schedule(delay, Event::Deliver(incoming, number)),
-                None => self.world.met(Fault::Held),
+                None => self.world.count_fault(Fault::Held),
             }
         }
     }
@@ -418,18 +424,18 @@ impl Director {
         if arrives { self.world.deliver(incoming) } else { Ok(()) }
     }
 
-    fn connection(&mut self, at: MemberId, peer: MemberId, stands: bool) -> Result<(), Violation> {
-        let possible = !stands || (self.world.is_running(peer) && self.network.is_open(at, peer));
+    fn connection(&mut self, at: MemberId, peer: MemberId, is_up: bool) -> Result<(), Violation> {
+        let possible = !is_up || (self.world.is_running(peer) && self.network.is_open(at, peer));
         if possible && self.world.is_running(at) {
-            self.record(|| match stands {
+            self.record(|| match is_up {
                 true => Action::Connect { member: at.0, peer: peer.0 },
                 false => Action::Disconnect { member: at.0, peer: peer.0 },
             });
-            self.world.connection(at, peer, stands)?;
-            if !stands && self.network.is_open(at, peer) && self.network.is_open(peer, at) {
+            self.world.connection(at, peer, is_up)?;
+            if !is_up && self.network.is_open(at, peer) && self.network.is_open(peer, at) {
                 // The cause of the break is over, so the transport reconnects automatically.
                 let delay = self.random.between(Duration::from_millis(1), Duration::from_millis(50));
-                self.schedule(delay, Event::Connection { at, peer, stands: true });
+                self.schedule(delay, Event::Connection { at, peer, is_up: true });
             }
         }
         Ok(())
@@ -453,8 +459,8 @@ impl Director {
         for peer in self.world.running() {
             if peer != id {
                 let delay = self.random.between(Duration::from_millis(1), Duration::from_millis(30));
-                self.schedule(delay, Event::Connection { at: id, peer, stands: true });
-                self.schedule(delay, Event::Connection { at: peer, peer: id, stands: true });
+                self.schedule(delay, Event::Connection { at: id, peer, is_up: true });
+                self.schedule(delay, Event::Connection { at: peer, peer: id, is_up: true });
             }
         }
     }
@@ -463,7 +469,7 @@ impl Director {
         let request = self.new_request();
         self.record(|| Action::Admin { member: id.0, request: request.0, command: command.clone() });
         self.world.admin(id, request, &command)?;
-        self.absorb();
+        self.schedule_effects();
         Ok(())
     }
 }

@@ -15,7 +15,7 @@ pub type Link = (MemberId, MemberId);
 
 /// Current rates of faults, in permille of messages.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Weather {
+pub struct FaultRates {
     /// Lost messages.
     pub drop: u64,
     /// Messages that are delivered twice.
@@ -29,7 +29,7 @@ pub struct Weather {
 const LANE_BYTES: u64 = 16 << 10;
 
 /// A message in transit, with its number in the record.
-pub type Mail = (Box<Incoming>, u64);
+pub type Packet = (Box<Incoming>, u64);
 
 /// The state of all links.
 #[derive(Debug, Default)]
@@ -37,9 +37,9 @@ pub struct Network {
     /// Directed links that are cut, with the number of cuts on each.
     cuts: BTreeMap<Link, u32>,
     /// Stalled streams, with their waiting messages, oldest first.
-    holds: BTreeMap<(Link, Lane), Vec<Mail>>,
+    holds: BTreeMap<(Link, Lane), Vec<Packet>>,
     /// Fault rates, which apply to every link.
-    pub weather: Weather,
+    pub fault_rates: FaultRates,
     /// Bytes of values that a link carries per second in each direction; `None` for no limit.
     pub rate: Option<u64>,
     /// Until when each lane of a link is busy with values, in simulated nanoseconds.
@@ -58,7 +58,7 @@ impl Network {
     }
 
     /// Removes one cut from a link. Returns whether it carries messages again.
-    pub fn mend(&mut self, link: Link) -> bool {
+    pub fn heal_link(&mut self, link: Link) -> bool {
         match self.cuts.get_mut(&link) {
             Some(cuts) if *cuts > 1 => {
                 *cuts -= 1;
@@ -75,28 +75,28 @@ impl Network {
     }
 
     /// Returns the message, or keeps it if its stream is stalled.
-    pub fn keep(&mut self, mail: Mail) -> Option<Mail> {
+    pub fn pass_or_hold(&mut self, packet: Packet) -> Option<Packet> {
         if self.holds.is_empty() {
-            return Some(mail);
+            return Some(packet);
         }
-        match self.holds.get_mut(&((mail.0.from, mail.0.to), mail.0.message.lane())) {
+        match self.holds.get_mut(&((packet.0.from, packet.0.to), packet.0.message.lane())) {
             Some(waiting) => {
-                waiting.push(mail);
+                waiting.push(packet);
                 None
             }
-            None => Some(mail),
+            None => Some(packet),
         }
     }
 
     /// Resumes the streams for which `which` is true, and returns their waiting messages, oldest first.
-    pub fn release(&mut self, which: impl Fn(Link) -> bool) -> Vec<Mail> {
+    pub fn release(&mut self, matches: impl Fn(Link) -> bool) -> Vec<Packet> {
         let streams: Vec<(Link, Lane)> =
-            self.holds.keys().filter(|(link, _)| which(*link)).copied().collect();
+            self.holds.keys().filter(|(link, _)| matches(*link)).copied().collect();
         streams.iter().flat_map(|stream| self.holds.remove(stream).unwrap_or_default()).collect()
     }
 
     /// Whether any stream is stalled.
-    pub fn holds_some(&self) -> bool {
+    pub fn has_stalled_streams(&self) -> bool {
         !self.holds.is_empty()
     }
 
@@ -126,7 +126,7 @@ impl Network {
         self.cuts.clear();
         self.busy.clear();
         self.rate = None;
-        self.weather = Weather::default();
+        self.fault_rates = FaultRates::default();
     }
 
     /// Whether a link carries messages.
@@ -146,7 +146,7 @@ impl Network {
             return [None, None];
         }
         let near = random.between(Duration::from_micros(50), swarm.near);
-        let Weather { drop, duplicate, delay } = self.weather;
+        let FaultRates { drop, duplicate, delay } = self.fault_rates;
         if drop + duplicate + delay == 0 {
             return [Some(near), None];
         }

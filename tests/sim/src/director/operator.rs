@@ -24,8 +24,8 @@ pub(crate) struct Operator {
 }
 
 /// Minimum and maximum number of voters that the operator aims for.
-const SMALLEST: usize = 3;
-const LARGEST: usize = 7;
+const MIN_VOTERS: usize = 3;
+const MAX_VOTERS: usize = 7;
 
 impl Operator {
     /// Whether it has requested the removal of this member.
@@ -46,11 +46,11 @@ impl Operator {
 }
 
 impl Director {
-    pub(crate) fn operate_and_go_on(&mut self) -> Result<(), Violation> {
-        let Some(pace) = self.swarm.operator.filter(|_| !self.settling) else { return Ok(()) };
+    pub(crate) fn operate_and_reschedule(&mut self) -> Result<(), Violation> {
+        let Some(interval) = self.swarm.operator.filter(|_| !self.settling) else { return Ok(()) };
         self.destroy_retired()?;
         self.operate()?;
-        let pause = self.random.between(pace / 8, pace * 2);
+        let pause = self.random.between(interval / 8, interval * 2);
         self.schedule(pause, Event::Operate);
         Ok(())
     }
@@ -60,7 +60,7 @@ impl Director {
         let Some(leader) = self.serving_leader() else { return Ok(()) };
         if let Some(last) = self.operator.last.clone().filter(|_| self.random.chance(100)) {
             // It did not receive the response.
-            self.world.met(Fault::RepeatedChange);
+            self.world.count_fault(Fault::RepeatedChange);
             return self.admin(leader, last);
         }
         let Some(system) = self.world.node(leader).and_then(|n| n.system()) else { return Ok(()) };
@@ -77,10 +77,10 @@ impl Director {
                 return Ok(());
             }
             // Add a joiner once its disk knows the cluster; until then, repeat the Join.
-            (None, Some(member)) if !self.disk_belongs(member) => return self.admin(member, Command::Join),
+            (None, Some(member)) if !self.has_joined(member) => return self.admin(member, Command::Join),
             (None, Some(member)) => (Change::AddLearner, member),
             (None, None)
-                if voters.len() < LARGEST && (voters.len() <= SMALLEST || self.random.chance(450)) =>
+                if voters.len() < MAX_VOTERS && (voters.len() <= MIN_VOTERS || self.random.chance(450)) =>
             {
                 return self.start_joiner();
             }
@@ -88,7 +88,7 @@ impl Director {
                 Some(member) => (Change::Remove, member),
                 None if self.random.chance(250) => return self.transfer(leader, &voters),
                 None => match self.random.pick(&voters) {
-                    Some(&member) if voters.len() > SMALLEST && self.may_remove(member, &voters) => {
+                    Some(&member) if voters.len() > MIN_VOTERS && self.may_remove(member, &voters) => {
                         (Change::Remove, member)
                     }
                     _ => return Ok(()),
@@ -105,7 +105,7 @@ impl Director {
         change: Change,
         subject: MemberId,
     ) -> Result<(), Violation> {
-        self.world.met(match change {
+        self.world.count_fault(match change {
             Change::AddLearner => Fault::AddLearner,
             Change::Promote => Fault::Promote,
             Change::Remove => Fault::Remove,
@@ -115,12 +115,12 @@ impl Director {
         let version = if stale { version - 1 } else { version };
         if stale {
             // The change is based on the version before the last change.
-            self.world.met(Fault::StaleChange);
+            self.world.count_fault(Fault::StaleChange);
         }
         if change == Change::Remove {
             self.operator.removals.insert(subject);
         }
-        let name = self.odd_name(change);
+        let name = self.boundary_name_length(change);
         let command = Command::Change { version, operation, change, subject: subject.0, name };
         self.operator.last = Some(command.clone());
         let competes = self.random.chance(80);
@@ -141,10 +141,10 @@ impl Director {
         let Some(&at) = self.random.pick(&running) else { return Ok(()) };
         let Some(voters) = self.world.configurations().pop() else { return Ok(()) };
         let Some(&subject) = self.random.pick(&voters) else { return Ok(()) };
-        if voters.len() <= SMALLEST || !self.may_remove(subject, &voters) {
+        if voters.len() <= MIN_VOTERS || !self.may_remove(subject, &voters) {
             return Ok(());
         }
-        self.world.met(Fault::CompetingChange);
+        self.world.count_fault(Fault::CompetingChange);
         self.operator.removals.insert(subject);
         let operation = self.operator.next_operation();
         let (change, subject) = (Change::Remove, subject.0);
@@ -152,41 +152,41 @@ impl Director {
     }
 
     /// Sometimes returns the length of a new member's name: the maximum, one less, or one more.
-    fn odd_name(&mut self, change: Change) -> Option<u32> {
+    fn boundary_name_length(&mut self, change: Change) -> Option<u32> {
         if change != Change::AddLearner || !self.random.chance(250) {
             return None;
         }
-        self.world.met(Fault::NameAtBound);
+        self.world.count_fault(Fault::NameAtBound);
         let bound = u32::try_from(limits::NAME_BYTES).unwrap_or(u32::MAX);
         self.random.pick(&[0, 1, bound - 1, bound, bound + 1, bound * 300]).copied()
     }
 
     /// Whether the remaining voters would have a live quorum. A careful operator removes no member otherwise.
     fn may_remove(&self, member: MemberId, voters: &[MemberId]) -> bool {
-        let well = |v: &&MemberId| self.world.is_running(**v) && !self.is_impaired(**v);
-        let live = voters.iter().filter(|v| **v != member).filter(well).count();
+        let healthy = |v: &&MemberId| self.world.is_running(**v) && !self.is_impaired(**v);
+        let live = voters.iter().filter(|v| **v != member).filter(healthy).count();
         live > (voters.len() - 1) / 2
     }
 
     fn start_joiner(&mut self) -> Result<(), Violation> {
-        let id = self.mint()?;
+        let id = self.create_member()?;
         self.operator.joiner = Some(id);
         self.start(id)?;
         self.admin(id, Command::Join)
     }
 
-    fn disk_belongs(&self, id: MemberId) -> bool {
+    fn has_joined(&self, id: MemberId) -> bool {
         self.world.members.get(&id).is_some_and(|m| m.disk.state().joined.is_some())
     }
 
     fn transfer(&mut self, leader: MemberId, voters: &[MemberId]) -> Result<(), Violation> {
         let others: Vec<MemberId> = voters.iter().copied().filter(|v| *v != leader).collect();
         let to = self.random.pick(&others).map(|m| m.0);
-        self.world.met(Fault::TransferLeader);
+        self.world.count_fault(Fault::TransferLeader);
         // A quarter of the requests goes to the member that shall lead. The clock decides, so that no number is drawn
         // and the seeds of mutants stay as they are.
-        let asked = to.map(MemberId).filter(|_| self.world.now.is_multiple_of(4)).unwrap_or(leader);
-        self.admin(asked, Command::Transfer { to })
+        let receiver = to.map(MemberId).filter(|_| self.world.now.is_multiple_of(4)).unwrap_or(leader);
+        self.admin(receiver, Command::Transfer { to })
     }
 
     /// Transfers leadership to a certain member, or to the most suitable one.
@@ -194,14 +194,14 @@ impl Director {
         let Some(leader) = self.serving_leader() else { return Ok(()) };
         let voters = self.world.configurations().pop().unwrap_or_default();
         if self.random.chance(300) {
-            self.world.met(Fault::TransferLeader);
+            self.world.count_fault(Fault::TransferLeader);
             return self.admin(leader, Command::Transfer { to: None });
         }
         self.transfer(leader, &voters)
     }
 
     /// Destroys the disks of removed members whose retirement the leader confirms, sooner or later, as an
-    /// operator deletes claims.
+    /// operator deletes PVCs.
     fn destroy_retired(&mut self) -> Result<(), Violation> {
         let Some(leader) = self.serving_leader() else { return Ok(()) };
         let Some(member) = self.world.members.get(&leader) else { return Ok(()) };
@@ -219,7 +219,7 @@ impl Director {
                 self.destroy(removed.member)?;
             } else if self.random.chance(200) {
                 // Its pod returns with the remaining volume.
-                self.crash_for_a_while(removed.member)?;
+                self.crash_and_restart(removed.member)?;
             }
         }
         Ok(())
@@ -240,7 +240,7 @@ impl Director {
     }
 
     /// Schedules the operator's first step.
-    pub(crate) fn hire_operator(&mut self) {
+    pub(crate) fn start_operator(&mut self) {
         if self.swarm.operator.is_some() {
             self.schedule(Duration::from_millis(2_000), Event::Operate);
         }

@@ -1,6 +1,6 @@
 //! Full disks and forgotten consumers, and the liveness properties that go with them (docs: reliability.md, fault 11).
 //!
-//! The properties are checked when all other faults have ended, on the disks as chance has left them:
+//! The properties are checked when all other faults have ended, on the disks as the faults have left them:
 //!
 //! 1. While a quorum is up, requests other than appends are chosen, whichever disks are full. The same holds with one more
 //!    voter down, or with its disk hung.
@@ -8,7 +8,7 @@
 //! 3. Once no consumer and no retention holds the log back, at least half of every volume is free of old entries, although
 //!    nothing more is appended.
 
-use super::swarm::{Swarm, Trouble};
+use super::swarm::{InjectedFault, Swarm};
 use super::{Director, Event};
 use crate::action::Action;
 use crate::coverage::Rule;
@@ -59,12 +59,12 @@ impl Swarm {
         let size = (32 + 16 * random.below(3)) << 10;
         let (forgotten_consumer, lasting_files) = (random.chance(500), 250 * random.below(3));
         self.space = Some(SpaceOptions { size, forgotten_consumer, lasting_files });
-        self.weights[Trouble::FullDisk as usize] = 2 * random.below(3);
+        self.weights[InjectedFault::FullDisk as usize] = 2 * random.below(3);
         // Snapshots would spread a state that differs.
-        self.weights[Trouble::Diverge as usize] = 0;
+        self.weights[InjectedFault::Diverge as usize] = 0;
         // The sidecar saves no checkpoint on a full disk, so an old one is a cause that cannot be removed.
         self.checkpoints = 0;
-        // Marks are decided once per heartbeat interval. No real volume fills within a few of them.
+        // Snapshot points are decided once per heartbeat interval. No real volume fills within a few of them.
         self.think = self.think.max(self.heartbeat * 4);
         self.reads = 100;
         if forgotten_consumer {
@@ -79,7 +79,7 @@ impl Director {
     fn space_action(&mut self, member: MemberId, action: SpaceAction) -> Result<(), Violation> {
         self.record(|| Action::Space { member: member.0, action: action.clone() });
         self.world.space(member, &action)?;
-        self.absorb();
+        self.schedule_effects();
         Ok(())
     }
 
@@ -214,7 +214,7 @@ impl Director {
         })
     }
 
-    /// The same while a random voter is down or its disk hangs, if the others are a quorum. Clients go on for a while.
+    /// The same while a random voter is down or its disk hangs, if the others are a quorum. Clients continue for a while.
     fn require_progress_without_a_voter(&mut self) -> Result<(), Violation> {
         self.pass(self.swarm.timeout * 2)?;
         let voters = self.world.configurations().pop().unwrap_or_default();
@@ -232,16 +232,16 @@ impl Director {
         }
         for client in (0..self.swarm.clients).cycle().take(12) {
             self.settling = false;
-            let turn = self.client_turn(client);
+            let turn = self.step_client(client);
             self.settling = true;
             turn?;
-            self.absorb();
+            self.schedule_effects();
             self.pass(self.swarm.heartbeat)?;
         }
         self.require_progress("one down")?;
         self.condition(victim).stalled_until = 0;
         self.crash(victim, false)?;
-        self.absorb();
+        self.schedule_effects();
         self.schedule(self.swarm.timeout, Event::Restart(victim));
         self.pass(self.swarm.timeout * 2)
     }

@@ -11,7 +11,7 @@ use synod_paxos::Settings;
 kinds! {
     /// A fault that the director causes.
     #[allow(missing_docs)]
-    Trouble {
+    InjectedFault {
         Crash = "crash",
         PowerLoss = "power_loss",
         TornWrite = "torn_write",
@@ -21,7 +21,7 @@ kinds! {
         PartialCut = "partial_cut",
         Hub = "hub",
         Chain = "chain",
-        Weather = "weather",
+        LossyNetwork = "weather",
         SlowDisk = "slow_disk",
         StallDisk = "stall_disk",
         FailWrite = "fail_write",
@@ -48,7 +48,7 @@ kinds! {
 /// How a run ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
-    /// Faults for a while; then everything is repaired, and the members must come to rest (liveness).
+    /// Faults for a while; then everything is repaired, and the members must converge (liveness).
     Bounded,
     /// Faults until the end; only safety is checked.
     Unbounded,
@@ -78,7 +78,7 @@ pub struct Swarm {
     /// Maximum number of rows that a disk returns at once.
     pub rows: usize,
     /// Minimum and maximum time between two faults.
-    pub pace: (Duration, Duration),
+    pub fault_interval: (Duration, Duration),
     /// Maximum duration of a network fault.
     pub lasting: Duration,
     /// Maximum pause of a client between operations.
@@ -110,10 +110,10 @@ pub struct Swarm {
     pub watchers: usize,
     /// Permille of the other applications that stay with a member as long as it runs.
     pub bound: u64,
-    /// Permille of turning points (a campaign, a leader, a configuration, a snapshot) that are followed by a
+    /// Permille of state transitions (a campaign, a leader, a configuration, a snapshot) that are followed by a
     /// fault at once.
-    pub moments: u64,
-    /// Permille of turning points at which stalled streams resume.
+    pub transition_faults: u64,
+    /// Permille of state transitions at which stalled streams resume.
     pub releases: u64,
     /// Permille of calls that change the settings.
     pub settings: u64,
@@ -134,7 +134,7 @@ pub struct Swarm {
     /// Whether clocks run at other rates than simulated time.
     pub drift: bool,
     /// Permille of faults during which a member's address refuses connections although the member lives.
-    pub rejections: u64,
+    pub refusals: u64,
     /// Permille of faults that are a duel of two leaders. Not with leases, since the first leader's would
     /// have to expire.
     pub duels: u64,
@@ -142,7 +142,7 @@ pub struct Swarm {
     /// aimed at the serving leader. Not with leases, which would delay the next election.
     pub leader_faults: u64,
     /// The weight of each fault, by its number; 0 if it never occurs in this run.
-    pub weights: [u64; Trouble::ALL.len()],
+    pub weights: [u64; InjectedFault::ALL.len()],
 }
 
 fn one_of<T: Copy>(random: &mut Random, items: &[T]) -> T {
@@ -166,22 +166,22 @@ impl Swarm {
                 (ms(50), ms(500)),
             ],
         );
-        let mut weights = [0; Trouble::ALL.len()];
+        let mut weights = [0; InjectedFault::ALL.len()];
         for weight in &mut weights {
             *weight = if random.chance(550) { 1 + random.below(6) } else { 0 };
         }
         // Without these faults, a run would show nothing.
-        weights[Trouble::Crash as usize] += 1;
-        weights[Trouble::Weather as usize] += 1;
+        weights[InjectedFault::Crash as usize] += 1;
+        weights[InjectedFault::LossyNetwork as usize] += 1;
         let leases = random.chance(600);
         let retention = one_of(random, &[None, None, Some(8), Some(40)]);
         let chain_interval = one_of(random, &[4, 16, 1_024]);
         if leases {
-            weights[Trouble::Jump as usize] = 0;
+            weights[InjectedFault::Jump as usize] = 0;
         }
         if retention.is_some() || chain_interval > 16 {
             // A snapshot would spread the state, and there would be no comparison soon.
-            weights[Trouble::Diverge as usize] = 0;
+            weights[InjectedFault::Diverge as usize] = 0;
         }
         // Entries of up to a megabyte and links of at least a megabyte per second, with a kilobyte for each
         // megabyte.
@@ -189,7 +189,7 @@ impl Swarm {
         let rate =
             if padding > 0 { one_of(random, &[None, Some(1_000), Some(4_000), Some(16_000)]) } else { None };
         // Every burst of faults ends eventually, and none is shorter than about a heartbeat interval.
-        let pace = one_of(random, &[(1, 10), (1, 15), (5, 40)]);
+        let fault_interval = one_of(random, &[(1, 10), (1, 15), (5, 40)]);
         let format_level = one_of(random, &[Settings::FORMAT_LEVEL, Settings::FORMAT_LEVEL, 1]);
         let swarm = Swarm {
             mode: if random.chance(700) { Mode::Bounded } else { Mode::Unbounded },
@@ -202,7 +202,7 @@ impl Swarm {
             late: one_of(random, &[timeout / 4, timeout * 2, timeout * 2, timeout * 8]),
             sync: one_of(random, &[Duration::from_micros(300), Duration::from_micros(2_500), ms(12)]),
             rows: one_of(random, &[1, 4, 1_000]),
-            pace: (timeout * pace.0 / 10, timeout * pace.1 / 10),
+            fault_interval: (timeout * fault_interval.0 / 10, timeout * fault_interval.1 / 10),
             lasting: one_of(random, &[timeout, timeout * 3, timeout * 6]),
             think: one_of(random, &[ms(8), ms(150), ms(300), ms(500)]),
             client_timeouts: (timeout / 3, timeout * 4),
@@ -218,7 +218,7 @@ impl Swarm {
             identities: one_of(random, &[0, 500, 1_000]),
             watchers: one_of(random, &[0, 1, 2]),
             bound: one_of(random, &[0, 500, 1_000]),
-            moments: one_of(random, &[0, 0, 20, 60]),
+            transition_faults: one_of(random, &[0, 0, 20, 60]),
             releases: one_of(random, &[0, 300, 700]),
             settings: one_of(random, if format_level == 1 { &[20, 40] } else { &[0, 0, 6, 20] }),
             checkpoints: one_of(random, &[0, 0, 20]),
@@ -228,7 +228,7 @@ impl Swarm {
             rate,
             format_level,
             drift: random.chance(500),
-            rejections: one_of(random, &[0, 0, 100, 400]),
+            refusals: one_of(random, &[0, 0, 100, 400]),
             duels: if leases { 0 } else { one_of(random, &[0, 0, 200]) },
             leader_faults: 0,
             weights,
@@ -262,7 +262,7 @@ impl Swarm {
             late: ms(1_000),
             sync: Duration::from_micros(2_500),
             rows: 1_000,
-            pace: (ms(1_000), ms(1_000)),
+            fault_interval: (ms(1_000), ms(1_000)),
             lasting: ms(1_000),
             think: ms(25),
             // Clients at members that reach no leader soon try elsewhere.
@@ -279,7 +279,7 @@ impl Swarm {
             identities: 0,
             watchers: 0,
             bound: 0,
-            moments: 0,
+            transition_faults: 0,
             releases: 0,
             settings: 0,
             checkpoints: 0,
@@ -289,17 +289,17 @@ impl Swarm {
             rate: None,
             format_level: Settings::FORMAT_LEVEL,
             drift: false,
-            rejections: 0,
+            refusals: 0,
             duels: 0,
             leader_faults: 0,
-            weights: [0; Trouble::ALL.len()],
+            weights: [0; InjectedFault::ALL.len()],
         }
     }
 
     /// Returns a random fault according to the weights; `None` if all are 0.
-    pub fn trouble(&self, random: &mut Random) -> Option<Trouble> {
+    pub fn draw_fault(&self, random: &mut Random) -> Option<InjectedFault> {
         let mut left = random.below(self.weights.iter().sum());
-        Trouble::ALL.iter().copied().zip(self.weights).find_map(|(trouble, weight)| {
+        InjectedFault::ALL.iter().copied().zip(self.weights).find_map(|(trouble, weight)| {
             let hit = left < weight;
             left = left.saturating_sub(weight);
             hit.then_some(trouble)

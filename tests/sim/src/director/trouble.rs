@@ -1,7 +1,7 @@
 //! The faults that the director causes, one after the other, within what is survivable by design.
 
 use super::duels::Duels;
-use super::swarm::Trouble;
+use super::swarm::InjectedFault;
 use super::{Condition, Director, Event};
 use crate::action::{Action, Command};
 use crate::faults::Fault;
@@ -14,16 +14,16 @@ use synod_paxos::system::SystemState;
 
 impl Director {
     /// Causes a fault and schedules the next one.
-    pub(crate) fn trouble(&mut self) -> Result<(), Violation> {
+    pub(crate) fn inject_next_fault(&mut self) -> Result<(), Violation> {
         if self.settling {
             return Ok(());
         }
-        let pause = self.random.between(self.swarm.pace.0, self.swarm.pace.1);
-        self.schedule(pause, Event::Trouble);
+        let pause = self.random.between(self.swarm.fault_interval.0, self.swarm.fault_interval.1);
+        self.schedule(pause, Event::NextFault);
         let running = self.world.running();
         let Some(&victim) = self.random.pick(&running) else { return Ok(()) };
-        if self.swarm.rejections > 0 && self.random.chance(self.swarm.rejections) {
-            self.reject_alive(victim);
+        if self.swarm.refusals > 0 && self.random.chance(self.swarm.refusals) {
+            self.refuse_while_alive(victim);
         }
         if self.swarm.leader_faults > 0 && self.random.chance(self.swarm.leader_faults) {
             if let Some(leader) = self.serving_leader() {
@@ -35,101 +35,105 @@ impl Director {
             self.depose();
             return Ok(());
         }
-        let Some(trouble) = self.swarm.trouble(&mut self.random) else { return Ok(()) };
-        self.strike(victim, trouble)
+        let Some(trouble) = self.swarm.draw_fault(&mut self.random) else { return Ok(()) };
+        self.inject(victim, trouble)
     }
 
-    /// Reacts to a turning point of a member: faults are most revealing while something is unfinished.
-    pub(crate) fn moment(&mut self, member: MemberId) {
+    /// Reacts to a state transition of a member: faults are most revealing while something is unfinished.
+    pub(crate) fn on_transition(&mut self, member: MemberId) {
         if self.settling {
             return;
         }
-        if self.network.holds_some() && self.random.chance(self.swarm.releases) {
+        if self.network.has_stalled_streams() && self.random.chance(self.swarm.releases) {
             self.release(|(from, to)| from == member || to == member);
         }
-        if self.random.chance(self.swarm.moments) {
+        if self.random.chance(self.swarm.transition_faults) {
             let soon = self.random.between(Duration::ZERO, self.swarm.near * 4);
-            self.schedule(soon, Event::Strike(member, None));
+            self.schedule(soon, Event::InjectFault(member, None));
         }
     }
 
     /// Causes a fault at a certain member.
-    pub(crate) fn strike_at(&mut self, victim: MemberId, named: Option<Trouble>) -> Result<(), Violation> {
+    pub(crate) fn inject_at(
+        &mut self,
+        victim: MemberId,
+        named: Option<InjectedFault>,
+    ) -> Result<(), Violation> {
         if self.settling || !self.world.is_running(victim) {
             return Ok(());
         }
-        match named.or_else(|| self.swarm.trouble(&mut self.random)) {
-            Some(trouble) => self.strike(victim, trouble),
+        match named.or_else(|| self.swarm.draw_fault(&mut self.random)) {
+            Some(trouble) => self.inject(victim, trouble),
             None => Ok(()),
         }
     }
 
-    fn strike(&mut self, victim: MemberId, trouble: Trouble) -> Result<(), Violation> {
+    fn inject(&mut self, victim: MemberId, trouble: InjectedFault) -> Result<(), Violation> {
         let running = self.world.running();
-        if self.is_blank(victim) {
+        if self.is_uninitialized(victim) {
             // The member is still unknown to the others: an operator would simply create another.
             return Ok(());
         }
         match trouble {
-            Trouble::Crash => self.crash_for_a_while(victim),
-            Trouble::TornWrite => self.tear(victim),
-            Trouble::PowerLoss => self.power_loss(),
-            Trouble::Isolate
-            | Trouble::OneWay
-            | Trouble::Split
-            | Trouble::PartialCut
-            | Trouble::Hub
-            | Trouble::Chain => {
-                self.cut_some(trouble, victim, &running);
+            InjectedFault::Crash => self.crash_and_restart(victim),
+            InjectedFault::TornWrite => self.tear(victim),
+            InjectedFault::PowerLoss => self.power_loss(),
+            InjectedFault::Isolate
+            | InjectedFault::OneWay
+            | InjectedFault::Split
+            | InjectedFault::PartialCut
+            | InjectedFault::Hub
+            | InjectedFault::Chain => {
+                self.partition(trouble, victim, &running);
                 Ok(())
             }
-            Trouble::Weather => {
-                self.bad_weather();
+            InjectedFault::LossyNetwork => {
+                self.degrade_network();
                 Ok(())
             }
-            Trouble::SlowDisk | Trouble::StallDisk | Trouble::FailWrite => {
-                self.disk_trouble(trouble, victim);
+            InjectedFault::SlowDisk | InjectedFault::StallDisk | InjectedFault::FailWrite => {
+                self.inject_disk_fault(trouble, victim);
                 Ok(())
             }
-            Trouble::FullDisk => self.fill_disk(victim),
-            Trouble::Flip | Trouble::Misdirect => self.damage(trouble, victim),
-            Trouble::LoseSyncs => self.lose_syncs(victim),
-            Trouble::OldCopy => self.old_copy(victim),
-            Trouble::DamageWal => self.damage_wal(victim),
-            Trouble::StartCopy => {
+            InjectedFault::FullDisk => self.fill_disk(victim),
+            InjectedFault::Flip | InjectedFault::Misdirect => self.damage(trouble, victim),
+            InjectedFault::LoseSyncs => self.lose_syncs(victim),
+            InjectedFault::OldCopy => self.old_copy(victim),
+            InjectedFault::DamageWal => self.damage_wal(victim),
+            InjectedFault::StartCopy => {
                 self.start_copy(victim);
                 Ok(())
             }
-            Trouble::Wipe => self.wipe(victim),
-            Trouble::Pause | Trouble::Suspend => {
+            InjectedFault::Wipe => self.wipe(victim),
+            InjectedFault::Pause | InjectedFault::Suspend => {
                 self.pause(trouble, victim);
                 Ok(())
             }
-            Trouble::Jump => {
+            InjectedFault::Jump => {
                 let by = self.random.between(Duration::from_millis(1), self.swarm.timeout * 3);
                 let by = u64::try_from(by.as_nanos()).unwrap_or(0);
                 self.record(|| Action::Jump { member: victim.0, by });
                 self.world.jump(victim, by).map(drop)
             }
-            Trouble::Drain => self.drain(victim),
-            Trouble::Hold => {
+            InjectedFault::Drain => self.drain(victim),
+            InjectedFault::Hold => {
                 self.hold(victim, &running);
                 Ok(())
             }
-            Trouble::Filter => {
+            InjectedFault::Filter => {
                 self.filter_links(victim, &running);
                 Ok(())
             }
-            Trouble::Flap => {
+            InjectedFault::Flap => {
                 self.begin_flapping(victim, &running);
                 Ok(())
             }
-            Trouble::Transfer => self.transfer_somewhere(),
-            Trouble::Diverge => self.diverge(victim),
+            InjectedFault::Transfer => self.transfer_somewhere(),
+            InjectedFault::Diverge => self.diverge(victim),
         }
     }
 
-    fn is_blank(&self, id: MemberId) -> bool {
+    fn is_uninitialized(&self, id: MemberId) -> bool {
         let Some(member) = self.world.members.get(&id) else { return true };
         member.node.as_ref().is_some_and(|node| *node.member_state() == MemberState::Uninitialized)
     }
@@ -143,11 +147,11 @@ impl Director {
     pub(crate) fn is_impaired(&self, id: MemberId) -> bool {
         let Some(member) = self.world.members.get(&id) else { return true };
         self.is_lost(id)
-            || member.disk.kept().is_some()
+            || member.disk.rollback_state().is_some()
             || self.world.rolled_back.contains(&id)
             || self.world.diverged.contains(&id)
             || !member.disk.damaged().is_empty()
-            || member.disk.is_rotten()
+            || member.disk.has_bit_rot()
             || member.disk.wal_damaged
             || member.disk.state().undecided
     }
@@ -158,11 +162,11 @@ impl Director {
         let mut configurations = self.world.configurations();
         let Some(newest) = configurations.last().cloned() else { return false };
         let mut larger: BTreeSet<MemberId> = newest.iter().copied().collect();
-        larger.extend(self.world.members.keys().copied().filter(|m| self.is_on_its_way(*m)));
+        larger.extend(self.world.members.keys().copied().filter(|m| self.is_future_voter(*m)));
         // A member that knows less, or would after a restart, still needs a quorum of the configuration that
         // it knows.
         for member in self.world.members.values().filter(|m| !self.is_lost(m.id)) {
-            let held = member.disk.kept().unwrap_or(member.disk.state());
+            let held = member.disk.rollback_state().unwrap_or(member.disk.state());
             let Ok(system) = SystemState::decode(held.system.clone()) else { continue };
             if system.configurations.latest().members.contains_key(&member.id) {
                 let needed = system.configurations.from(held.chosen_through.next());
@@ -176,20 +180,20 @@ impl Director {
             configurations.push(voters);
         }
         configurations.iter().all(|voters| {
-            let well = voters.iter().filter(|v| **v != id && !self.is_impaired(**v)).count();
-            well > voters.len() / 2
+            let healthy = voters.iter().filter(|v| **v != id && !self.is_impaired(**v)).count();
+            healthy > voters.len() / 2
         })
     }
 
     /// Whether it is not a voter yet, but may become one.
-    fn is_on_its_way(&self, id: MemberId) -> bool {
+    fn is_future_voter(&self, id: MemberId) -> bool {
         let learns = self.world.members.values().filter_map(|m| m.node.as_ref()?.system()).any(|system| {
             system.configurations.latest().members.get(&id).is_some_and(|member| !member.voter)
         });
         learns || self.operator.is_adding(id)
     }
 
-    pub(crate) fn crash_for_a_while(&mut self, victim: MemberId) -> Result<(), Violation> {
+    pub(crate) fn crash_and_restart(&mut self, victim: MemberId) -> Result<(), Violation> {
         self.crash(victim, false)?;
         let longest = self.swarm.timeout * if self.random.chance(300) { 6 } else { 1 };
         let pause = self.random.between(Duration::from_millis(1), longest);
@@ -205,7 +209,7 @@ impl Director {
             1 => syncing,
             _ => usize::try_from(self.random.below(syncing as u64 + 1)).unwrap_or(0),
         };
-        let lying = self.world.members.get(&victim).and_then(|m| m.disk.kept().cloned());
+        let lying = self.world.members.get(&victim).and_then(|m| m.disk.rollback_state().cloned());
         if lying.is_some_and(|kept| !self.would_be_fenced(victim, &kept)) {
             self.record(|| Action::KeepSyncs { member: victim.0 });
             if let Some(member) = self.world.members.get_mut(&victim) {
@@ -235,7 +239,7 @@ impl Director {
     }
 
     /// Restarts a halted member, after a person has checked it.
-    pub(crate) fn reopen(&mut self, id: MemberId) -> Result<(), Violation> {
+    pub(crate) fn restart_halted(&mut self, id: MemberId) -> Result<(), Violation> {
         let Some(member) = self.world.members.get(&id) else { return Ok(()) };
         let state = member.node.as_ref().map(|n| n.status(member.clock.local(self.world.now)).state);
         if matches!(state, Some(MemberState::Halted(_))) {
@@ -246,7 +250,7 @@ impl Director {
     }
 
     fn power_loss(&mut self) -> Result<(), Violation> {
-        self.world.met(Fault::PowerLoss);
+        self.world.count_fault(Fault::PowerLoss);
         let tears = self.may_tear_everywhere();
         for id in self.world.running() {
             self.crash(id, false)?;
@@ -259,13 +263,13 @@ impl Director {
         Ok(())
     }
 
-    fn pause(&mut self, trouble: Trouble, victim: MemberId) {
+    fn pause(&mut self, trouble: InjectedFault, victim: MemberId) {
         let timeout = self.swarm.timeout;
         let (fault, span) = match trouble {
-            Trouble::Pause => (Fault::Pause, (timeout / 50, timeout * 3 / 2)),
+            InjectedFault::Pause => (Fault::Pause, (timeout / 50, timeout * 3 / 2)),
             _ => (Fault::Suspend, (timeout * 2, timeout * 8)),
         };
-        self.world.met(fault);
+        self.world.count_fault(fault);
         let span = self.random.between(span.0, span.1);
         let until = self.world.now + u64::try_from(span.as_nanos()).unwrap_or(0);
         self.condition(victim).paused_until = until;
@@ -274,15 +278,15 @@ impl Director {
             for peer in self.world.running() {
                 if peer != victim {
                     let delay = self.random.between(timeout / 2, timeout * 2);
-                    self.schedule(delay, Event::Connection { at: peer, peer: victim, stands: false });
-                    self.schedule(span + delay, Event::Connection { at: peer, peer: victim, stands: true });
+                    self.schedule(delay, Event::Connection { at: peer, peer: victim, is_up: false });
+                    self.schedule(span + delay, Event::Connection { at: peer, peer: victim, is_up: true });
                 }
             }
         }
     }
 
     fn drain(&mut self, victim: MemberId) -> Result<(), Violation> {
-        self.world.met(Fault::Drain);
+        self.world.count_fault(Fault::Drain);
         self.admin(victim, Command::PrepareStop)?;
         // A drain may be cancelled: the member stays, and must not wait forever for a stop.
         if self.random.chance(250) {

@@ -1,6 +1,6 @@
 //! Damage to the end of a member's WAL.
 
-use super::swarm::Trouble;
+use super::swarm::InjectedFault;
 use super::{Director, Event};
 use crate::action::Action;
 use crate::oracle::Violation;
@@ -13,11 +13,15 @@ impl Director {
     pub(super) fn damage_wal(&mut self, victim: MemberId) -> Result<(), Violation> {
         // The record may also hold the counters by which an old copy is about to be fenced.
         let is_needed = self.world.rolled_back.iter().any(|id| !self.is_lost(*id));
-        if is_needed || self.is_impaired(victim) || !self.can_spare(victim) || !self.others_are_well(victim) {
+        if is_needed
+            || self.is_impaired(victim)
+            || !self.can_spare(victim)
+            || !self.others_are_healthy(victim)
+        {
             return Ok(());
         }
         if self.random.chance(500) {
-            return self.thin_quorum(victim, Trouble::DamageWal);
+            return self.thin_quorum(victim, InjectedFault::DamageWal);
         }
         self.crash(victim, false)?;
         if let Some(&damage) = self.random.pick(&WalDamage::LOSSES) {
@@ -30,7 +34,7 @@ impl Director {
 
     /// Stops as many followers as the log can spare, and strikes `victim` a little later, when its latest votes
     /// have no other holders than a bare quorum.
-    fn thin_quorum(&mut self, victim: MemberId, trouble: Trouble) -> Result<(), Violation> {
+    fn thin_quorum(&mut self, victim: MemberId, trouble: InjectedFault) -> Result<(), Violation> {
         let (leader, voters) = (self.serving_leader(), self.world.configurations().pop().unwrap_or_default());
         let delay = self.random.between(self.swarm.heartbeat / 10, self.swarm.timeout);
         let followers = voters.iter().filter(|voter| **voter != victim && Some(**voter) != leader);
@@ -38,7 +42,7 @@ impl Director {
             self.crash(follower, false)?;
             self.schedule(delay + self.swarm.heartbeat, Event::Restart(follower));
         }
-        self.schedule(delay, Event::Strike(victim, Some(trouble)));
+        self.schedule(delay, Event::InjectFault(victim, Some(trouble)));
         Ok(())
     }
 
@@ -50,7 +54,7 @@ impl Director {
         // A member returns with the configurations that its disk knows to be in force.
         let oldest = running().map(|m| m.disk.state().chosen_through).min().unwrap_or_default();
         let mut members = system.configurations.from(oldest.next()).flat_map(|c| c.members.keys());
-        self.swarm.weights[Trouble::DamageWal as usize] > 0 && members.all(|id| !self.is_impaired(*id))
+        self.swarm.weights[InjectedFault::DamageWal as usize] > 0 && members.all(|id| !self.is_impaired(*id))
     }
 
     /// Sometimes tears the write of a stopped member within a sector.

@@ -1,8 +1,8 @@
 //! The choices of the simulated applications: what they ask, where, and when.
 
-use super::swarm::Trouble;
+use super::swarm::InjectedFault;
 use super::{Director, Event};
-use crate::action::{Action, Identity, Operation, Wanted};
+use crate::action::{Action, Identity, Operation, RequestedSettings};
 use crate::coverage::Rule;
 use crate::faults::Fault;
 use crate::oracle::Violation;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use synod_paxos::{MemberId, Settings, limits};
 
 impl Director {
-    pub(crate) fn think(&mut self, client: usize) {
+    pub(crate) fn schedule_client(&mut self, client: usize) {
         let pause = match client < self.swarm.clients {
             true => self.random.between(Duration::from_micros(200), self.swarm.think),
             false => self.random.between(self.swarm.heartbeat / 4, self.swarm.heartbeat * 6),
@@ -19,13 +19,13 @@ impl Director {
     }
 
     /// Makes a client without an open operation start one at a running member.
-    pub(crate) fn client_turn(&mut self, client: usize) -> Result<(), Violation> {
+    pub(crate) fn step_client(&mut self, client: usize) -> Result<(), Violation> {
         let state = &self.world.clients[client];
         if state.open.is_some() || (self.settling && state.unresolved.is_none()) {
             return Ok(());
         }
         let Some(at) = self.choose_member(client) else {
-            self.think(client);
+            self.schedule_client(client);
             return Ok(());
         };
         let operation = self.new_operation(client, at);
@@ -34,7 +34,7 @@ impl Director {
         if full && matches!(operation, Operation::Append { .. }) {
             // The call was rejected before it reached the core, so it had no effect.
             self.world.coverage.rule(Rule::AppendDiskFull);
-            self.think(client);
+            self.schedule_client(client);
             return Ok(());
         }
         let request = self.new_request();
@@ -46,13 +46,13 @@ impl Director {
         });
         self.world.call(client, at, request, &operation)?;
         let timeout = self.random.between(self.swarm.client_timeouts.0, self.swarm.client_timeouts.1);
-        self.schedule(timeout, Event::GiveUp { client, request });
+        self.schedule(timeout, Event::ClientTimeout { client, request });
         Ok(())
     }
 
     /// Chooses a member for a client. Some clients stay with a member as long as it runs; others use any.
     fn choose_member(&mut self, client: usize) -> Option<MemberId> {
-        // At the end of a run, only a member that takes part can answer.
+        // At the end of a run, only a member that is active can respond.
         let serves = |home: &MemberId| {
             let votes = || self.world.configurations().iter().any(|voters| voters.contains(home));
             !self.settling || votes() && !self.is_lost(*home)
@@ -108,7 +108,7 @@ impl Director {
     /// Returns a change of one setting, rarely with an outdated base.
     fn new_settings(&mut self, at: MemberId) -> Option<Operation> {
         let held = self.world.node(at)?.system()?.settings;
-        let mut wanted = Wanted::of(&held);
+        let mut wanted = RequestedSettings::of(&held);
         if held.format_level < Settings::FORMAT_LEVEL && self.random.chance(500) {
             wanted.format_level += 1;
             return Some(Operation::ChangeSettings { version: held.version, wanted });
@@ -121,11 +121,11 @@ impl Director {
             // A lease relies on clocks that do not jump.
             1 if self.swarm.leases => wanted.leases = !wanted.leases,
             // A snapshot would spread a state that differs.
-            2 if self.swarm.weights[Trouble::Diverge as usize] == 0 => {
+            2 if self.swarm.weights[InjectedFault::Diverge as usize] == 0 => {
                 wanted.retention = *self.random.pick(&[None, Some(8), Some(40)])?;
             }
             3 => {
-                self.world.met(Fault::SettingAtBound);
+                self.world.count_fault(Fault::SettingAtBound);
                 return self.setting_at_bound(&held);
             }
             _ => wanted.session_rows = *self.random.pick(&[16, 200, 100_000])?,
@@ -137,7 +137,7 @@ impl Director {
     /// Returns a change of one setting to a bound, one below or one above. Values with which a run could not
     /// continue are not requested.
     fn setting_at_bound(&mut self, held: &Settings) -> Option<Operation> {
-        let mut wanted = Wanted::of(held);
+        let mut wanted = RequestedSettings::of(held);
         let rows = u32::try_from(limits::SESSION_ROWS).unwrap_or(u32::MAX);
         match self.random.below(5) {
             0 => wanted.heartbeat = *self.random.pick(&[0, 1, 19_999_999, 20_000_000])?,
@@ -165,7 +165,7 @@ impl Director {
         Operation::ReadStale { bound: u64::try_from(bound.as_nanos()).unwrap_or(0) }
     }
 
-    /// Decides for each client how the log recognises its repeats.
+    /// Decides for each client how the log deduplicates its retries.
     pub(crate) fn draw_identities(&mut self) {
         for client in 0..self.swarm.clients {
             let one = match (self.random.chance(self.swarm.identities), self.random.chance(500)) {
@@ -178,7 +178,7 @@ impl Director {
     }
 }
 
-/// How the log recognises repeats of a client's appends.
+/// How the log deduplicates retries of a client's appends.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Identities {
     /// Not at all.

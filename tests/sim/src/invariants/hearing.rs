@@ -1,4 +1,4 @@
-//! A member that hears a leader does not agree to promise to another candidate.
+//! Leader stickiness: a member that hears from a leader grants no pre-vote to another candidate.
 
 use crate::oracle::{Violation, violation};
 use std::collections::BTreeMap;
@@ -8,7 +8,7 @@ use synod_paxos::{Ballot, Instant, MemberId, Message};
 
 /// The last leader that a member heard.
 #[derive(Clone, Copy, Debug)]
-struct Heard {
+struct LastHeartbeat {
     ballot: Ballot,
     /// When it was heard, by the member's own clock.
     at: Instant,
@@ -18,15 +18,15 @@ struct Heard {
 
 /// Which leaders the members hear, according to the heartbeats that they answer.
 #[derive(Debug, Default)]
-pub struct Hearing {
+pub struct LeaderStickiness {
     /// The receiver and ballot of the heartbeat that is being processed, if its leader has a quorum.
     beat: Option<(MemberId, Ballot)>,
-    heard: BTreeMap<MemberId, Heard>,
+    heard: BTreeMap<MemberId, LastHeartbeat>,
     /// The highest ballot from whose leader each member has received a message.
     speakers: BTreeMap<MemberId, Ballot>,
 }
 
-impl Hearing {
+impl LeaderStickiness {
     /// Records a message that is delivered to `to`.
     pub fn delivered(&mut self, to: MemberId, message: &Message) {
         self.beat = None;
@@ -42,7 +42,7 @@ impl Hearing {
     }
 
     /// Records evidence at member `at` that the process of `peer` is gone.
-    pub fn rejected(&mut self, at: MemberId, peer: MemberId) {
+    pub fn connection_refused(&mut self, at: MemberId, peer: MemberId) {
         let speaks = self.speakers.get(&at).is_some_and(|ballot| ballot.member == peer);
         if let Some(heard) = self.heard.get_mut(&at) {
             heard.gone |= speaks || heard.ballot.member == peer;
@@ -69,7 +69,7 @@ impl Hearing {
             Message::HeartbeatReply(HeartbeatReply { ballot, .. }) if self.beat == Some((from, *ballot)) => {
                 let newer = self.heard.get(&from).is_none_or(|heard| heard.ballot <= *ballot);
                 if newer {
-                    self.heard.insert(from, Heard { ballot: *ballot, at: now, gone: false });
+                    self.heard.insert(from, LastHeartbeat { ballot: *ballot, at: now, gone: false });
                 }
             }
             Message::PreVoteReply(PreVoteReply { willing: true, .. }) => {

@@ -54,21 +54,21 @@ pub fn check(
 }
 
 /// Checks a message from a member that was removed permanently, or that lost a row which is not applied. The
-/// first no longer takes part, and the second must not promise until the row is healed (docs: protocol.md,
+/// first is no longer active, and the second must not promise until the row is healed (docs: protocol.md,
 /// "Configurations", "Integrity").
 ///
 /// # Errors
-/// Returns a violation if it takes part or promises.
+/// Returns a violation if it participates or promises.
 pub fn check_barred(member: &Member, message: &Message) -> Result<(), Violation> {
     let (id, disk) = (member.id, &member.disk);
-    if member.began_removed {
+    if member.removed_at_start {
         return violation("a removed member stays removed", format!("{id:?} sends {message:?}"));
     }
     let promises = matches!(message, Message::Prepare(_) | Message::Promise(_));
-    if !promises || member.began_damaged.is_empty() {
+    if !promises || member.damaged_at_start.is_empty() {
         return Ok(());
     }
-    match member.began_damaged.intersection(disk.damaged()).next() {
+    match member.damaged_at_start.intersection(disk.damaged()).next() {
         Some(slot) => {
             violation("a lost row bars promises", format!("{id:?} lost {slot:?} and sends {message:?}"))
         }
@@ -80,11 +80,11 @@ pub fn check_barred(member: &Member, message: &Message) -> Result<(), Violation>
 /// so no other member may rely on it again (docs: protocol.md, "Identity and amnesia").
 ///
 /// # Errors
-/// Returns a violation if it takes part.
+/// Returns a violation if it participates.
 pub fn check_rolled_back(member: MemberId, message: &Message) -> Result<(), Violation> {
-    let takes_part = message.is_gated()
+    let participates = message.is_gated()
         || matches!(message, Message::Accept(_) | Message::Heartbeat(_) | Message::HeartbeatReply(_));
-    match takes_part {
+    match participates {
         true => violation("a disk that forgot never votes", format!("{member:?} sends {message:?}")),
         false => Ok(()),
     }

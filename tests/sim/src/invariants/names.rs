@@ -8,8 +8,8 @@ use synod_paxos::{Incarnation, MemberId, Message};
 
 /// The ids that one member has used for one kind of request.
 #[derive(Debug, Default)]
-struct Given {
-    life: Incarnation,
+struct UsedIds {
+    incarnation: Incarnation,
     /// The highest id of this incarnation, and of all earlier ones.
     newest: u64,
     earlier: Option<u64>,
@@ -17,25 +17,31 @@ struct Given {
 
 /// Request ids by member and kind.
 #[derive(Debug, Default)]
-pub struct Names(BTreeMap<(MemberId, bool), Given>);
+pub struct RequestIds(BTreeMap<(MemberId, bool), UsedIds>);
 
-impl Names {
+impl RequestIds {
     /// Checks a message that `member` sends in the incarnation `life`.
     ///
     /// # Errors
     /// Returns a violation if it reuses a request id of an earlier incarnation.
-    pub fn sent(&mut self, member: MemberId, life: Incarnation, message: &Message) -> Result<(), Violation> {
+    pub fn sent(
+        &mut self,
+        member: MemberId,
+        incarnation: Incarnation,
+        message: &Message,
+    ) -> Result<(), Violation> {
         let (reads, name) = match message {
             Message::ReadPointRequest(ReadPointRequest { request, .. }) => (true, request.0),
             Message::PreVote(PreVote { id, .. }) => (false, *id),
             _ => return Ok(()),
         };
-        let given = self.0.entry((member, reads)).or_insert(Given { life, newest: name, earlier: None });
-        if given.life != life {
-            *given = Given { life, newest: name, earlier: Some(given.newest) };
+        let used =
+            self.0.entry((member, reads)).or_insert(UsedIds { incarnation, newest: name, earlier: None });
+        if used.incarnation != incarnation {
+            *used = UsedIds { incarnation, newest: name, earlier: Some(used.newest) };
         }
-        given.newest = given.newest.max(name);
-        match given.earlier {
+        used.newest = used.newest.max(name);
+        match used.earlier {
             Some(earlier) if name <= earlier => violation(
                 "no name of an earlier life",
                 format!("{member:?} asks {message:?}; its last life had got to {earlier}"),

@@ -16,7 +16,7 @@ pub struct Proposals {
     /// Members that reported a vote, and the proposer if its own vote is on disk.
     votes: BTreeMap<(Slot, Ballot), BTreeSet<MemberId>>,
     /// The values that members were told to be chosen, as hashes.
-    told: BTreeMap<(MemberId, Slot), u64>,
+    learned: BTreeMap<(MemberId, Slot), u64>,
     /// For each ballot, the end of the checked part of its watermark.
     covered: BTreeMap<Ballot, Slot>,
     /// Watermarks to check at the end of the step.
@@ -57,7 +57,7 @@ impl Proposals {
                 }
             }
             Message::Learned(Learned { rows, .. }) => {
-                self.told.extend(rows.iter().map(|row| ((to, row.slot), xxh3_64(&row.value))));
+                self.learned.extend(rows.iter().map(|row| ((to, row.slot), xxh3_64(&row.value))));
             }
             _ => {}
         }
@@ -82,9 +82,9 @@ impl Proposals {
                 *covered = covered.next();
                 let proposed = self.proposed.get(&(*covered, ballot));
                 let votes = self.votes.remove(&(*covered, ballot)).unwrap_or_default();
-                let told = self.told.get(&(ballot.member, *covered));
+                let learned = self.learned.get(&(ballot.member, *covered));
                 let quorum = node.system().is_none_or(|s| s.configurations.at(*covered).has_quorum(&votes));
-                if proposed.is_some() && !quorum && told != proposed {
+                if proposed.is_some() && !quorum && learned != proposed {
                     let evidence = format!("{ballot:?} covers {covered:?} on votes of {votes:?}");
                     return violation("a watermark rests on a quorum's votes", evidence);
                 }

@@ -12,7 +12,7 @@ pub struct Retirement(BTreeMap<MemberId, Slot>);
 
 impl Retirement {
     /// Records that a disk has the prefix up to `through` and knows it to be chosen.
-    pub fn holds(&mut self, member: MemberId, through: Slot) {
+    pub fn record_prefix(&mut self, member: MemberId, through: Slot) {
         let held = self.0.entry(member).or_default();
         *held = through.max(*held);
     }

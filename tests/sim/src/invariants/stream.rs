@@ -1,4 +1,4 @@
-//! A subscriber's stream at a member has no gaps and no repeats, also across restarts.
+//! A subscriber's stream at a member has no gaps and no duplicates, also across restarts.
 
 use crate::member::Member;
 use crate::oracle::{Violation, violation};

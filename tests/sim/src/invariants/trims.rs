@@ -9,14 +9,14 @@ use synod_paxos::value::Value;
 use synod_paxos::{Ballot, MemberId, Message, Row, Slot};
 
 /// A trim waits for a lagging member until the log holds this many times its retention.
-const TIMEOUT: u64 = 2;
+const MAX_RETENTION_FACTOR: u64 = 2;
 
 /// The progress that followers have reported to leaders.
 #[derive(Debug, Default)]
 pub struct Trims {
-    told: BTreeMap<(Ballot, MemberId), Slot>,
+    reported: BTreeMap<(Ballot, MemberId), Slot>,
     /// The newest snapshot that each follower reported to have on disk.
-    told_snapshots: BTreeMap<MemberId, Slot>,
+    reported_snapshots: BTreeMap<MemberId, Slot>,
     connected: BTreeSet<(MemberId, MemberId)>,
     /// The end of the checked trims, by ballot.
     seen: BTreeMap<Ballot, Slot>,
@@ -24,8 +24,8 @@ pub struct Trims {
 
 impl Trims {
     /// Records that one end of a connection sees it open or break.
-    pub fn connection(&mut self, at: MemberId, peer: MemberId, stands: bool) {
-        match stands {
+    pub fn connection(&mut self, at: MemberId, peer: MemberId, is_up: bool) {
+        match is_up {
             true => self.connected.insert((at, peer)),
             false => self.connected.remove(&(at, peer)),
         };
@@ -41,10 +41,10 @@ impl Trims {
         if let Message::HeartbeatReply(HeartbeatReply { ballot, chosen_through, snapshot_through, .. }) =
             message
         {
-            let snapshot = self.told_snapshots.entry(from).or_default();
+            let snapshot = self.reported_snapshots.entry(from).or_default();
             *snapshot = (*snapshot).max(*snapshot_through);
-            let told = self.told.entry((*ballot, from)).or_default();
-            *told = (*told).max(*chosen_through);
+            let reported = self.reported.entry((*ballot, from)).or_default();
+            *reported = (*reported).max(*chosen_through);
         }
     }
 
@@ -80,22 +80,22 @@ impl Trims {
         let newest = system.configurations.latest();
         let has = |id: &MemberId| {
             let state = members.get(id).map(|m| m.disk.state());
-            let told = || forgetful.contains(id) && self.told_snapshots.get(id) >= Some(&through);
+            let reported = || forgetful.contains(id) && self.reported_snapshots.get(id) >= Some(&through);
             state.is_some_and(|s| s.snapshots.last_key_value().is_some_and(|(held, _)| *held >= through))
-                || told()
+                || reported()
         };
         let holding: BTreeSet<MemberId> = newest.members.keys().copied().filter(has).collect();
         if !newest.has_quorum(&holding) {
             let evidence = format!("{leader:?} trims to {through:?}, only {holding:?} have a snapshot there");
             return violation("trims rest on a quorum's snapshots", evidence);
         }
-        let kept = system.settings.retention.entries.unwrap_or(u64::MAX);
-        if system.last_index.0 - point.index.0 >= kept.saturating_mul(TIMEOUT) {
+        let retention = system.settings.retention.entries.unwrap_or(u64::MAX);
+        if system.last_index.0 - point.index.0 >= retention.saturating_mul(MAX_RETENTION_FACTOR) {
             return Ok(());
         }
         let lags = |id: &&MemberId| {
             self.connected.contains(&(leader, **id))
-                && self.told.get(&(*ballot, **id)).is_some_and(|told| *told < through)
+                && self.reported.get(&(*ballot, **id)).is_some_and(|reported| *reported < through)
         };
         match newest.members.keys().find(lags) {
             Some(behind) => violation(

@@ -9,7 +9,12 @@ use synod_paxos::{ClusterId, MemberId, Node, Row, Slot};
 ///
 /// # Errors
 /// Returns a violation if one is missing.
-pub fn kept(member: MemberId, cluster: ClusterId, disk: &SimDisk, node: &Node) -> Result<(), Violation> {
+pub fn check_retained(
+    member: MemberId,
+    cluster: ClusterId,
+    disk: &SimDisk,
+    node: &Node,
+) -> Result<(), Violation> {
     let Some(system) = node.system() else { return Ok(()) };
     let shown = disk.rows().range(system.applied.next()..);
     let sound = |(slot, row): &(&Slot, &Row)| row.slot == **slot && row.is_intact(cluster);

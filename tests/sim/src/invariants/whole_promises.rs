@@ -12,9 +12,9 @@ use synod_paxos::{MemberId, Message, Slot};
 
 /// The slots that unfinished promises have reported so far.
 #[derive(Debug, Default)]
-pub struct WholePromises(BTreeMap<(MemberId, ViewId), BTreeSet<Slot>>);
+pub struct CompletePromises(BTreeMap<(MemberId, ViewId), BTreeSet<Slot>>);
 
-impl WholePromises {
+impl CompletePromises {
     /// Checks a message that `member` sends.
     ///
     /// # Errors

@@ -6,7 +6,7 @@ use crate::disk_faults::DiskFault;
 use crate::faults::Fault;
 use crate::member::Member;
 use crate::oracle::{Violation, violation};
-use crate::real::{Scrubbed, Unusable};
+use crate::real::{DiskError, ScrubFindings};
 use crate::wal::WalDamage;
 use synod_paxos::{Input, Instant, MemberId, Node, Output, Slot};
 
@@ -22,13 +22,13 @@ impl World {
             Ok(Some(completed)) => completed,
             Ok(None) => return Ok(false),
             // The process ends, and its next start finds what is on the disk.
-            Err(Unusable::Damaged(_)) if member.disk.is_rotten() => return self.crash(id, 0, false),
+            Err(DiskError::Damaged(_)) if member.disk.has_bit_rot() => return self.crash(id, 0, false),
             Err(why) => return violation("a disk in order takes every write", format!("{why:?}")),
         };
         let disk = &member.disk;
         // A row that is written again is intact, even if it is damaged later.
-        member.began_damaged.retain(|slot| disk.damaged().contains(slot));
-        self.retirement.holds(id, member.disk.state().chosen_through);
+        member.damaged_at_start.retain(|slot| disk.damaged().contains(slot));
+        self.retirement.record_prefix(id, member.disk.state().chosen_through);
         for row in std::mem::take(&mut member.disk.fresh) {
             self.chosen.voted(id, &row)?;
             self.proposals.voted(id, &row);
@@ -48,11 +48,11 @@ impl World {
     /// Returns the first violation.
     pub fn read_rows(&mut self, id: MemberId, count: usize) -> Result<bool, Violation> {
         let Some(member) = self.members.get_mut(&id) else { return Ok(false) };
-        let Some(asked) = member.reads.pop_front() else { return Ok(false) };
-        let wanted = (asked.from, asked.bytes, count);
-        let read = member.disk.read(asked.view, wanted, self.genesis.cluster)?;
+        let Some(request) = member.reads.pop_front() else { return Ok(false) };
+        let wanted = (request.from, request.bytes, count);
+        let read = member.disk.read(request.view, wanted, self.genesis.cluster)?;
         if let Some((rows, end)) = read {
-            self.input(id, Input::ViewRows { view: asked.view, rows, end })?;
+            self.input(id, Input::ViewRows { view: request.view, rows, end })?;
         }
         Ok(true)
     }
@@ -92,13 +92,13 @@ impl World {
         Ok(found)
     }
 
-    fn scrubbed(&mut self, id: MemberId, found: Result<Scrubbed, Unusable>) -> Result<bool, Violation> {
+    fn scrubbed(&mut self, id: MemberId, found: Result<ScrubFindings, DiskError>) -> Result<bool, Violation> {
         let (rows, snapshots) = match found {
             Ok(found) => found,
-            Err(Unusable::Wrong(violation)) => return Err(violation),
+            Err(DiskError::Wrong(violation)) => return Err(violation),
             // The newest segment cannot be read completely. The scrubber reports it, and the member
             // continues.
-            Err(Unusable::Damaged(_)) => return Ok(false),
+            Err(DiskError::Damaged(_)) => return Ok(false),
         };
         let any = !rows.is_empty() || !snapshots.is_empty();
         self.trace.step(self.now, 12, id.0, (rows.len() + snapshots.len()) as u64);
@@ -113,17 +113,17 @@ impl World {
     }
 
     /// Handles a member that cannot start on its files, as if they were lost.
-    pub(super) fn unusable(&mut self, id: MemberId, why: Unusable) -> Result<(), Violation> {
+    pub(super) fn unusable(&mut self, id: MemberId, why: DiskError) -> Result<(), Violation> {
         let Some(member) = self.members.get_mut(&id) else { return Ok(()) };
         match why {
-            Unusable::Damaged(why) if member.disk.is_rotten() || member.disk.wal_damaged => {
+            DiskError::Damaged(why) if member.disk.has_bit_rot() || member.disk.wal_damaged => {
                 self.trace.line(self.now, || format!("{id:?} cannot start: {why}"));
                 self.coverage.rule(Rule::DiskUnusable);
                 member.destroyed = true;
                 Ok(())
             }
-            Unusable::Damaged(why) => violation("a disk that only lost power opens", why),
-            Unusable::Wrong(violation) => Err(violation),
+            DiskError::Damaged(why) => violation("a disk that only lost power opens", why),
+            DiskError::Wrong(violation) => Err(violation),
         }
     }
 
