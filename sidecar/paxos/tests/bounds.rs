@@ -343,7 +343,7 @@ proptest! {
     }
 }
 
-/// docs: reliability.md, "Bounds": each full table of the replicated state has a way out.
+/// docs: reliability.md, "Bounds": each full table of the replicated state can be freed again.
 #[test]
 fn full_tables_take_more_after_a_removal() {
     fn apply(state: &mut SystemState, value: &Value) {

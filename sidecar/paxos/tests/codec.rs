@@ -169,7 +169,7 @@ proptest! {
         prop_assert_eq!(SystemState::decode(state.encode()), Ok(state));
     }
 
-    /// The checksum covers cluster, slot, ballot and value, so a row from another place does not pass for
+    /// The checksum covers cluster, slot, ballot and value, so a misplaced row is not mistaken for
     /// this one (docs: reliability.md, fault 6).
     #[test]
     fn checksums_tell_places_apart(value in prop::collection::vec(any::<u8>(), 0..50), slot: u64, ballot in ballot()) {

@@ -42,7 +42,7 @@ fn with_leader() -> Lab {
     lab
 }
 
-/// Passes one input for each request to a member, in one turn of its loop.
+/// Passes one input for each request to a member, in one iteration of its loop.
 fn submit(lab: &mut Lab, n: u64, requests: impl Iterator<Item = u64>, input: fn(u64) -> Input) {
     let now = lab.now;
     requests.for_each(|request| lab.seat(n).node.handle(now, input(request)));

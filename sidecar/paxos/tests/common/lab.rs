@@ -1,4 +1,4 @@
-//! A test bench with a few members: every message and every write waits until a test releases it.
+//! A test harness with a few members: every message and every write waits until a test releases it.
 
 use super::show;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -22,7 +22,7 @@ pub(crate) struct Seat {
     pub(crate) other: Vec<Output>,
 }
 
-/// The bench.
+/// The harness.
 pub(crate) struct Lab {
     pub(crate) now: Instant,
     pub(crate) seats: BTreeMap<MemberId, Seat>,
@@ -79,7 +79,7 @@ impl Lab {
         lab
     }
 
-    /// Returns a bench without members.
+    /// Returns a harness without members.
     pub(crate) fn empty() -> Lab {
         crate::common::mutants::plant();
         Lab {

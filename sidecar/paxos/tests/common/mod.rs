@@ -1,4 +1,4 @@
-//! What the tests of the core share.
+//! Helpers shared by the tests of the core.
 
 pub(crate) mod lab;
 pub(crate) mod mutants;

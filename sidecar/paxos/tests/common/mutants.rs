@@ -1,6 +1,6 @@
-//! Plants the bug that the mutation tests request for this process.
+//! Enables the mutant that the mutation tests request for this process.
 
-/// Plants the bug in `SYNOD_MUTANT`. Does nothing in a build without mutants.
+/// Enables the mutant in `SYNOD_MUTANT`. Does nothing in a build without mutants.
 pub(crate) fn plant() {
     #[cfg(feature = "mutants")]
     if let Ok(name) = std::env::var("SYNOD_MUTANT") {

@@ -1,4 +1,4 @@
-//! Formats every event on the bench as one short line, for scripts and failing tests.
+//! Formats every event in the harness as one short line, for scripts and failing tests.
 
 #![allow(
     unreachable_patterns,

@@ -50,7 +50,7 @@ fn append(lab: &mut Lab, at: u64, request: u64, text: &str) {
     lab.input(at, Input::Call { request: RequestId(request), operation });
 }
 
-/// Returns the kind of a member's last undelivered message, and removes its messages from the mail.
+/// Returns the kind of a member's last undelivered message, and removes its messages from the queue.
 fn answer(lab: &mut Lab, from: u64) -> String {
     lab.sync(from);
     let kinds: Vec<String> = lab
@@ -100,7 +100,7 @@ fn settle_among(lab: &mut Lab, members: &[u64]) {
     }
 }
 
-/// Like `settle_among`, but returns the slot and value of every Accept to one member, without repeats.
+/// Like `settle_among`, but returns the slot and value of every Accept to one member, without duplicates.
 fn proposals(lab: &mut Lab, to: u64, members: &[u64]) -> Vec<(u64, Value)> {
     let mut proposed = Vec::new();
     loop {

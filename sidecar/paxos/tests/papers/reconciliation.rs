@@ -71,7 +71,7 @@ fn what_is_reported_chosen_is_learnt_and_not_proposed() {
     assert_eq!(proposals(&mut lab, 1, &[1, 3]), expected);
 }
 
-/// Without A1's answer, no member that the leader hears has accepted slot 2. The slot may get a no-op, and C2
+/// Without A1's promise, no member that the leader hears has accepted slot 2. The slot may get a no-op, and C2
 /// is then rejected forever. Slot 4 is still proposed again.
 #[test]
 fn a_value_that_no_majority_has_may_be_lost() {

@@ -81,7 +81,7 @@ fn a_member_far_behind_asks_the_one_nearest_to_idle() {
     }
 }
 
-/// Number of messages with rows that were sent to one member since the mail was emptied.
+/// Number of messages with rows that were sent to one member since the message queue was emptied.
 fn served(lab: &mut Lab) -> usize {
     let count = lab.mail_of(|message| matches!(message, Message::Learned(_)));
     lab.mail.clear();

@@ -9,7 +9,7 @@ use synod_paxos::status::{MemberState, Role};
 use synod_paxos::system::SystemState;
 use synod_paxos::{Consistency, Input, Message, Output, RequestId};
 
-/// Founders that compare chains every four slots. The members in `differing` have a state that does not match
+/// Bootstrap members that compare chains every four slots. The members in `differing` have a state that does not match
 /// the log.
 fn lab(members: u64, differing: &[u64]) -> Lab {
     let mut lab = Lab::new(members, |_, disk| {

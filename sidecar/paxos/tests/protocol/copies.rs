@@ -41,7 +41,7 @@ fn a_copy_that_starts_beside_the_original_changes_nothing() {
     assert_eq!(texts(&mut lab, 1), ["needs the original"]);
 }
 
-/// A copy that is up to date and starts while the original is cut off cannot be told from a restart.
+/// A copy that is up to date and starts while the original is cut off is indistinguishable from a restart.
 #[test]
 fn an_original_whose_copy_took_its_place_is_told() {
     let mut lab = with_leader();

@@ -45,7 +45,7 @@ fn a_damaged_snapshot_that_is_not_served_heals_from_a_peer() {
     assert_eq!(lab.seat(2).disk.snapshots.get(&last), whole.as_ref());
 }
 
-/// A peer that answers with other bytes is not asked more often than one that does not answer. In the end the
+/// A peer that responds with other bytes is not asked more often than a silent one. In the end the
 /// member reports that no peer could help.
 #[test]
 fn a_damaged_snapshot_of_which_others_have_other_bytes_is_given_up() {

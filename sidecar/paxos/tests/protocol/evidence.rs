@@ -83,7 +83,7 @@ fn a_killed_leader_is_followed_at_once() {
     assert_eq!(leads(&mut lab), 1);
 }
 
-/// "a pre-vote is a question": a single member that is refused while the leader lives asks a few times, and
+/// "a pre-vote is a question": a single member that is refused while the leader is up asks a few times, and
 /// changes nothing.
 #[test]
 fn one_member_that_is_rejected_disturbs_nobody() {

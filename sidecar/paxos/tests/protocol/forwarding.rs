@@ -33,7 +33,7 @@ fn a_forwarded_call_that_was_given_up_holds_up_nobody() {
     assert_eq!(lab.mail_of(|m| matches!(m, Message::Forward(_))), 0, "nothing is left to send again");
 }
 
-/// A leader takes each peer's forwarded calls in order. It keeps early ones until their turn; otherwise every
+/// A leader takes each peer's forwarded calls in order. It buffers those that arrive early; otherwise every
 /// lost or late call would cause later ones to be sent again.
 #[test]
 fn forwarded_calls_that_come_early_wait_for_their_turn() {

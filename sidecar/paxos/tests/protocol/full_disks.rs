@@ -70,7 +70,7 @@ fn spent_member_stores_no_entries_while_a_quorum_has_space() {
     assert_eq!(lab.status(3).last_index.0, 50);
 }
 
-/// The spent member is up to date, or further behind than its window.
+/// The member without space is up to date, or further behind than its window.
 #[test]
 fn repair_is_possible_with_one_member_spent_and_one_down() {
     for behind in [0, 300] {
@@ -140,7 +140,7 @@ fn followers_learn_from_the_leader_that_no_quorum_has_space() {
     assert_eq!(lab.seat(2).node.no_room(), None, "an outdated report of a follower decides nothing");
 }
 
-/// The trim comes after an entry that the spent member has dropped.
+/// The trim comes after an entry that the member without space has dropped.
 #[test]
 fn spent_member_trims_without_catching_up() {
     let mut lab = with_leader(3);

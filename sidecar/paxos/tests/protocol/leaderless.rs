@@ -108,7 +108,7 @@ fn calls_are_held_while_the_leader_is_silent() {
     assert!(matches!(outcome, Some(Ok(Reply::Appended { .. }))), "{outcome:?}");
 }
 
-/// If a client gives up a held call, the call is certainly not appended.
+/// If a client cancels a held call, the call is certainly not appended.
 #[test]
 fn a_held_call_is_taken_back() {
     let mut lab = led(1);

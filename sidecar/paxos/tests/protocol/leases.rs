@@ -175,7 +175,7 @@ fn a_member_whose_disk_hangs_grants_nothing() {
     lab.input(1, append(1, None, "x"));
     while lab.deliver(|i| i.to == m(2)) {}
     assert!(!lab.seat(2).writes.is_empty());
-    // Its disk completes no write for half an election timeout, while it answers heartbeats.
+    // Its disk completes no write for half an election timeout, while it responds to heartbeats.
     let mut granted = true;
     for _ in 0..8 {
         lab.now = lab.now.after(BEAT);

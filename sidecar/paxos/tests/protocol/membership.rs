@@ -139,7 +139,7 @@ fn transferred(lab: &mut Lab, n: u64) -> Vec<Result<AdminOutcome, Rejection>> {
     outcomes.collect()
 }
 
-/// A member that no longer takes part answers the requests that wait for its leadership.
+/// A member that is no longer active responds to the requests that wait for its leadership.
 #[test]
 fn a_removed_member_does_not_let_a_request_to_lead_wait() {
     let mut lab = Lab::new(3, |_, _| {});
@@ -191,7 +191,7 @@ fn a_follower_that_shall_lead_asks_its_leader_for_it() {
     assert_eq!(lab.status(1).role, Role::Follower);
     assert_eq!(transferred(&mut lab, 2), [Ok(AdminOutcome::Transferred(m(2)))]);
 
-    // The leader does not answer: so the request fails after a while, and nothing changes.
+    // The leader does not respond, so the request fails after a while, and nothing changes.
     lab.admin(1, AdminCommand::TransferLeader { cluster: CLUSTER, to: Some(m(1)) });
     lab.mail.clear();
     for _ in 0..25 {

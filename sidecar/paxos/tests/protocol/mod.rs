@@ -306,7 +306,7 @@ fn a_bootstrap_member_that_is_gone_permanently_keeps_no_other_from_joining() {
     assert!(waited >= crate::common::lab::genesis(3).settings.election.timeout, "it waited for {waited:?}");
 }
 
-/// "Configurations": the vote of a bootstrap member tells others that every bootstrap member holds this genesis. So a bootstrap member that was
+/// "Configurations": the vote of a bootstrap member tells others that every bootstrap member holds this genesis. So one that was
 /// told to join by mistake has to wait for all of them, like one that was initialized.
 #[test]
 fn a_bootstrap_member_that_is_told_to_join_waits_for_every_other_one() {

@@ -139,7 +139,7 @@ fn a_damaged_row_is_taken_from_another_survivor_or_reported() {
     assert_eq!(alone.kept_through, slot.previous());
 }
 
-/// What is behind the first hole is kept if a disk has the state at a mark there, and a person says so.
+/// Slots after the first hole are kept if a disk has a snapshot there, and an administrator confirms it.
 #[test]
 fn a_log_may_begin_behind_the_first_hole() {
     let mut disk = survivors().swap_remove(0);
@@ -167,7 +167,7 @@ fn a_log_may_begin_behind_the_first_hole() {
     assert_eq!(texts(&mut lab, 11), ["behind", "after"]);
 }
 
-/// An entry that no version can read was chosen. It is reported, and left out only if a person names exactly
+/// An entry that no version can read was chosen. It is reported, and left out only if an administrator names exactly
 /// this one.
 #[test]
 fn an_entry_that_nobody_reads_is_left_out_where_it_is_named() {

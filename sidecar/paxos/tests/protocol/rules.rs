@@ -1,4 +1,4 @@
-//! Rules of docs: protocol.md that no longer scenario covers on its own.
+//! Rules of docs: protocol.md that none of the longer scenarios covers on its own.
 
 use super::{append, batch, texts};
 use crate::common::lab::{CLUSTER, Lab, accepted, ballot, m, tell};

@@ -1,5 +1,5 @@
 //! A follower with a disk slower than the log keeps a bounded part of it in memory (docs: reliability.md,
-//! "Bounds"). A leader with such a disk hands over (docs: protocol.md, "Hand-over").
+//! "Bounds"). A leader with such a disk transfers leadership (docs: protocol.md, "Hand-over").
 
 use crate::common::lab::{CLUSTER, Lab, ballot, m, tell};
 use bytes::Bytes;
@@ -47,7 +47,7 @@ fn a_disk_that_stands_still_bounds_what_waits_for_it() {
     assert_eq!(lab.status(3).chain, lab.status(1).chain);
 }
 
-/// A follower whose disk hangs goes on answering heartbeats. Only its own status can say what is wrong.
+/// A follower whose disk hangs still responds to heartbeats. Only its own status shows the problem.
 #[test]
 fn a_disk_that_hangs_is_reported() {
     let mut lab = Lab::new(3, |_, _| {});
@@ -101,7 +101,7 @@ fn append_for(lab: &mut Lab, leader: u64, span: Duration, slow: &[u64]) -> u64 {
     append_without(lab, leader, span, slow, None)
 }
 
-/// The same; no request to take over reaches the member `deaf`.
+/// The same; no `LeaderTransfer` reaches the member `deaf`.
 fn append_without(lab: &mut Lab, leader: u64, span: Duration, slow: &[u64], deaf: Option<u64>) -> u64 {
     let arrives =
         |mail: &Incoming| deaf != Some(mail.to.0) || !matches!(mail.message, Message::LeaderTransfer { .. });
@@ -149,7 +149,7 @@ fn a_leader_leaves_its_slow_disk_for_a_faster_one() {
     }
 }
 
-/// A member that cannot lead keeps no leader on its slow disk: one whose disk is full would reject appends, and one
+/// A slow leader skips successors that cannot lead: one whose disk is full would reject appends, and one
 /// that is about to stop does not take over.
 #[test]
 fn the_successor_is_a_member_that_can_lead() {

@@ -62,7 +62,7 @@ fn hung_disk_bounds_the_number_of_empty_entries() {
     assert!(applied * 64 <= limits::ACCEPT_BACKLOG_BYTES, "{applied} entries are in memory");
 }
 
-/// A mark is a value of two bytes, and its write has the whole replicated state.
+/// A snapshot point is a value of two bytes, and its write has the whole replicated state.
 #[test]
 fn hung_disk_bounds_the_snapshots_that_wait() {
     let mut lab = with_leader(Lab::new(3, |_, disk| {

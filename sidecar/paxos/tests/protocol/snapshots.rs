@@ -96,7 +96,7 @@ fn a_consumer_holds_the_trim_back() {
     assert_eq!(state.trim, system.trim);
 }
 
-/// docs: storage.md, "A full disk": a log without a retention also has marks, so that a lower retention can
+/// docs: storage.md, "A full disk": a log without a retention also has snapshot points, so that a lower retention can
 /// free space at once.
 #[test]
 fn a_log_without_a_retention_has_marks_to_trim_to() {
@@ -245,7 +245,7 @@ fn a_fetch_goes_on_where_a_restart_left_it() {
     assert!(lab.seat(3).disk.fetched.is_empty(), "what is installed is not kept twice");
 }
 
-/// A partly fetched snapshot that no member has any more is given up for an available one, even if that is
+/// A partly fetched snapshot that no member has any more is abandoned for an available one, even if that is
 /// older.
 #[test]
 fn a_fetch_that_nobody_can_go_on_with_is_given_up() {
@@ -366,7 +366,7 @@ fn a_damaged_snapshot_is_rejected() {
 fn a_connected_member_that_lags_holds_the_trim_back_within_bounds() {
     let mut lab = trimming();
     fill(&mut lab, 1..12, None);
-    // It is connected and answers, but receives nothing of the log.
+    // It is connected and responds, but receives nothing of the log.
     let lag = |lab: &mut Lab, request: u64| {
         lab.input(1, append(request, None, "entry"));
         for _ in 0..3 {

@@ -155,7 +155,7 @@ fn a_consumer_expires_in_a_quiet_log() {
     assert_eq!(lab.status(1).chosen_through, slot);
 }
 
-/// No consumer is forgotten for an outage of the log, in which it cannot say that it lives (docs: decisions/0041).
+/// No consumer expires because of an outage of the log, during which it cannot show activity (docs: decisions/0041).
 #[test]
 fn a_consumer_outlives_an_outage() {
     let expiry = Duration::from_secs(16);

@@ -4,11 +4,11 @@
 //! |---|---|
 //! | `start N [alpha=A] [leases=1] [retain=ENTRIES] [chunk=ROWS]` | N bootstrap members that have met; lines below it prepare disks: `1: promised 1.3; row 3 1.3 text; chosen 2` |
 //! | `new N` | an empty disk, a process on it, connected to everyone |
-//! | `campaign N` | lets N's election timeout pass, nobody else's |
+//! | `campaign N` | lets N's election timeout expire, and no other |
 //! | `pass MS [N..]` | lets time pass, with a tick where one is due (only at N..) |
 //! | `beats COUNT [without=N]` | so many heartbeats, with everything delivered and durable |
 //! | `deliver FILTER [once]` | delivers what now waits and matches: `1>2 Prepare`, `*>3`, `1>*` |
-//! | `drop FILTER`, `copy FILTER` | loses it; puts a second copy behind it |
+//! | `drop FILTER`, `copy FILTER` | loses it; puts a duplicate after it |
 //! | `mail` | prints what waits |
 //! | `persist N..` | their writes become durable |
 //! | `settle [without=N] [quiet]` | everything is delivered and durable, until nothing waits |
@@ -19,9 +19,9 @@
 //! | `append N TEXT.. [expect=I]`, `read N`, `cancel N REQUEST` | a client's calls |
 //! | `add-learner AT N`, `promote AT N`, `remove AT N` | membership; `again` repeats the last operation |
 //! | `transfer AT [TO]`, `stop AT`, `join N` | an administrator's calls |
-//! | `state N..`, `log N..` | prints where they stand; what they applied |
+//! | `state N..`, `log N..` | prints their state; what they applied |
 //!
-//! `quiet` in front of a command hides what it prints.
+//! `quiet` before a command hides what it prints.
 
 use crate::common::lab::{CLUSTER, Lab, accepted, ballot, m};
 use crate::common::show;

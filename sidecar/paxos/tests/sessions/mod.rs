@@ -126,7 +126,7 @@ fn what_cannot_be_told_is_rejected() {
     assert_eq!(call(&mut state, append(numbered(session, 1), None, "a")), (expired, 0));
 }
 
-/// The client confirms which answers it has. The other calls are remembered, in any order.
+/// The client confirms which responses it has. The other calls are remembered, in any order.
 #[test]
 fn pipelined_calls_are_remembered_until_they_are_acknowledged() {
     let mut state = state(Limits::default());
@@ -156,7 +156,7 @@ fn idle_sessions_expire_by_log_time() {
     assert_eq!(call(&mut state, append(numbered(used, 1), None, "a")).0, at(1, true));
 }
 
-/// From level 2 on, only its age makes a key be forgotten. A full table rejects new keys and sessions before
+/// From level 2 on, a key is evicted only by age. A full table rejects new keys and sessions before
 /// anything is appended for them.
 #[test]
 fn a_key_is_never_forgotten_within_its_horizon() {
@@ -362,7 +362,7 @@ fn a_lower_leader_start_revives_no_batch_from_level_6() {
     }
 }
 
-/// A fenced append is rejected once a later leadership has started. A repeat of one that was appended gets its
+/// A fenced append is rejected once a later leadership has started. A retry of one that was appended gets its
 /// first response.
 #[test]
 fn a_fence_holds_back_who_leads_no_more() {
@@ -408,7 +408,7 @@ fn headers_tell_another_append_from_a_repeat() {
     }
 }
 
-/// docs: tracing.md: a repeated append has another span, and is still a repeat.
+/// docs: tracing.md: a retried append has another span, and is still a duplicate.
 #[test]
 fn a_trace_tells_no_append_from_another() {
     let mut state = state(Limits::default());

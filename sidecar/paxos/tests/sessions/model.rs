@@ -1,4 +1,4 @@
-//! Random lives of clients, compared with what they may be answered.
+//! Random client histories, checked against a model of the allowed responses.
 
 use super::{append, apply, state};
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use synod_paxos::{Index, SessionId, SystemState};
 #[derive(Clone, Debug)]
 enum Act {
     Open,
-    /// The next call of a session, or a repeat of an earlier one, `back` calls ago.
+    /// The next call of a session, or a retry of an earlier one, `back` calls ago.
     Call {
         client: usize,
         back: u64,
@@ -44,7 +44,7 @@ fn act() -> impl Strategy<Value = Act> {
 }
 
 proptest! {
-    /// Property: a call with an identity adds its entries at most once; every later answer to it is the first
+    /// Property: a call with an identity adds its entries at most once; every later response to it is the first
     /// one or an explicit rejection; the table stays within its bounds. Source: docs: protocol.md, "Sessions".
     #[test]
     fn a_call_with_an_identity_is_appended_at_most_once(acts in prop::collection::vec(act(), 1..300)) {
