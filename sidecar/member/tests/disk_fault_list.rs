@@ -4,7 +4,7 @@
 //! `disk_faults.rs` enumerates the points at which such faults can occur; here each fault occurs
 //! once, with its outcome.
 
-use crate::medium::{Disk, Image, Operation, Power};
+use crate::medium::{Disk, Image, Operation, PageCache};
 use bytes::Bytes;
 use std::time::Duration;
 use synod_member::storage::{Opened, Options, StorageError, open_on};
@@ -86,10 +86,10 @@ impl Life {
     fn cuts(&mut self) -> (DurableState, Vec<(&'static str, Image)>) {
         let acknowledged = self.acknowledged.clone();
         let (synced, operations) = self.recorded();
-        let mut power = Power { synced, ..Power::default() };
+        let mut power = PageCache { synced, ..PageCache::default() };
         let mut cuts = Vec::new();
         for operation in &operations {
-            power.ask(operation);
+            power.record(operation);
             cuts.extend(power.cuts());
         }
         (acknowledged, cuts)
@@ -211,7 +211,7 @@ fn inflict(fault: DiskFault) {
         DiskFault::FailedWrite => {
             let strike = |disk: &Disk| {
                 let mut medium = disk.medium();
-                medium.fails_at = Some(medium.asked);
+                medium.fails_at = Some(medium.operation_count);
             };
             let error = fails(strike, |disk| disk.medium().fails_at = None);
             assert!(matches!(error, StorageError::Database(_) | StorageError::Unusable { .. }), "{error}");
@@ -228,12 +228,13 @@ fn inflict(fault: DiskFault) {
             assert_eq!(found(image).unwrap(), booted(life.acknowledged));
         }
         DiskFault::FullBeyondReserve => {
-            let error = fails(|disk| disk.medium().spent = true, |disk| disk.medium().spent = false);
+            let error =
+                fails(|disk| disk.medium().out_of_space = true, |disk| disk.medium().out_of_space = false);
             assert!(matches!(error, StorageError::Full { .. }), "{error}");
         }
         DiskFault::Slow => {
             let mut life = Life::start();
-            life.disk.medium().sync_takes = Duration::from_millis(3);
+            life.disk.medium().sync_latency = Duration::from_millis(3);
             life.append(ROWS + 1).unwrap();
             let image = life.disk.medium().image.clone();
             assert_eq!(found(image).unwrap(), booted(life.acknowledged));
@@ -294,7 +295,7 @@ fn inflict(fault: DiskFault) {
 fn stalled() {
     let mut life = Life::start();
     let disk = life.disk.clone();
-    disk.medium().stands_still = true;
+    disk.medium().syncs_hang = true;
     let committing = std::thread::spawn(move || {
         life.append(ROWS + 1).unwrap();
         life
@@ -304,7 +305,7 @@ fn stalled() {
         std::thread::yield_now();
     }
     assert!(!committing.is_finished(), "it was acknowledged before its sync returned");
-    disk.medium().stands_still = false;
+    disk.medium().syncs_hang = false;
     let life = committing.join().unwrap();
     let image = disk.medium().image.clone();
     assert_eq!(found(image).unwrap(), booted(life.acknowledged));

@@ -2,7 +2,7 @@
 //! commits, for all files, with every fault (docs: reliability.md, layers of testing, 4; faults 1 to 3, 8,
 //! 13, 14, 35, 37).
 
-use crate::medium::{Disk, Image, Operation, Power, old_state, write_old};
+use crate::medium::{Disk, Image, Operation, PageCache, old_state, write_old};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -94,7 +94,7 @@ fn live(disk: &Disk, before: Option<&DurableState>, every: usize) -> Acknowledge
     let mut told = Acknowledged { states: Vec::new(), failed: None, next: None, starts: Vec::new() };
     told.states.extend(model.clone().map(|state| (0, state)));
     for commits in life() {
-        told.starts.push(disk.medium().asked);
+        told.starts.push(disk.medium().operation_count);
         let mut opened = match open(disk) {
             Ok(opened) => opened,
             Err(error) => {
@@ -107,7 +107,7 @@ fn live(disk: &Disk, before: Option<&DurableState>, every: usize) -> Acknowledge
         if let Some(model) = model {
             assert_eq!(state, booted(model));
         }
-        told.states.push((disk.medium().asked, state.clone()));
+        told.states.push((disk.medium().operation_count, state.clone()));
         for (number, mut writes) in (1..).zip(commits) {
             // The core never writes a row that is trimmed.
             let trim = state.trim_through;
@@ -119,7 +119,7 @@ fn live(disk: &Disk, before: Option<&DurableState>, every: usize) -> Acknowledge
                 told.failed = Some(error);
                 return told;
             }
-            told.states.push((disk.medium().asked, state.clone()));
+            told.states.push((disk.medium().operation_count, state.clone()));
             if number % every == 0 {
                 opened.storage.run_background_work();
             }
@@ -151,7 +151,7 @@ fn check(image: Image, acknowledged: Option<&DurableState>, in_flight: Option<&D
 
 /// Cuts the power at every point of a sequence that begins with the content of `disk`.
 fn cut_everywhere(name: &str, disk: &Disk, before: Option<&DurableState>, every: usize) {
-    let mut power = Power { synced: disk.medium().image.clone(), ..Power::default() };
+    let mut power = PageCache { synced: disk.medium().image.clone(), ..PageCache::default() };
     disk.medium().recorded = Some(Vec::new());
     let told = live(disk, before, every);
     assert!(told.failed.is_none());
@@ -164,7 +164,7 @@ fn cut_everywhere(name: &str, disk: &Disk, before: Option<&DurableState>, every:
             points += 1;
             check(image, acknowledged, in_flight, &format!("{name}: cut before operation {at}, {fault}"));
         }
-        operations.get(at).into_iter().for_each(|operation| power.ask(operation));
+        operations.get(at).into_iter().for_each(|operation| power.record(operation));
     }
     let count = |is: fn(&Operation) -> bool| operations.iter().filter(|operation| is(operation)).count();
     let born = count(|operation| matches!(operation, Operation::Rename { .. }));
@@ -179,7 +179,7 @@ fn old_disk() -> (Disk, DurableState) {
     let (disk, state) = (Disk::default(), old_state(CLUSTER, row));
     let file = Wrapped(disk.create(LEGACY).unwrap());
     write_old(&redb::Builder::new().create_with_backend(file).unwrap(), &state);
-    disk.medium().asked = 0;
+    disk.medium().operation_count = 0;
     (disk, state)
 }
 
@@ -299,7 +299,7 @@ fn no_start_succeeds_after_one_failed_operation() {
     let start = |fails_once_at| {
         let disk = Disk::with(killed.clone());
         disk.medium().fails_once_at = fails_once_at;
-        open_on(disk.files(), None, options).ok().map(|_open| disk.medium().asked)
+        open_on(disk.files(), None, options).ok().map(|_open| disk.medium().operation_count)
     };
     let ignored: Vec<usize> = (0..start(None).unwrap()).filter(|at| start(Some(*at)).is_some()).collect();
     assert!(ignored.is_empty(), "{ignored:?}");

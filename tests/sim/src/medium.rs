@@ -123,7 +123,7 @@ pub struct Medium {
     /// All operations, if they are recorded.
     pub recorded: Option<Vec<Operation>>,
     /// Number of operations so far.
-    pub asked: usize,
+    pub operation_count: usize,
     /// This operation and all later ones fail.
     pub fails_at: Option<usize>,
     /// Only this operation fails.
@@ -133,11 +133,11 @@ pub struct Medium {
     /// Whether files cannot grow for lack of space.
     pub full: bool,
     /// Whether there is no space for any write.
-    pub spent: bool,
+    pub out_of_space: bool,
     /// Duration of each sync.
-    pub sync_takes: Duration,
+    pub sync_latency: Duration,
     /// Whether syncs hang.
-    pub stands_still: bool,
+    pub syncs_hang: bool,
     /// Number of syncs that hang.
     pub waiting: usize,
 }
@@ -166,12 +166,12 @@ impl Disk {
 
     /// Waits as long as a sync takes.
     fn wait(&self) {
-        let takes = self.medium().sync_takes;
-        if !takes.is_zero() {
-            std::thread::sleep(takes);
+        let latency = self.medium().sync_latency;
+        if !latency.is_zero() {
+            std::thread::sleep(latency);
         }
         self.medium().waiting += 1;
-        while self.medium().stands_still {
+        while self.medium().syncs_hang {
             std::thread::sleep(Duration::from_millis(1));
         }
         self.medium().waiting -= 1;
@@ -182,13 +182,13 @@ impl Disk {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn ask(&self, operation: Operation) -> io::Result<()> {
+    fn execute(&self, operation: Operation) -> io::Result<()> {
         if matches!(operation, Operation::Sync { .. }) {
             self.wait();
         }
         let mut medium = self.medium();
-        let number = medium.asked;
-        medium.asked += 1;
+        let number = medium.operation_count;
+        medium.operation_count += 1;
         if medium.fails_at.is_some_and(|at| number >= at) || medium.fails_once_at == Some(number) {
             return Err(io::Error::other("the disk fails"));
         }
@@ -198,7 +198,7 @@ impl Disk {
         {
             return Err(io::ErrorKind::StorageFull.into());
         }
-        if medium.spent && matches!(operation, Operation::Write { .. } | Operation::Create { .. }) {
+        if medium.out_of_space && matches!(operation, Operation::Write { .. } | Operation::Create { .. }) {
             return Err(io::ErrorKind::StorageFull.into());
         }
         medium.image.apply(&operation);
@@ -225,20 +225,20 @@ impl Files for Disk {
 
     fn create(&self, name: &str) -> io::Result<Box<dyn StorageBackend>> {
         let file = self.medium().image.files.keys().last().map_or(0, |last| last + 1);
-        self.ask(Operation::Create { file, name: name.to_owned() })?;
+        self.execute(Operation::Create { file, name: name.to_owned() })?;
         Ok(Box::new(OpenFile { disk: self.clone(), file }))
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        self.ask(Operation::Rename { from: from.to_owned(), to: to.to_owned() })
+        self.execute(Operation::Rename { from: from.to_owned(), to: to.to_owned() })
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        self.ask(Operation::Remove { name: name.to_owned() })
+        self.execute(Operation::Remove { name: name.to_owned() })
     }
 
     fn sync(&self) -> io::Result<()> {
-        self.ask(Operation::SyncDirectory)
+        self.execute(Operation::SyncDirectory)
     }
 }
 
@@ -262,15 +262,15 @@ impl StorageBackend for OpenFile {
     }
 
     fn set_len(&self, length: u64) -> io::Result<()> {
-        self.disk.ask(Operation::SetLength { file: self.file, length })
+        self.disk.execute(Operation::SetLength { file: self.file, length })
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        self.disk.ask(Operation::Sync { file: self.file })
+        self.disk.execute(Operation::Sync { file: self.file })
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.disk.ask(Operation::Write { file: self.file, offset, data: data.to_vec() })
+        self.disk.execute(Operation::Write { file: self.file, offset, data: data.to_vec() })
     }
 }
 
@@ -280,18 +280,18 @@ fn is_directory_operation(operation: &Operation) -> bool {
 
 /// The durable contents of a disk, and the later operations.
 #[derive(Debug, Default)]
-pub struct Power {
+pub struct PageCache {
     /// The durable contents.
     pub synced: Image,
     /// Operations that are not durable yet, in order.
-    pub behind: Vec<Operation>,
+    pub unsynced: Vec<Operation>,
 }
 
-impl Power {
+impl PageCache {
     /// Records an operation.
-    pub fn ask(&mut self, operation: &Operation) {
-        let lasts = |behind: &Operation| match (operation, behind) {
-            (Operation::SyncDirectory, behind) => is_directory_operation(behind),
+    pub fn record(&mut self, operation: &Operation) {
+        let is_flushed = |unsynced: &Operation| match (operation, unsynced) {
+            (Operation::SyncDirectory, unsynced) => is_directory_operation(unsynced),
             (
                 Operation::Sync { file },
                 Operation::Write { file: other, .. } | Operation::SetLength { file: other, .. },
@@ -299,11 +299,11 @@ impl Power {
             _ => false,
         };
         if matches!(operation, Operation::Sync { .. } | Operation::SyncDirectory) {
-            for operation in self.behind.extract_if(.., |behind| lasts(behind)) {
+            for operation in self.unsynced.extract_if(.., |unsynced| is_flushed(unsynced)) {
                 self.synced.apply(&operation);
             }
         } else {
-            self.behind.push(operation.clone());
+            self.unsynced.push(operation.clone());
         }
     }
 
@@ -314,23 +314,23 @@ impl Power {
             operations.for_each(|operation| image.apply(operation));
             image
         };
-        let behind = &self.behind;
+        let unsynced = &self.unsynced;
         let mut images = vec![("lost", self.synced.clone())];
-        if let Some((last, before)) = behind.split_last() {
-            images.push(("kept", with(&mut behind.iter())));
+        if let Some((last, before)) = unsynced.split_last() {
+            images.push(("kept", with(&mut unsynced.iter())));
             if let Operation::Write { file, offset, data } = last {
                 let half =
                     Operation::Write { file: *file, offset: *offset, data: data[..data.len() / 2].to_vec() };
                 images.push(("torn", with(&mut before.iter().chain([&half]))));
             }
-            if behind.len() > 1 {
+            if unsynced.len() > 1 {
                 images.push(("reordered, the last alone", with(&mut [last].into_iter())));
-                images.push(("reordered, every second", with(&mut behind.iter().skip(1).step_by(2))));
+                images.push(("reordered, every second", with(&mut unsynced.iter().skip(1).step_by(2))));
             }
-            if behind.iter().any(is_directory_operation) && !behind.iter().all(is_directory_operation) {
-                let names = with(&mut behind.iter().filter(|behind| is_directory_operation(behind)));
+            if unsynced.iter().any(is_directory_operation) && !unsynced.iter().all(is_directory_operation) {
+                let names = with(&mut unsynced.iter().filter(|unsynced| is_directory_operation(unsynced)));
                 images.push(("reordered, names alone", names));
-                let bytes = with(&mut behind.iter().filter(|behind| !is_directory_operation(behind)));
+                let bytes = with(&mut unsynced.iter().filter(|unsynced| !is_directory_operation(unsynced)));
                 images.push(("reordered, bytes alone", bytes));
             }
         }

@@ -5,7 +5,7 @@
 //! themselves, and bits of them are flipped.
 
 use crate::image::Image as Model;
-use crate::medium::{Disk, Image, Power};
+use crate::medium::{Disk, Image, PageCache};
 use crate::oracle::{Violation, violation};
 use crate::wal::WalDamage;
 use std::collections::BTreeMap;
@@ -60,7 +60,7 @@ impl From<Violation> for DiskError {
 /// The files of one member, and the engine while its process runs.
 pub struct RealDisk {
     disk: Disk,
-    power: Power,
+    power: PageCache,
     opened: Option<Opened>,
     views: BTreeMap<ViewId, View>,
     /// What a crash leaves while syncs are acknowledged but not durable.
@@ -113,7 +113,7 @@ impl RealDisk {
         image.forget_nameless();
         Ok(RealDisk {
             disk: Disk::with(image.clone()),
-            power: Power { synced: image, behind: Vec::new() },
+            power: PageCache { synced: image, unsynced: Vec::new() },
             opened: None,
             views: BTreeMap::new(),
             rollback: None,
@@ -170,7 +170,7 @@ impl RealDisk {
     fn apply_recorded(&mut self) {
         let mut medium = self.disk.medium();
         for operation in medium.recorded.iter_mut().flat_map(std::mem::take) {
-            self.power.ask(&operation);
+            self.power.record(&operation);
         }
     }
 
@@ -186,15 +186,17 @@ impl RealDisk {
         in_flight: Option<(WriteCounter, &[&Write])>,
         chance: u64,
     ) -> Result<bool, Violation> {
-        let mut power =
-            Power { synced: self.power.synced.clone(), behind: std::mem::take(&mut self.power.behind) };
+        let mut power = PageCache {
+            synced: self.power.synced.clone(),
+            unsynced: std::mem::take(&mut self.power.unsynced),
+        };
         if let (Some((written, writes)), Some(opened)) = (in_flight, &mut self.opened) {
             // If a flipped bit makes the commit fail, the files keep whatever was written.
             drop(catch_panic(|| opened.storage.commit(written, &mut writes.iter().copied())));
             let operations = self.disk.medium().recorded.take().unwrap_or_default();
             // At the last position, the commit was complete and only its response was lost.
             let position = usize::try_from(chance % (operations.len() as u64 + 1)).unwrap_or(0);
-            operations[..position].iter().for_each(|operation| power.ask(operation));
+            operations[..position].iter().for_each(|operation| power.record(operation));
         }
         self.views.clear();
         let cuts = power.cuts();
@@ -207,7 +209,7 @@ impl RealDisk {
             drop(self.opened.take());
             Ok(())
         }));
-        self.power = Power { synced: image, behind: Vec::new() };
+        self.power = PageCache { synced: image, unsynced: Vec::new() };
         let is_present = match in_flight {
             Some((written, writes)) => self.is_committed(before, written, writes)?,
             None => false,
@@ -255,7 +257,7 @@ impl RealDisk {
 
     fn replace(&mut self, image: Image) {
         self.disk = Disk::with(image.clone());
-        self.power = Power { synced: image, behind: Vec::new() };
+        self.power = PageCache { synced: image, unsynced: Vec::new() };
     }
 
     /// From now on, acknowledges syncs without making them durable.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use synod_paxos::messages::Counters;
 use synod_paxos::{ClusterId, DurableState, Genesis, Incarnation, MemberId, Row, Slot, WriteCounter};
 
-pub(crate) use synod_sim::medium::{Disk, Image, Operation, Power};
+pub(crate) use synod_sim::medium::{Disk, Image, Operation, PageCache};
 
 /// The state on a disk in format 1, besides `row`.
 pub(crate) fn old_state(cluster: ClusterId, row: Row) -> DurableState {
