@@ -9,18 +9,18 @@ use kube::Client;
 use kube::runtime::events::{Recorder, Reporter};
 use uuid::Uuid;
 
-use crate::claim::Leases;
 use crate::crd::{PaxosCluster, PaxosClusterStatus};
 use crate::dereference::Raw;
+use crate::installation::Leases;
 use crate::lock::lock;
 use crate::members::{Dialled, Members};
 use crate::metrics::Metrics;
-use crate::observed::NodeFacts;
+use crate::observation::NodeFacts;
 use crate::poll::LeaderPoll;
+use crate::rollout_slots::Turns;
 use crate::status::Refusal;
 use crate::tls::Pair;
-use crate::turns::Turns;
-use crate::watched::Watched;
+use crate::watch_cache::Watched;
 
 /// Seconds for which an applied object that is not watched is assumed to be unchanged.
 const TRUST_SECONDS: i64 = 600;

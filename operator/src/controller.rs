@@ -23,21 +23,21 @@ use tracing::{Instrument, debug, info, info_span};
 
 use crate::apply::{self, Outcome, finalizer};
 use crate::build::Kind;
-use crate::claim;
 use crate::context::{Context, Remembered, status_of};
 use crate::crd::{PaxosCluster, Reason};
 use crate::dereference::{Raw, dereference, read};
 use crate::error::Error;
+use crate::installation;
 use crate::names::LABEL_CLUSTER;
-use crate::observed::Observed;
-use crate::pauses::{LONGEST, after_failure, is_told_by_watches, jittered, pause, unless_told};
+use crate::observation::Observed;
 use crate::plan::{self, GateKind, Plan, Step};
 use crate::poll;
 use crate::recovery;
 use crate::report::{announce, announce_changes, is_due, leave_to, tell_unseen, unreadable, write_status};
+use crate::requeue::{LONGEST, after_failure, is_told_by_watches, jittered, pause, unless_told};
 use crate::status::{self, Refusal};
 use crate::validate::{Desired, validate};
-use crate::watched::said;
+use crate::watch_cache::said;
 
 /// Number of parallel reconciles. One for each cluster would fill the API server's queue for all of the
 /// operator's requests, including its lease.
@@ -335,7 +335,7 @@ async fn gather(
     };
     // What is remembered is this operator's own.
     if known.is_none()
-        && let Some(other) = claim::other(ctx, &status_of(&fresh)).await?
+        && let Some(other) = installation::other(ctx, &status_of(&fresh)).await?
     {
         // Its turn, if it has one, is among the other operator's.
         ctx.turns.end(&fresh.uid().unwrap_or_default());

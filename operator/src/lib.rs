@@ -28,14 +28,16 @@ macro_rules! mutant {
 pub mod apply;
 pub mod build;
 pub mod check;
-pub mod claim;
 pub mod context;
 pub mod controller;
 pub mod crd;
 pub mod dereference;
 pub mod election;
 pub mod error;
+#[cfg(any(test, feature = "mutants"))]
+pub mod fake_api;
 pub mod http;
+pub mod installation;
 mod lock;
 #[cfg(test)]
 mod looped;
@@ -45,19 +47,17 @@ pub mod metrics;
 #[cfg(feature = "mutants")]
 pub mod mutants;
 pub mod names;
-pub mod observed;
+pub mod observation;
 mod ownership;
-mod pauses;
 pub mod plan;
 pub mod plugin;
 mod poll;
 pub mod recovery;
 mod report;
-#[cfg(any(test, feature = "mutants"))]
-pub mod served;
+mod requeue;
+pub mod rollout_slots;
 pub mod settings;
 pub mod status;
 pub mod tls;
-pub mod turns;
 pub mod validate;
-pub mod watched;
+pub mod watch_cache;

@@ -13,7 +13,7 @@ use crate::dereference::{Dereferenced, target};
 use crate::error::Error;
 use crate::members::{Answer, Ask, Target};
 use crate::names::MemberId;
-use crate::observed::Report;
+use crate::observation::Report;
 use crate::plan::{RoleLabel, View, majority};
 use crate::validate::Desired;
 

@@ -5,10 +5,10 @@ use kube::runtime::events::{Event, EventType};
 use kube::{Api, Resource, ResourceExt};
 use tracing::{debug, warn};
 
-use crate::claim;
 use crate::context::{Context, status_of};
 use crate::crd::{PaxosCluster, PaxosClusterStatus, Reason};
 use crate::error::Error;
+use crate::installation;
 use crate::status;
 
 /// Reports in the status that the cluster belongs to another operator. Nothing else is changed.
@@ -43,7 +43,7 @@ pub(crate) async fn unreadable(ctx: &Context, ns: &str, name: &str, why: &str) -
         format!("the PaxosCluster cannot be read ({why}): edit it; nothing is done for it meanwhile");
     let generation = object.metadata.generation.unwrap_or(0);
     let old: PaxosClusterStatus = serde_json::from_value(object.data["status"].clone()).unwrap_or_default();
-    if claim::other(ctx, &old).await?.is_some() {
+    if installation::other(ctx, &old).await?.is_some() {
         return Ok(());
     }
     let new = status::invalid(&old, generation, ctx.now(), Reason::InvalidSpec, &message);

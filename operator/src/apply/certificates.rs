@@ -18,7 +18,7 @@ use crate::context::Context;
 use crate::dereference::{Access, Dereferenced, authority, offset, secret, text};
 use crate::error::Error;
 use crate::names::{ANNOTATION_ISSUER, ANNOTATION_ROTATE};
-use crate::observed::{Observed, Trust};
+use crate::observation::{Observed, Trust};
 use crate::tls::{Authority, bundle, is_due, is_stale};
 use crate::validate::Desired;
 

@@ -15,7 +15,7 @@ use crate::status::Refusal;
 use crate::validate::Desired;
 
 use super::steps::merging;
-use super::{Desk, claims};
+use super::{Desk, pvcs};
 
 /// Adds or removes the finalizer, if the plan says so. Returns whether it was written: the PaxosCluster must be read
 /// again then.
@@ -32,7 +32,7 @@ pub(crate) async fn update(
     let Some(held) = plan.finalizer else { return Ok(false) };
     let mut desk = Desk { ctx, desired, refusals };
     // Without the finalizer, the garbage collector deletes at once what the PaxosCluster owns.
-    if !held && !claims::patch(&mut desk, plan).await? {
+    if !held && !pvcs::patch(&mut desk, plan).await? {
         return Ok(false);
     }
     desk.attempt("Finalizer", if held { "held" } else { "free" }, set(ctx, cluster, held)).await

@@ -6,9 +6,9 @@
 
 mod adoption;
 mod certificates;
-mod claims;
 pub(crate) mod finalizer;
 mod objects;
+mod pvcs;
 mod recount;
 mod steps;
 
@@ -16,7 +16,7 @@ use crate::context::Context;
 use crate::crd::{OperationType, TlsMode};
 use crate::dereference::Dereferenced;
 use crate::error::Error;
-use crate::observed::Write;
+use crate::observation::Write;
 use crate::plan::{Gate, GateKind, Plan, Step};
 use crate::status::Refusal;
 use crate::validate::Desired;
@@ -58,7 +58,7 @@ pub async fn carry_out(
 ) -> Result<Outcome, Error> {
     let mut desk = Desk { ctx, desired, refusals };
     // This comes first and in every state, because it decides whether data outlives the PaxosCluster.
-    claims::patch(&mut desk, plan).await?;
+    pvcs::patch(&mut desk, plan).await?;
     let deleting = plan.gate.as_ref().is_some_and(|g| g.kind == GateKind::Deleting);
     if desired.spec.tls.mode == TlsMode::Managed && !deleting {
         // Also while paused: certificates expire whether or not the user wants changes.

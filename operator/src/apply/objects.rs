@@ -15,10 +15,10 @@ use crate::error::{Error, code, gone_is_fine};
 use crate::names::{
     ANNOTATION_GENERATION, ANNOTATION_SIZE, ANNOTATION_TEMPLATE, ANNOTATION_TURN, FIELD_MANAGER,
 };
-use crate::observed::{Observed, SetFacts, Write};
+use crate::observation::{Observed, SetFacts, Write};
 use crate::ownership::{Ownership, check_owner};
 use crate::validate::{Desired, Part};
-use crate::watched::stamp;
+use crate::watch_cache::stamp;
 
 use super::adoption::{acquire, check_not_deleted};
 use super::steps::merging;

@@ -11,7 +11,7 @@ use serde_json::json;
 use crate::context::Context;
 use crate::error::{Error, gone_is_fine};
 use crate::names::ANNOTATION_COUNTED;
-use crate::observed::Observed;
+use crate::observation::Observed;
 use crate::ownership::owned;
 use crate::plan::RoleLabel;
 use crate::validate::Desired;

@@ -15,13 +15,13 @@ use crate::names::{
     ANNOTATION_CLUSTER, ANNOTATION_MEMBER, ANNOTATION_VOLUME, FIELD_MANAGER, LABEL_COUNTED, LABEL_RETIRED,
     LABEL_ROLE, MemberId,
 };
-use crate::observed::Write;
+use crate::observation::Write;
 use crate::plan::{ClaimMark, Plan, RoleLabel, Step};
 use crate::settings::Settings;
 use crate::validate::Desired;
 
 use super::recount::recount;
-use super::{Desk, Outcome, claims, objects};
+use super::{Desk, Outcome, objects, pvcs};
 
 /// Carries out a step. Scaling is already done, because the set was applied with the plan's size, and the
 /// status stage writes what belongs into the status.
@@ -184,7 +184,7 @@ impl Hand<'_> {
 
     async fn patch_claim(&self, ordinal: u32, uid: &str, patch: Value) -> Result<(), Error> {
         let doing = format!("patching claim {}", self.desired.name.claim(ordinal));
-        claims::write(self.ctx, self.desired, ordinal, uid, patch, doing).await
+        pvcs::write(self.ctx, self.desired, ordinal, uid, patch, doing).await
     }
 
     /// The delete also requires the claim's version, because the disk may have got another member since

@@ -7,7 +7,7 @@ use crate::crd::{
     WhenScaled,
 };
 use crate::names::{ANNOTATION_SIZE, ANNOTATION_TLS_ID, LABEL_COUNTED, LABEL_ROLE};
-use crate::observed::ClaimTemplate;
+use crate::observation::ClaimTemplate;
 use crate::validate::Desired;
 
 use super::{Kind, Object, claim_template_metadata, metadata, pod, selector};

@@ -10,7 +10,7 @@ use crate::names::{
     ANNOTATION_TURN, ANNOTATION_VOLUME, CONTAINER, ClusterName, LABEL_CLUSTER, LABEL_COUNTED, LABEL_RETIRED,
     LABEL_ROLE, LABEL_ZONE,
 };
-use crate::observed::{ClaimFacts, ClaimTemplate, PodFacts, SetFacts, Trouble, TroubleKind};
+use crate::observation::{ClaimFacts, ClaimTemplate, PodFacts, SetFacts, Trouble, TroubleKind};
 use crate::validate::parse_quantity;
 
 /// The facts that the plan needs about a StatefulSet.

@@ -7,10 +7,10 @@ use futures::future::join_all;
 use super::{Access, target};
 use crate::context::Context;
 use crate::members::{Answer, Ask, MemberError};
-use crate::observed::{PodFacts, Report, Trust};
+use crate::observation::{PodFacts, Report, Trust};
 use crate::validate::Desired;
 
-/// What the members said, by ordinal. [`crate::observed::Observed`] describes the fields.
+/// What the members said, by ordinal. [`crate::observation::Observed`] describes the fields.
 #[derive(Default)]
 pub(super) struct Answers {
     pub(super) reports: BTreeMap<u32, Report>,

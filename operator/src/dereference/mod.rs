@@ -26,7 +26,7 @@ use crate::members::{Credentials, Target};
 use crate::names::{
     ANNOTATION_REPLACE, ANNOTATION_ROTATE, ANNOTATION_TRANSFER, ClusterName, FINALIZER, MemberId,
 };
-use crate::observed::{ClaimFacts, NodeFacts, Observed, PodFacts, SetFacts, TroubleKind, Trust, Write};
+use crate::observation::{ClaimFacts, NodeFacts, Observed, PodFacts, SetFacts, TroubleKind, Trust, Write};
 use crate::ownership::is_orphan;
 use crate::status::Refusal;
 use crate::tls::Pair;

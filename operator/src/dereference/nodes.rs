@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::{
     Node, NodeSelectorRequirement, NodeSelectorTerm, PersistentVolume, Taint, Toleration,
 };
 
-use crate::observed::{NodeFacts, Obstacle, ObstacleKind};
+use crate::observation::{NodeFacts, Obstacle, ObstacleKind};
 
 /// The taint with which a person declares a node to be shut down for good.
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";

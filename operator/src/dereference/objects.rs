@@ -17,7 +17,7 @@ use crate::error::Error;
 use crate::names::{
     ANNOTATION_APPLIED, ANNOTATION_TLS_ID, CONFIG_VOLUME, ClusterName, LABEL_COUNTED, MAX_MEMBERS,
 };
-use crate::observed::{ClaimFacts, PodFacts, SetFacts};
+use crate::observation::{ClaimFacts, PodFacts, SetFacts};
 use crate::ownership::{Ownership, check_origin, check_owner, owned};
 use crate::status::Refusal;
 use crate::validate::Desired;

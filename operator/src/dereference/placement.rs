@@ -6,7 +6,7 @@ use kube::Api;
 use super::{list_nodes, nodes, read_volume};
 use crate::context::Context;
 use crate::error::code;
-use crate::observed::{Observed, Obstacle, ObstacleKind, PodFacts, TroubleKind};
+use crate::observation::{Observed, Obstacle, ObstacleKind, PodFacts, TroubleKind};
 use crate::plan::View;
 use crate::validate::Desired;
 

@@ -9,7 +9,7 @@ use crate::build::Kind;
 use crate::context::Context;
 use crate::crd::TlsMode;
 use crate::error::Error;
-use crate::observed::Trust;
+use crate::observation::Trust;
 use crate::ownership::check_owner;
 use crate::tls::{Authority, Pair, bundle, is_unfit, tls_id};
 use crate::validate::Desired;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
-use crate::served::{
+use crate::fake_api::{
     begin, check_strategy, check_version, goes_with, is_held, lay_over, merge_patch, note_creation, refusal,
     split, takes_over,
 };

@@ -28,7 +28,7 @@ use crate::error::Error;
 use crate::members::{Answer, Ask, MemberError, Members, Target};
 use crate::metrics::Metrics;
 use crate::names::{ClusterId, MemberId};
-use crate::observed::{Config, MemberState, Removed};
+use crate::observation::{Config, MemberState, Removed};
 use crate::settings::InForce;
 
 pub(crate) const CLUSTER: &str = "/apis/synod.dev/v1alpha1/namespaces/ns/paxosclusters/demo";

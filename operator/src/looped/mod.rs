@@ -293,7 +293,7 @@ async fn a_cluster_that_is_not_found_is_looked_for_again() {
     let result = crate::controller::look(&cluster.ctx, "ns", "other").await;
     assert!(matches!(result, Ok(None)), "{result:?}");
     let pause = crate::controller::next_look(&cluster.ctx, "ns", "other", "uid", &result);
-    assert_eq!(pause, crate::pauses::LONGEST);
+    assert_eq!(pause, crate::requeue::LONGEST);
 }
 
 /// O15: a deleted object is back at the next reconcile, once the watch has reported the deletion.

@@ -6,7 +6,7 @@ use synod_proto::admin::v1::{PlanRecoveryResponse, Survivor};
 use super::cluster::{CLUSTER, Cluster, Disk, Log, State};
 use crate::members::{Answer, Ask, MemberError};
 use crate::names::{ClusterId, MemberId};
-use crate::observed::{Config, ConfigMember, MemberState};
+use crate::observation::{Config, ConfigMember, MemberState};
 use crate::recovery;
 
 const RECOVERY: &str = "/apis/synod.dev/v1alpha1/namespaces/ns/paxosrecoveries/back";

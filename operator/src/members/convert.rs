@@ -4,7 +4,7 @@
 use synod_proto::v1 as wire;
 
 use crate::names::{ClusterId, MemberId};
-use crate::observed::{Ballot, Config, ConfigMember, MemberState, Peer, Removed, Report, Room, Trust};
+use crate::observation::{Ballot, Config, ConfigMember, MemberState, Peer, Removed, Report, Room, Trust};
 use crate::settings::{InForce, Retention, Settings};
 
 use super::MemberError;

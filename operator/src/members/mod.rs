@@ -1,5 +1,5 @@
 //! The client for a member's admin port: dials the pod's address, checks the pod's name in its certificate,
-//! and converts the messages to the types of [`crate::observed`].
+//! and converts the messages to the types of [`crate::observation`].
 
 mod convert;
 
@@ -19,7 +19,7 @@ use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 
 use crate::lock::lock;
 use crate::names::{ClusterId, MemberId, PORT_ADMIN};
-use crate::observed::Report;
+use crate::observation::Report;
 use crate::plan::Change;
 use crate::settings::Settings;
 use crate::tls::Pair;

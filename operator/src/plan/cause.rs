@@ -5,7 +5,7 @@ use std::fmt;
 use super::View;
 use super::form::absence;
 use crate::crd::{Reason, ReplacePolicy};
-use crate::observed::{Obstacle, ObstacleKind, PodFacts, Trouble, TroubleKind};
+use crate::observation::{Obstacle, ObstacleKind, PodFacts, Trouble, TroubleKind};
 
 /// What keeps a pod from running.
 pub(crate) struct Cause {

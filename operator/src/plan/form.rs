@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use crate::crd::OperationType;
 use crate::names::{ClusterId, MemberId};
-use crate::observed::{MemberState, Report};
+use crate::observation::{MemberState, Report};
 use crate::validate::Part;
 
 use super::{Gate, GateKind, Step, Verdict, View, majority};

@@ -4,7 +4,7 @@
 //! caught up -> Promote -> the next. docs: operator-rules.md, rule 6.
 
 use crate::names::MemberId;
-use crate::observed::{ConfigMember, MemberState, Report};
+use crate::observation::{ConfigMember, MemberState, Report};
 
 use super::form::absence;
 use super::{Change, GateKind, Step, Verdict, View, operation_id};

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use crate::crd::OperationType;
 use crate::names::MemberId;
-use crate::observed::{MemberState, Room};
+use crate::observation::{MemberState, Room};
 
 use super::{Gate, GateKind, Operation, Step, Verdict, View};
 

@@ -26,12 +26,12 @@
 //! whose step the API server refuses does so at once (refused).
 
 mod cause;
-mod claims;
 mod form;
 mod gate;
 mod grow;
 mod lead;
-mod refused;
+mod pvcs;
+mod rejections;
 mod repair;
 mod replace;
 mod roll;
@@ -49,7 +49,7 @@ use uuid::Uuid;
 
 use crate::crd::OperationType;
 use crate::names::{ClusterId, MemberId};
-use crate::observed::Observed;
+use crate::observation::Observed;
 use crate::settings::Settings;
 use crate::validate::Desired;
 
@@ -346,10 +346,10 @@ pub fn plan(desired: &Desired, observed: &Observed) -> Plan {
     let rests = matches!(&verdict, Verdict::Wait(gate, _) if gate.forbids_writes());
     let claims = match &verdict {
         Verdict::Do(..) | Verdict::Wait(..) if mutant!(RetainLate) => Vec::new(),
-        _ => claims::patches(&view, rests),
+        _ => pvcs::patches(&view, rests),
     };
     let size = held_size(&view, &verdict);
-    let finalizer = claims::finalizer(&view);
+    let finalizer = pvcs::finalizer(&view);
     let plan = |step, gate, operation| Plan { size, budget, step, gate, operation, claims, finalizer };
     // Class 5: before a membership change or a restart, labels and budget must match the
     // state that it leaves.

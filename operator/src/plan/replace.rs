@@ -8,7 +8,7 @@ use k8s_openapi::jiff::Timestamp;
 
 use crate::crd::{OperationType, ReplacePolicy};
 use crate::names::MemberId;
-use crate::observed::{ClaimFacts, MemberState, Report, TroubleKind};
+use crate::observation::{ClaimFacts, MemberState, Report, TroubleKind};
 
 use super::{GateKind, Step, Verdict, View, grow, shrink};
 

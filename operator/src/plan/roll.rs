@@ -3,7 +3,7 @@
 
 use crate::crd::OperationType;
 use crate::names::MemberId;
-use crate::observed::{Obstacle, PodFacts, Write};
+use crate::observation::{Obstacle, PodFacts, Write};
 use crate::validate::Part;
 
 use super::form::absence;

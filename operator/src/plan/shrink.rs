@@ -5,7 +5,7 @@
 
 use crate::crd::{OperationType, WhenScaled};
 use crate::names::MemberId;
-use crate::observed::Write;
+use crate::observation::Write;
 
 use super::{Change, GateKind, Step, Verdict, View, operation_id};
 

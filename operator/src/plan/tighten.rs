@@ -3,7 +3,7 @@
 
 use crate::crd::Budget;
 use crate::names::MemberId;
-use crate::observed::{MemberState, Report, Write};
+use crate::observation::{MemberState, Report, Write};
 
 use super::view::majority;
 use super::{ClaimMark, RoleLabel, Step, View};

@@ -10,7 +10,7 @@ use k8s_openapi::jiff::Timestamp;
 
 use crate::crd::OperationType;
 use crate::names::{ClusterId, MemberId};
-use crate::observed::{ClaimFacts, Config, MemberState, Observed, Peer, Removed, Report, Room};
+use crate::observation::{ClaimFacts, Config, MemberState, Observed, Peer, Removed, Report, Room};
 use crate::validate::Desired;
 
 use super::form::absence;

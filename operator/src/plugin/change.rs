@@ -136,7 +136,7 @@ pub(super) fn rotate(cluster: &Cluster) -> Result<String, PluginError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observed::Transfer as Asked;
+    use crate::observation::Transfer as Asked;
 
     fn status() -> Value {
         let member = |name: &str, voter: bool| json!({ "name": name, "voter": voter });

@@ -19,7 +19,6 @@ use synod_proto::admin::v1::PlanRecoveryResponse;
 use tokio::sync::watch;
 use tracing::{Instrument, debug, info, info_span, warn};
 
-use crate::claim;
 use crate::context::{Context, status_of};
 use crate::controller::{guarded, scoped};
 use crate::crd::{
@@ -27,6 +26,7 @@ use crate::crd::{
 };
 use crate::dereference::{Dereferenced, dereference, read, target};
 use crate::error::Error;
+use crate::installation;
 use crate::members::{Answer, Ask, MemberError};
 use crate::names::{ClusterId, MemberId};
 use crate::report::announce;
@@ -217,7 +217,7 @@ impl Place {
         let Some(cluster) = cluster else {
             return Ok(Err(format!("there is no PaxosCluster {name} in this namespace")));
         };
-        if let Some(other) = claim::other(ctx, &status_of(&cluster)).await? {
+        if let Some(other) = installation::other(ctx, &status_of(&cluster)).await? {
             return Ok(Err(format!("the operator {other} runs PaxosCluster {name}, and has to recover it")));
         }
         if cluster.metadata.deletion_timestamp.is_some() {

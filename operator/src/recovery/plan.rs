@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use crate::crd::{PaxosRecoverySpec, PaxosRecoveryStatus, Phase, RecoveryOrder, RecoveryReport};
 use crate::names::{ClusterId, MemberId};
-use crate::observed::{Config, MemberState, Report};
+use crate::observation::{Config, MemberState, Report};
 use crate::plan::majority;
 
 /// Everything that one reconcile of a recovery knows.

@@ -13,7 +13,7 @@ use crate::apply::Outcome;
 use crate::build;
 use crate::crd::{Condition, ConditionType, OperationType, PaxosClusterStatus, Reason, ReplacePolicy};
 use crate::names::MemberId;
-use crate::observed::MemberState;
+use crate::observation::MemberState;
 use crate::plan::{Cause, GateKind, Plan, Step, View, majority};
 
 use super::{Refusal, whole_seconds};

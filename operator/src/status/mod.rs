@@ -18,7 +18,7 @@ use crate::crd::{
     PaxosClusterStatus, Reason,
 };
 use crate::names::MemberId;
-use crate::observed::{ClaimFacts, MemberState, Observed};
+use crate::observation::{ClaimFacts, MemberState, Observed};
 use crate::plan::{Operation, Plan, Step, View};
 use crate::validate::{Desired, Part};
 

@@ -8,7 +8,7 @@ use std::sync::{Arc, OnceLock};
 use kube::api::ObjectMeta;
 use serde_json::{Value, json};
 use synod_operator::build::content_hash;
-use synod_operator::served::{
+use synod_operator::fake_api::{
     begin, check_strategy, check_version, goes_with, is_held, lay_over, merge_patch, note_creation, split,
     takes_over,
 };

@@ -5,8 +5,8 @@ mod disks;
 mod profile;
 
 use serde_json::{Value, json};
+use synod_operator::fake_api::merge_patch;
 use synod_operator::names::MemberId;
-use synod_operator::served::merge_patch;
 
 use crate::api::{CLUSTER, CONFIG_MAP, PODS, SET};
 use crate::faults::Fault;

@@ -11,7 +11,7 @@ mod leading;
 use std::collections::{BTreeMap, BTreeSet};
 
 use synod_operator::names::{ClusterId, MemberId};
-use synod_operator::observed::{Config, ConfigMember, MemberState};
+use synod_operator::observation::{Config, ConfigMember, MemberState};
 use synod_operator::settings::{InForce, Settings};
 use uuid::Uuid;
 

@@ -303,7 +303,7 @@ impl Operator {
             return object["metadata"]["labels"][LABEL_CLUSTER] == "demo";
         }
         self.uid = crate::world::uid(object);
-        let spoken = synod_operator::watched::said(&metadata(object));
+        let spoken = synod_operator::watch_cache::said(&metadata(object));
         let news = spoken != self.spoken;
         self.spoken = spoken;
         news

@@ -8,8 +8,8 @@ mod policies;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use synod_operator::fake_api::refusal;
 use synod_operator::members::{Ask, MemberError};
-use synod_operator::served::refusal;
 use synod_sim::random::Random;
 
 use crate::api::{CLUSTER, Objects, Request, Server};

@@ -459,7 +459,7 @@ impl World {
     }
 }
 
-const ACTIVE: synod_operator::observed::MemberState = synod_operator::observed::MemberState::Active;
+const ACTIVE: synod_operator::observation::MemberState = synod_operator::observation::MemberState::Active;
 
 fn condition(kind: &str, holds: bool, now: i64) -> Value {
     let word = if holds { "True" } else { "False" };

@@ -196,7 +196,7 @@ fn the_authoritys_key_is_mounted_nowhere() {
 #[test]
 fn the_set_keeps_its_claims_and_restarts_nobody_by_itself() {
     let metadata = json!({ "name": "data" });
-    let existing = crate::observed::ClaimTemplate { size: "5Gi".into(), storage_class: None, metadata };
+    let existing = crate::observation::ClaimTemplate { size: "5Gi".into(), storage_class: None, metadata };
     let set = stateful_set(&desired(3, |_| {}), 2, Some(&existing)).value;
     let spec = &set["spec"];
     assert_eq!(

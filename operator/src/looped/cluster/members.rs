@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::{Disk, Log, PODS, State};
 use crate::members::{Answer, Ask, MemberError};
 use crate::names::MemberId;
-use crate::observed::{Config, ConfigMember, MemberState, Peer, Removed, Report};
+use crate::observation::{Config, ConfigMember, MemberState, Peer, Removed, Report};
 use crate::plan::majority;
 use crate::plan::tests::world;
 use crate::settings::InForce;

@@ -2,7 +2,7 @@
 
 use super::world::{World, desired};
 use crate::crd::{Budget, WhenScaled};
-use crate::observed::{MemberState, Transfer, Trouble, TroubleKind};
+use crate::observation::{MemberState, Transfer, Trouble, TroubleKind};
 use crate::plan::{GateKind, Step};
 
 #[test]

@@ -2,7 +2,7 @@
 
 use super::world::{World, desired};
 use crate::names::MemberId;
-use crate::observed::MemberState;
+use crate::observation::MemberState;
 use crate::plan::GateKind;
 
 /// O6: the disk of a founder is lost after the list was recorded and before all founders confirmed it.

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::world::{LOG, World, desired, nothing, report};
 use crate::names::{ClusterId, MemberId};
-use crate::observed::{ClaimFacts, Config, ConfigMember, MemberState, Removed, Trouble, TroubleKind};
+use crate::observation::{ClaimFacts, Config, ConfigMember, MemberState, Removed, Trouble, TroubleKind};
 use crate::plan::{GateKind, Step, plan};
 use crate::settings::{InForce, Settings};
 

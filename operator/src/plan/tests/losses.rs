@@ -7,7 +7,7 @@ use super::gates::gate;
 use super::world::{World, desired};
 use crate::crd::ReplacePolicy;
 use crate::names::MemberId;
-use crate::observed::{MemberState, Trouble, TroubleKind};
+use crate::observation::{MemberState, Trouble, TroubleKind};
 use crate::plan::{GateKind, Plan, Step};
 use crate::status;
 

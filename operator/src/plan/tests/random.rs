@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::world::World;
-use crate::observed::MemberState;
+use crate::observation::MemberState;
 
 /// Events between steps.
 #[derive(Clone, Debug)]

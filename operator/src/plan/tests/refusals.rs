@@ -5,7 +5,7 @@ use k8s_openapi::jiff::SignedDuration;
 use super::gates::gate;
 use super::world::World;
 use crate::apply::Outcome;
-use crate::observed::{Trouble, TroubleKind, Write};
+use crate::observation::{Trouble, TroubleKind, Write};
 use crate::plan::{GateKind, Step};
 use crate::status;
 

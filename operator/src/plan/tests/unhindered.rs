@@ -7,7 +7,7 @@ use k8s_openapi::jiff::SignedDuration;
 use super::gates::gate;
 use super::world::{World, report};
 use crate::names::{ClusterId, MemberId};
-use crate::observed::{MemberState, PodFacts, Room, Trouble, TroubleKind};
+use crate::observation::{MemberState, PodFacts, Room, Trouble, TroubleKind};
 use crate::plan::{GateKind, Step, View, repair};
 use crate::status;
 

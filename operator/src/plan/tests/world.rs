@@ -14,7 +14,7 @@ use uuid::Uuid;
 use crate::apply::Outcome;
 use crate::crd::{PaxosCluster, PaxosClusterSpec};
 use crate::names::{ClusterId, MemberId};
-use crate::observed::{
+use crate::observation::{
     Ballot, Config, ConfigMember, MemberState, Observed, Peer, Removed, Report, Room, Trust,
 };
 use crate::plan::{ClaimChange, Plan, Step, majority, plan};

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::crd::ClusterRef;
-use crate::observed::ConfigMember;
+use crate::observation::ConfigMember;
 use crate::plan::tests::world;
 
 const OLD: ClusterId = ClusterId(7_u128.to_be_bytes());

@@ -2,7 +2,7 @@
 
 use super::is_up;
 use crate::crd::Reason;
-use crate::observed::{Report, Room};
+use crate::observation::{Report, Room};
 use crate::plan::{View, majority};
 
 /// A reason and its message.

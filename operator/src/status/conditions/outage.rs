@@ -3,7 +3,7 @@
 
 use super::{Says, says, with_undecided};
 use crate::crd::{ConditionType, Reason};
-use crate::observed::{MemberState, Report};
+use crate::observation::{MemberState, Report};
 use crate::plan::{GateKind, Plan, View, majority};
 
 /// An election is stuck after this many election timeouts, but not before [`MIN_ELECTION_SECONDS`].

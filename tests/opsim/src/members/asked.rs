@@ -2,7 +2,7 @@
 
 use synod_operator::members::{Answer, Ask, MemberError};
 use synod_operator::names::{ClusterId, MemberId};
-use synod_operator::observed::{
+use synod_operator::observation::{
     Ballot, Config, ConfigMember, MemberState, Peer, Removed, Report, Room, Trust,
 };
 use synod_operator::plan::Change;

@@ -1,7 +1,7 @@
 //! How members begin to take part: founders agree, and the others learn of the log.
 
 use synod_operator::names::MemberId;
-use synod_operator::observed::MemberState;
+use synod_operator::observation::MemberState;
 
 use super::{Genesis, Log, Members, PATIENCE, Process, known_config, majority};
 

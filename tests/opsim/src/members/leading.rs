@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use synod_operator::names::{ClusterId, MemberId};
-use synod_operator::observed::MemberState;
+use synod_operator::observation::MemberState;
 
 use super::{Disk, ELECTION, Members, majority};
 

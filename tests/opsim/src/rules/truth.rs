@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 use synod_operator::names::{ANNOTATION_MEMBER, ANNOTATION_VOLUME, LABEL_RETIRED};
-use synod_operator::observed::MemberState;
+use synod_operator::observation::MemberState;
 
 use crate::api::{CLAIMS, CLUSTER, PODS, SET, stamp};
 use crate::director::BY_HAND;

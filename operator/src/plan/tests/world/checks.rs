@@ -2,7 +2,7 @@
 
 use super::World;
 use crate::names::MemberId;
-use crate::observed::{MemberState, Report};
+use crate::observation::{MemberState, Report};
 use crate::plan::majority;
 
 impl World {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::World;
 use crate::names::MemberId;
-use crate::observed::{MemberState, NodeFacts};
+use crate::observation::{MemberState, NodeFacts};
 
 impl World {
     /// Makes a member fall behind while it stays connected.

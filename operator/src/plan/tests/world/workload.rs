@@ -1,7 +1,7 @@
 //! The effects of the StatefulSet controller, the kubelets and the sidecars.
 
 use super::{World, report};
-use crate::observed::{ClaimFacts, PodFacts, SetFacts};
+use crate::observation::{ClaimFacts, PodFacts, SetFacts};
 
 impl World {
     /// Changes the size, with the effects of the StatefulSet controller, the kubelets and the sidecars.

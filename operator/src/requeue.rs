@@ -7,7 +7,7 @@ use tracing::{debug, warn};
 use crate::apply::{self, Outcome};
 use crate::context::Context;
 use crate::error::Error;
-use crate::observed::Observed;
+use crate::observation::Observed;
 use crate::plan::{GateKind, Plan};
 use crate::validate::Desired;
 

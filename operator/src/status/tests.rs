@@ -3,7 +3,7 @@
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
 use super::*;
-use crate::observed::{Room, Trouble, TroubleKind};
+use crate::observation::{Room, Trouble, TroubleKind};
 use crate::plan::tests::world::{World, desired};
 
 fn of(world: &World) -> PaxosClusterStatus {
@@ -50,7 +50,7 @@ fn a_cluster_with_outdated_pods_is_not_ready_even_if_no_roll_is_due() {
 #[test]
 fn a_voter_that_is_only_connected_takes_no_appends() {
     let mut world = World::formed(3);
-    world.stick(2, crate::observed::MemberState::Recovering);
+    world.stick(2, crate::observation::MemberState::Recovering);
     let silent = world.o.reports.remove(&1).unwrap().member;
     assert_eq!(
         says(&of(&world), "Available"),

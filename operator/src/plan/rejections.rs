@@ -1,7 +1,7 @@
 //! Steps that wait because the API server refuses a write to one pod or claim, or a size. All other steps go on.
 //! docs: decisions/0100.
 
-use crate::observed::Write;
+use crate::observation::Write;
 
 use super::{Gate, GateKind, Step, Verdict, View};
 

@@ -2,7 +2,7 @@
 //! and independently of it, with or without a quorum. docs: operator-rules.md, rules 11 and 14.
 
 use crate::crd::WhenDeleted;
-use crate::observed::{ClaimFacts, Report};
+use crate::observation::{ClaimFacts, Report};
 use crate::validate::GrowAt;
 
 use super::{ClaimChange, ClaimPatch, View};
