@@ -10,7 +10,7 @@ use crate::crd::PaxosCluster;
 use crate::election::PERIOD;
 
 /// Time for a new operator to start and take the lease.
-const PATIENCE: Duration = Duration::from_secs(60);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Checks that the API server serves PaxosClusters in the watched namespaces (none: all), and waits until an
 /// operator renews the lease. Returns what it found.
@@ -46,10 +46,10 @@ pub async fn run(client: Client, namespaces: &[String], lease: (&str, &str)) -> 
             tokio::time::sleep(PERIOD / 4).await;
         }
     };
-    tokio::time::timeout(PATIENCE, renewed).await.unwrap_or_else(|_| {
+    tokio::time::timeout(CHECK_TIMEOUT, renewed).await.unwrap_or_else(|_| {
         Err(format!(
             "no operator has renewed the lease {namespace}/{name} for {} s: see its log",
-            PATIENCE.as_secs()
+            CHECK_TIMEOUT.as_secs()
         ))
     })
 }

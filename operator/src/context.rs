@@ -13,28 +13,28 @@ use crate::crd::{PaxosCluster, PaxosClusterStatus};
 use crate::dereference::Raw;
 use crate::installation::Leases;
 use crate::lock::lock;
-use crate::members::{Dialled, Members};
+use crate::members::{GrpcMembers, Members};
 use crate::metrics::Metrics;
 use crate::observation::NodeFacts;
 use crate::poll::LeaderPoll;
-use crate::rollout_slots::Turns;
-use crate::status::Refusal;
+use crate::rollout_slots::RolloutSlots;
+use crate::status::Rejection;
 use crate::tls::Pair;
-use crate::watch_cache::Watched;
+use crate::watch_cache::WatchCache;
 
 /// Seconds for which an applied object that is not watched is assumed to be unchanged.
 const TRUST_SECONDS: i64 = 600;
 /// Seconds for which earlier reads are reused while no watch reports a change.
-const REMEMBERED_SECONDS: i64 = 1_800;
+const CACHED_READS_SECONDS: i64 = 1_800;
 /// Seconds for which the list of nodes is reused.
 const NODES_SECONDS: i64 = 10;
-/// Seconds between two looks at a cluster after which anything may have happened in between. A cluster with a silent member is
-/// looked at every ten seconds.
+/// Seconds between two reconciles of a cluster after which anything may have happened in between. A cluster with a silent
+/// member is reconciled every ten seconds.
 const BREAK_SECONDS: i64 = 30;
 /// Seconds for which a member must follow no leader before its pod counts as cut off.
 const CUT_OFF_SECONDS: i64 = 60;
-/// Seconds for which a refused write is not retried, since a person has to act first.
-const REFUSED_SECONDS: i64 = 30;
+/// Seconds for which a rejected write is not retried, since a person has to act first.
+const REJECTED_SECONDS: i64 = 30;
 
 /// The operator's settings, given at its start.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,7 +53,7 @@ pub struct Settings {
 }
 
 /// Time and randomness, which tests replace.
-pub trait Outside: Send + Sync {
+pub trait Environment: Send + Sync {
     /// The time.
     fn now(&self) -> Timestamp;
     /// A random id.
@@ -62,9 +62,9 @@ pub trait Outside: Send + Sync {
 
 /// The system's time and randomness.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Machine;
+pub struct SystemEnvironment;
 
-impl Outside for Machine {
+impl Environment for SystemEnvironment {
     fn now(&self) -> Timestamp {
         Timestamp::now()
     }
@@ -82,7 +82,7 @@ pub struct Context {
     /// The connections to the members.
     pub members: Arc<dyn Members>,
     /// Time and randomness.
-    pub outside: Arc<dyn Outside>,
+    pub outside: Arc<dyn Environment>,
     /// Settings.
     pub settings: Settings,
     /// Metrics.
@@ -90,13 +90,13 @@ pub struct Context {
     /// Writes Events.
     pub recorder: Recorder,
     /// The existing objects, as the watches report them.
-    pub watched: Watched,
+    pub watched: WatchCache,
     /// The leases of other operators.
     pub leases: Leases,
     /// The clusters that are being rolled because of this operator's version.
-    pub turns: Turns,
+    pub rollout_slots: RolloutSlots,
     nodes: Mutex<Option<(Timestamp, Option<Nodes>)>>,
-    remembered: Mutex<BTreeMap<(String, String), Arc<Remembered>>>,
+    cached_reads: Mutex<BTreeMap<(String, String), Arc<CachedReads>>>,
     polls: Mutex<BTreeMap<(String, String), LeaderPoll>>,
     memory: Mutex<BTreeMap<String, Memory>>,
 }
@@ -106,9 +106,9 @@ pub struct Context {
 struct Memory {
     /// Applied objects.
     applied: BTreeMap<String, Applied>,
-    /// Writes that the API server refused: the hash of the content, the time, and the answer.
-    refused: BTreeMap<String, (String, Timestamp, Refusal)>,
-    /// The operator's own pair, and the authority that issued it.
+    /// Writes that the API server rejected: the hash of the content, the time, and the rejection.
+    rejected: BTreeMap<String, (String, Timestamp, Rejection)>,
+    /// The operator's own pair, and the CA that issued it.
     pair: Option<(String, Pair)>,
     /// Time of the last write of the status.
     status_written: Option<Timestamp>,
@@ -118,11 +118,11 @@ struct Memory {
     repeated: (String, u32),
     /// The last gate that was waited for, and how many times in a row.
     waited: (String, u32),
-    /// The first and the last look of a series without a long break.
-    looks: Option<(Timestamp, Timestamp)>,
-    /// Whether the cluster waits for its turn to be rolled.
-    waits_turn: bool,
-    /// Pods whose members follow no leader, by UID, and the time since which every look has found them so.
+    /// The first and the last reconcile of a series without a long break.
+    reconciles: Option<(Timestamp, Timestamp)>,
+    /// Whether the cluster waits for a rollout slot.
+    awaits_rollout_slot: bool,
+    /// Pods whose members follow no leader, by UID, and the time since which every reconcile has found them so.
     cut_off: BTreeMap<String, Timestamp>,
     /// Time since which every reconcile has found a quorum without a leader.
     leaderless_since: Option<Timestamp>,
@@ -134,12 +134,12 @@ struct Memory {
 type Nodes = Arc<BTreeMap<String, NodeFacts>>;
 
 /// What was read of a stable cluster, and how many changes the watches had reported by then.
-pub struct Remembered {
+pub struct CachedReads {
     /// The PaxosCluster.
     pub cluster: PaxosCluster,
     /// Its objects.
     pub raw: Raw,
-    told: u64,
+    change_count: u64,
     at: Timestamp,
 }
 
@@ -157,7 +157,13 @@ struct Applied {
 impl Context {
     /// A context for one run of the controller.
     pub fn new(client: Client, settings: Settings, metrics: Arc<Metrics>) -> Context {
-        Context::with(client, settings, metrics, Arc::new(Dialled::default()), Arc::new(Machine))
+        Context::with(
+            client,
+            settings,
+            metrics,
+            Arc::new(GrpcMembers::default()),
+            Arc::new(SystemEnvironment),
+        )
     }
 
     /// A context with the given members, time and randomness.
@@ -166,23 +172,23 @@ impl Context {
         settings: Settings,
         metrics: Arc<Metrics>,
         members: Arc<dyn Members>,
-        outside: Arc<dyn Outside>,
+        outside: Arc<dyn Environment>,
     ) -> Context {
         let reporter =
             Reporter { controller: "synod-operator".into(), instance: std::env::var("POD_NAME").ok() };
         let recorder = Recorder::new(client.clone(), reporter);
         Context {
-            turns: Turns::new(settings.max_rollouts),
+            rollout_slots: RolloutSlots::new(settings.max_rollouts),
             client,
             members,
             outside,
             settings,
             metrics,
             recorder,
-            watched: Watched::default(),
+            watched: WatchCache::default(),
             leases: Leases::default(),
             nodes: Mutex::default(),
-            remembered: Mutex::default(),
+            cached_reads: Mutex::default(),
             polls: Mutex::default(),
             memory: Mutex::default(),
         }
@@ -200,9 +206,9 @@ impl Context {
     /// Forgets a deleted cluster.
     pub fn forget(&self, namespace: &str, name: &str, uid: &str) {
         lock(&self.memory).remove(uid);
-        self.turns.forget(uid);
+        self.rollout_slots.forget(uid);
         self.metrics.forget(namespace, name);
-        self.read_again(namespace, name);
+        self.invalidate_reads(namespace, name);
         self.take_poll(namespace, name);
     }
 
@@ -217,29 +223,36 @@ impl Context {
     }
 
     /// How many changes of a cluster the watches have reported; `None` if they do not run.
-    pub fn told(&self, namespace: &str, name: &str) -> Option<u64> {
-        self.watched.told(namespace, name)
+    pub fn change_count(&self, namespace: &str, name: &str) -> Option<u64> {
+        self.watched.change_count(namespace, name)
     }
 
     /// What was last read, if the cluster was stable then and no watch has reported a change since.
-    pub fn remembered(&self, namespace: &str, name: &str) -> Option<Arc<Remembered>> {
+    pub fn cached_reads(&self, namespace: &str, name: &str) -> Option<Arc<CachedReads>> {
         let key = (namespace.to_owned(), name.to_owned());
-        let known = lock(&self.remembered).get(&key).cloned()?;
-        let young = self.now().duration_since(known.at).as_secs() < REMEMBERED_SECONDS;
-        (young && self.told(namespace, name) == Some(known.told)).then_some(known)
+        let known = lock(&self.cached_reads).get(&key).cloned()?;
+        let is_recent = self.now().duration_since(known.at).as_secs() < CACHED_READS_SECONDS;
+        (is_recent && self.change_count(namespace, name) == Some(known.change_count)).then_some(known)
     }
 
-    /// Remembers what was read of a stable cluster. `told` is the number of reported
+    /// Remembers what was read of a stable cluster. `change_count` is the number of reported
     /// changes before the reads.
-    pub fn remember(&self, namespace: &str, name: &str, told: Option<u64>, cluster: PaxosCluster, raw: Raw) {
-        let Some(told) = told else { return };
-        let remembered = Remembered { cluster, raw, told, at: self.now() };
-        lock(&self.remembered).insert((namespace.to_owned(), name.to_owned()), Arc::new(remembered));
+    pub fn cache_reads(
+        &self,
+        namespace: &str,
+        name: &str,
+        change_count: Option<u64>,
+        cluster: PaxosCluster,
+        raw: Raw,
+    ) {
+        let Some(change_count) = change_count else { return };
+        let cached_reads = CachedReads { cluster, raw, change_count, at: self.now() };
+        lock(&self.cached_reads).insert((namespace.to_owned(), name.to_owned()), Arc::new(cached_reads));
     }
 
     /// Forgets what was read, so that the next reconcile reads it again.
-    pub fn read_again(&self, namespace: &str, name: &str) {
-        lock(&self.remembered).remove(&(namespace.to_owned(), name.to_owned()));
+    pub fn invalidate_reads(&self, namespace: &str, name: &str) {
+        lock(&self.cached_reads).remove(&(namespace.to_owned(), name.to_owned()));
     }
 
     /// The nodes, if they were read recently.
@@ -255,23 +268,23 @@ impl Context {
         *lock(&self.nodes) = Some((self.now(), nodes));
     }
 
-    /// Records whether a cluster waits for its turn.
-    pub fn note_turn(&self, uid: &str, waits: bool) {
-        self.memory(uid, |m| m.waits_turn = waits);
+    /// Records whether a cluster waits for a rollout slot.
+    pub fn set_awaits_rollout_slot(&self, uid: &str, waits: bool) {
+        self.memory(uid, |m| m.awaits_rollout_slot = waits);
     }
 
-    /// Whether a cluster waits for its turn.
-    pub fn waits_turn(&self, uid: &str) -> bool {
-        self.memory(uid, |m| m.waits_turn)
+    /// Whether a cluster waits for a rollout slot.
+    pub fn awaits_rollout_slot(&self, uid: &str) -> bool {
+        self.memory(uid, |m| m.awaits_rollout_slot)
     }
 
-    /// Records a look at a cluster. Returns the first one since the last long break.
+    /// Records a reconcile of a cluster. Returns the first one since the last long break.
     pub fn watched_since(&self, uid: &str) -> Timestamp {
         let now = self.now();
         self.memory(uid, |m| {
-            let goes_on = |(_, last): &(_, Timestamp)| now.duration_since(*last).as_secs() <= BREAK_SECONDS;
-            let since = m.looks.filter(goes_on).map_or(now, |(since, _)| since);
-            m.looks = Some((since, now));
+            let continues = |(_, last): &(_, Timestamp)| now.duration_since(*last).as_secs() <= BREAK_SECONDS;
+            let since = m.reconciles.filter(continues).map_or(now, |(since, _)| since);
+            m.reconciles = Some((since, now));
             since
         })
     }
@@ -309,7 +322,7 @@ impl Context {
 
     /// Whether exactly this content was applied by us and is still in place. `stamp` is the object's current
     /// one; without it (the object is not watched, or not yet) the write is trusted for a while.
-    pub fn stands(&self, uid: &str, object: &str, hash: &str, stamp: Option<&str>) -> bool {
+    pub fn is_applied(&self, uid: &str, object: &str, hash: &str, stamp: Option<&str>) -> bool {
         let now = self.now();
         self.memory(uid, |m| {
             m.applied.get(object).is_some_and(|a| {
@@ -335,49 +348,49 @@ impl Context {
     pub fn applied(&self, uid: &str, object: &str, hash: &str, stamp: Option<String>) {
         let applied = Applied { hash: hash.to_owned(), stamp, at: self.now() };
         self.memory(uid, |m| {
-            m.refused.remove(object);
+            m.rejected.remove(object);
             m.applied.insert(object.to_owned(), applied)
         });
     }
 
-    /// The API server's refusal of exactly this content, if there was one recently.
-    pub fn refused(&self, uid: &str, object: &str, hash: &str) -> Option<Refusal> {
-        self.refused_within(uid, object, hash, REFUSED_SECONDS)
+    /// The API server's rejection of exactly this content, if there was one recently.
+    pub fn rejected(&self, uid: &str, object: &str, hash: &str) -> Option<Rejection> {
+        self.rejected_within(uid, object, hash, REJECTED_SECONDS)
     }
 
     /// The same, also while the next try is due.
-    pub fn refused_or_due(&self, uid: &str, object: &str, hash: &str) -> Option<Refusal> {
-        self.refused_within(uid, object, hash, 2 * REFUSED_SECONDS)
+    pub fn rejected_or_due(&self, uid: &str, object: &str, hash: &str) -> Option<Rejection> {
+        self.rejected_within(uid, object, hash, 2 * REJECTED_SECONDS)
     }
 
-    fn refused_within(&self, uid: &str, object: &str, hash: &str, seconds: i64) -> Option<Refusal> {
+    fn rejected_within(&self, uid: &str, object: &str, hash: &str, seconds: i64) -> Option<Rejection> {
         let now = self.now();
         self.memory(uid, |m| {
-            let (tried, at, refusal) = m.refused.get(object)?;
-            let lately = now.duration_since(*at).as_secs() < seconds;
-            (tried == hash && lately).then(|| refusal.clone())
+            let (tried, at, rejection) = m.rejected.get(object)?;
+            let is_recent = now.duration_since(*at).as_secs() < seconds;
+            (tried == hash && is_recent).then(|| rejection.clone())
         })
     }
 
-    /// Whether the API server has recently refused any write of this object.
-    pub fn refused_lately(&self, uid: &str, object: &str) -> bool {
+    /// Whether the API server has recently rejected any write of this object.
+    pub fn recently_rejected(&self, uid: &str, object: &str) -> bool {
         let now = self.now();
         self.memory(uid, |m| {
-            m.refused
+            m.rejected
                 .get(object)
-                .is_some_and(|(_, at, _)| now.duration_since(*at).as_secs() < REFUSED_SECONDS)
+                .is_some_and(|(_, at, _)| now.duration_since(*at).as_secs() < REJECTED_SECONDS)
         })
     }
 
-    /// Remembers a refusal.
-    pub fn note_refusal(&self, uid: &str, object: &str, hash: &str, refusal: Refusal) {
+    /// Remembers a rejection.
+    pub fn note_rejection(&self, uid: &str, object: &str, hash: &str, rejection: Rejection) {
         let now = self.now();
-        self.memory(uid, |m| m.refused.insert(object.to_owned(), (hash.to_owned(), now, refusal)));
+        self.memory(uid, |m| m.rejected.insert(object.to_owned(), (hash.to_owned(), now, rejection)));
     }
 
-    /// Forgets a refusal after a success, or when the object is no longer wanted.
+    /// Forgets a rejection after a success, or when the object is no longer wanted.
     pub fn note_success(&self, uid: &str, object: &str) {
-        self.memory(uid, |m| m.refused.remove(object));
+        self.memory(uid, |m| m.rejected.remove(object));
     }
 
     /// Counts how many times in a row the same step was taken, including this time.
@@ -390,20 +403,20 @@ impl Context {
         self.memory(uid, |m| count(&mut m.waited, gate))
     }
 
-    /// The operator's pair for this cluster, if this authority issued it.
-    pub fn pair(&self, uid: &str, authority: &str) -> Option<Pair> {
-        self.memory(uid, |m| m.pair.as_ref().filter(|(a, _)| a == authority).map(|(_, p)| p.clone()))
+    /// The operator's pair for this cluster, if this CA issued it.
+    pub fn pair(&self, uid: &str, ca: &str) -> Option<Pair> {
+        self.memory(uid, |m| m.pair.as_ref().filter(|(a, _)| a == ca).map(|(_, p)| p.clone()))
     }
 
-    /// The operator's pair for this cluster, whichever authority issued it: all that remains
-    /// of a lost authority.
+    /// The operator's pair for this cluster, whichever CA issued it: all that remains
+    /// of a lost CA.
     pub fn last_pair(&self, uid: &str) -> Option<Pair> {
         self.memory(uid, |m| m.pair.as_ref().map(|(_, p)| p.clone()))
     }
 
     /// Remembers the operator's pair for this cluster.
-    pub fn keep_pair(&self, uid: &str, authority: &str, pair: Pair) {
-        self.memory(uid, |m| m.pair = Some((authority.to_owned(), pair)));
+    pub fn keep_pair(&self, uid: &str, ca: &str, pair: Pair) {
+        self.memory(uid, |m| m.pair = Some((ca.to_owned(), pair)));
     }
 
     /// Time of the operator's last write of the status.

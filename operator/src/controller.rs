@@ -23,7 +23,7 @@ use tracing::{Instrument, debug, info, info_span};
 
 use crate::apply::{self, Outcome, finalizer};
 use crate::build::Kind;
-use crate::context::{Context, Remembered, status_of};
+use crate::context::{CachedReads, Context, status_of};
 use crate::crd::{PaxosCluster, Reason};
 use crate::dereference::{Raw, dereference, read};
 use crate::error::Error;
@@ -33,17 +33,19 @@ use crate::observation::Observed;
 use crate::plan::{self, GateKind, Plan, Step};
 use crate::poll;
 use crate::recovery;
-use crate::report::{announce, announce_changes, is_due, leave_to, tell_unseen, unreadable, write_status};
-use crate::requeue::{LONGEST, after_failure, is_told_by_watches, jittered, pause, unless_told};
-use crate::status::{self, Refusal};
+use crate::report::{
+    announce, announce_changes, is_due, report_other_operator, report_read_error, unreadable, write_status,
+};
+use crate::requeue::{LONGEST, after_failure, fallback_interval, is_covered_by_watches, jittered, pause};
+use crate::status::{self, Rejection};
 use crate::validate::{Desired, validate};
-use crate::watch_cache::said;
+use crate::watch_cache::spec_hash;
 
 /// Number of parallel reconciles. One for each cluster would fill the API server's queue for all of the
 /// operator's requests, including its lease.
-const AT_A_TIME: u16 = 32;
+const MAX_CONCURRENT_RECONCILES: u16 = 32;
 /// Time limit of one reconcile: a dead connection to the API server must not block a cluster.
-const PATIENCE: Duration = Duration::from_secs(60);
+const RECONCILE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs controllers for all watched namespaces until `stop` becomes true.
 pub async fn run(ctx: Arc<Context>, stop: watch::Receiver<bool>) {
@@ -51,15 +53,15 @@ pub async fn run(ctx: Arc<Context>, stop: watch::Receiver<bool>) {
         [] => vec![None],
         some => some.iter().cloned().map(Some).collect(),
     };
-    scopes.iter().for_each(|scope| ctx.turns.await_list(scope.as_deref().unwrap_or_default()));
+    scopes.iter().for_each(|scope| ctx.rollout_slots.await_list(scope.as_deref().unwrap_or_default()));
     let recoveries = scopes.clone().into_iter();
     let recoveries = recoveries.map(|scope| recovery::run(Arc::clone(&ctx), scope, stop.clone()));
-    let controllers = scopes.into_iter().map(|scope| one(Arc::clone(&ctx), scope, stop.clone()));
+    let controllers = scopes.into_iter().map(|scope| run_scope(Arc::clone(&ctx), scope, stop.clone()));
     tokio::join!(join_all(controllers), join_all(recoveries));
 }
 
 /// The controller of one namespace, or of all.
-async fn one(ctx: Arc<Context>, namespace: Option<String>, mut stop: watch::Receiver<bool>) {
+async fn run_scope(ctx: Arc<Context>, namespace: Option<String>, mut stop: watch::Receiver<bool>) {
     // Watch metadata only: one resource that cannot be parsed must not keep the others from being reconciled.
     let clusters: Api<PartialObjectMeta<PaxosCluster>> = scoped(&ctx, namespace.as_deref());
     let (reader, writer) = reflector::store();
@@ -69,7 +71,7 @@ async fn one(ctx: Arc<Context>, namespace: Option<String>, mut stop: watch::Rece
     let wanted = watcher(clusters, watcher::Config::default())
         .default_backoff()
         .inspect_ok(move |event| {
-            counts.watched.count_said(&scope, event);
+            counts.watched.count_spec_change(&scope, event);
             // No reconcile follows, because the controller knows no such object any more.
             if let watcher::Event::Delete(gone) = event {
                 let (ns, uid) = (gone.namespace().unwrap_or_default(), gone.uid().unwrap_or_default());
@@ -78,7 +80,7 @@ async fn one(ctx: Arc<Context>, namespace: Option<String>, mut stop: watch::Rece
         })
         .reflect(writer)
         .applied_objects()
-        .predicate_filter(spoken, kube::runtime::PredicateConfig::default());
+        .predicate_filter(user_input_hash, kube::runtime::PredicateConfig::default());
     let stopped = async move {
         // An error means that the sender is gone, which is a stop as well.
         let _ = stop.wait_for(|stop| *stop).await;
@@ -86,16 +88,19 @@ async fn one(ctx: Arc<Context>, namespace: Option<String>, mut stop: watch::Rece
     let (ns, metrics) = (namespace.as_deref(), Arc::clone(&ctx.metrics));
     // Everything that the operator owns except Secrets, which it may read by name only.
     Controller::for_stream(wanted, reader)
-        .with_config(controller::Config::default().concurrency(AT_A_TIME))
-        .watches_stream(touched::<StatefulSet>(&ctx, ns, Some(Kind::StatefulSet)), of_cluster)
-        .watches_stream(touched::<Pod>(&ctx, ns, None), of_cluster)
-        .watches_stream(touched::<PersistentVolumeClaim>(&ctx, ns, None), of_cluster)
-        .watches_stream(touched::<Service>(&ctx, ns, Some(Kind::Service)), of_cluster)
-        .watches_stream(touched::<ConfigMap>(&ctx, ns, Some(Kind::ConfigMap)), of_cluster)
-        .watches_stream(touched::<NetworkPolicy>(&ctx, ns, Some(Kind::NetworkPolicy)), of_cluster)
-        .watches_stream(touched::<PodDisruptionBudget>(&ctx, ns, Some(Kind::PodDisruptionBudget)), of_cluster)
+        .with_config(controller::Config::default().concurrency(MAX_CONCURRENT_RECONCILES))
+        .watches_stream(watch_labelled::<StatefulSet>(&ctx, ns, Some(Kind::StatefulSet)), of_cluster)
+        .watches_stream(watch_labelled::<Pod>(&ctx, ns, None), of_cluster)
+        .watches_stream(watch_labelled::<PersistentVolumeClaim>(&ctx, ns, None), of_cluster)
+        .watches_stream(watch_labelled::<Service>(&ctx, ns, Some(Kind::Service)), of_cluster)
+        .watches_stream(watch_labelled::<ConfigMap>(&ctx, ns, Some(Kind::ConfigMap)), of_cluster)
+        .watches_stream(watch_labelled::<NetworkPolicy>(&ctx, ns, Some(Kind::NetworkPolicy)), of_cluster)
+        .watches_stream(
+            watch_labelled::<PodDisruptionBudget>(&ctx, ns, Some(Kind::PodDisruptionBudget)),
+            of_cluster,
+        )
         .graceful_shutdown_on(stopped)
-        .run(reconcile, on_error, ctx)
+        .run(reconcile_and_requeue, on_error, ctx)
         .for_each(|result| {
             match result {
                 // A reconcile that ran while the cluster was deleted has recorded it again.
@@ -121,13 +126,13 @@ where
     }
 }
 
-fn spoken(cluster: &PartialObjectMeta<PaxosCluster>) -> Option<u64> {
-    Some(said(cluster))
+fn user_input_hash(cluster: &PartialObjectMeta<PaxosCluster>) -> Option<u64> {
+    Some(spec_hash(cluster))
 }
 
 /// Changes of objects that carry our label. Only their metadata is read, and for applied objects
 /// a stamp is kept.
-fn touched<K>(
+fn watch_labelled<K>(
     ctx: &Arc<Context>,
     namespace: Option<&str>,
     kind: Option<Kind>,
@@ -147,7 +152,7 @@ where
         .default_backoff()
         .inspect(move |reported| {
             if kind == Some(Kind::StatefulSet) {
-                ctx.turns.note(&scope, reported);
+                ctx.rollout_slots.note(&scope, reported);
             }
             let Ok(event) = reported else { return };
             if let Some(kind) = kind {
@@ -171,25 +176,25 @@ fn of_cluster<K: Resource>(
     Some(ObjectRef::new(name).within(object.metadata.namespace.as_deref()?))
 }
 
-/// One reconcile of the controller.
-async fn reconcile(
+/// The controller's callback: one reconcile with a timeout, then a requeue.
+async fn reconcile_and_requeue(
     cluster: Arc<PartialObjectMeta<PaxosCluster>>,
     ctx: Arc<Context>,
 ) -> Result<Action, Infallible> {
     let (ns, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
     let span = info_span!("reconcile", object = format!("paxoscluster/{ns}/{name}"));
-    let work = guarded(look(&ctx, &ns, &name)).instrument(span);
-    let result = tokio::time::timeout(PATIENCE, work).await.unwrap_or_else(|_| {
-        ctx.metrics.took(PATIENCE.as_secs_f64());
+    let work = catch_panic(reconcile(&ctx, &ns, &name)).instrument(span);
+    let result = tokio::time::timeout(RECONCILE_TIMEOUT, work).await.unwrap_or_else(|_| {
+        ctx.metrics.took(RECONCILE_TIMEOUT.as_secs_f64());
         Err(Error::TooLong)
     });
-    let pause = next_look(&ctx, &ns, &name, &cluster.uid().unwrap_or_default(), &result);
+    let pause = requeue_after(&ctx, &ns, &name, &cluster.uid().unwrap_or_default(), &result);
     Ok(Action::requeue(jittered(pause)))
 }
 
 /// Runs a reconcile so that a panic in it is its failure, and not the end of this process, which would come again after
 /// each restart and stop all clusters.
-pub(crate) async fn guarded<T>(work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+pub(crate) async fn catch_panic<T>(work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     AssertUnwindSafe(work).catch_unwind().await.unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().cloned();
         let text = text.or_else(|| panic.downcast_ref::<&str>().map(ToString::to_string));
@@ -205,7 +210,7 @@ fn on_error(_: Arc<PartialObjectMeta<PaxosCluster>>, error: &Infallible, _: Arc<
 
 /// Time until the next reconcile of a cluster, given the result of the last one, unless a change triggers it
 /// earlier. Logs a failure, once.
-pub fn next_look(
+pub fn requeue_after(
     ctx: &Context,
     ns: &str,
     name: &str,
@@ -221,7 +226,7 @@ pub fn next_look(
             LONGEST
         }
         Err(error) => {
-            ctx.read_again(ns, name);
+            ctx.invalidate_reads(ns, name);
             after_failure(ctx, ns, name, uid, error)
         }
     }
@@ -232,8 +237,8 @@ pub fn next_look(
 /// reconciles it only polls the leader.
 ///
 /// # Errors
-/// If the API server does not answer, or a member refuses.
-pub async fn look(ctx: &Context, ns: &str, name: &str) -> Result<Option<Duration>, Error> {
+/// If the API server does not answer, or a member rejects a request.
+pub async fn reconcile(ctx: &Context, ns: &str, name: &str) -> Result<Option<Duration>, Error> {
     if let Some(pause) = poll::run(ctx, ns, name).await? {
         return Ok(Some(pause));
     }
@@ -246,43 +251,43 @@ pub async fn look(ctx: &Context, ns: &str, name: &str) -> Result<Option<Duration
 
 async fn run_pipeline(ctx: &Context, ns: &str, name: &str) -> Result<Option<Duration>, Error> {
     let api: Api<PaxosCluster> = Api::namespaced(ctx.client.clone(), ns);
-    let told = ctx.told(ns, name);
-    let known = ctx.remembered(ns, name);
-    let (fresh, desired, raw) = match gather(ctx, &api, ns, name, known.as_deref()).await? {
+    let change_count = ctx.change_count(ns, name);
+    let cached = ctx.cached_reads(ns, name);
+    let (fresh, desired, raw) = match gather(ctx, &api, ns, name, cached.as_deref()).await? {
         ControlFlow::Continue(gathered) => gathered,
         ControlFlow::Break(pause) => return Ok(pause),
     };
     let mut read = dereference(ctx, &fresh, &desired, raw.clone()).await;
     add_durations(ctx, &desired, &mut read.observed);
     let plan = plan::plan(&desired, &read.observed);
-    if known.is_some() && (plan.step.is_some() || !plan.claims.is_empty() || plan.finalizer.is_some()) {
-        // Never act on earlier reads: read again first.
-        ctx.read_again(ns, name);
+    if cached.is_some() && (plan.step.is_some() || !plan.pvcs.is_empty() || plan.finalizer.is_some()) {
+        // Never act on cached reads: read again first.
+        ctx.invalidate_reads(ns, name);
         return Ok(Some(Duration::ZERO));
     }
     log_plan(ctx, &desired, &plan);
-    let mut refusals = read.refusals.clone();
-    if finalizer::update(ctx, &desired, &fresh.metadata, &plan, &mut refusals).await? {
-        ctx.read_again(ns, name);
+    let mut rejections = read.rejections.clone();
+    if finalizer::update(ctx, &desired, &fresh.metadata, &plan, &mut rejections).await? {
+        ctx.invalidate_reads(ns, name);
         return Ok(Some(Duration::ZERO));
     }
-    let result = apply::carry_out(ctx, &desired, &read, &plan, &mut refusals).await;
+    let result = apply::execute(ctx, &desired, &read, &plan, &mut rejections).await;
     let outcome = result.as_ref().cloned().unwrap_or(Outcome::Nothing);
-    // Whether it is this cluster's turn to be rolled is found out when its StatefulSet is written.
-    read.observed.waits_turn = ctx.waits_turn(&desired.name.uid);
-    let mut new = status::compose(&desired, &read.observed, &plan, &outcome, &refusals);
+    // Whether this cluster gets a rollout slot is only known once its StatefulSet is written.
+    read.observed.awaits_rollout_slot = ctx.awaits_rollout_slot(&desired.name.uid);
+    let mut new = status::compose(&desired, &read.observed, &plan, &outcome, &rejections);
     new.operator = Some(ctx.settings.lease.clone());
     let at_rest = new.conditions.iter().any(|c| c.type_ == "Ready" && c.status == "True");
-    if known.is_some() && is_due(ctx, &fresh, &new) && !mutant!(ToldByOldReads) {
-        // Never write a status by earlier reads, not even new positions: it would repeat that all is well while
+    if cached.is_some() && is_due(ctx, &fresh, &new) && !mutant!(ToldByOldReads) {
+        // Never write a status from cached reads, not even new positions: it would repeat that all is well while
         // a watch lags behind.
-        ctx.read_again(ns, name);
+        ctx.invalidate_reads(ns, name);
         return Ok(Some(Duration::ZERO));
     }
     if result.is_ok() || !at_rest {
         announce_changes(ctx, &fresh, &new).await;
     }
-    // The status is also written when a step failed, since it reports what was refused before and what the
+    // The status is also written when a step failed, since it reports what was rejected before and what the
     // cluster waits for. But a reconcile that was cut short has not confirmed that everything is well.
     let written =
         if result.is_err() && at_rest { None } else { write_status(ctx, &api, &fresh, new).await? };
@@ -290,21 +295,21 @@ async fn run_pipeline(ctx: &Context, ns: &str, name: &str) -> Result<Option<Dura
     if let (Some(step), Outcome::Done) = (&plan.step, &outcome) {
         announce_step(ctx, &fresh, &desired, step).await;
     }
-    match (outcome == Outcome::Nothing, written, &known) {
-        (true, Some(written), _) => ctx.remember(ns, name, told, written, raw),
-        (true, None, None) => ctx.remember(ns, name, told, fresh, raw),
+    match (outcome == Outcome::Nothing, written, &cached) {
+        (true, Some(written), _) => ctx.cache_reads(ns, name, change_count, written, raw),
+        (true, None, None) => ctx.cache_reads(ns, name, change_count, fresh, raw),
         (true, None, Some(_)) => {}
-        (false, _, _) => ctx.read_again(ns, name),
+        (false, _, _) => ctx.invalidate_reads(ns, name),
     }
-    if has_had_its_turn(&desired, &read.observed, &plan, outcome == Outcome::Nothing) {
-        ctx.turns.end(&desired.name.uid);
+    if is_rollout_over(&desired, &read.observed, &plan, outcome == Outcome::Nothing) {
+        ctx.rollout_slots.end(&desired.name.uid);
     }
     ctx.succeeded(&desired.name.uid);
-    let pause = match plan.gate.as_ref().filter(|gate| is_told_by_watches(gate.kind, &read.observed)) {
-        Some(gate) => unless_told(ctx, &desired, gate.kind, &read.observed),
+    let pause = match plan.gate.as_ref().filter(|gate| is_covered_by_watches(gate.kind, &read.observed)) {
+        Some(gate) => fallback_interval(ctx, &desired, gate.kind, &read.observed),
         None => pause(ctx, &desired, &plan, &outcome, at_rest),
     };
-    Ok(Some(poll::start(ctx, desired, &read, told, pause)))
+    Ok(Some(poll::start(ctx, desired, &read, change_count, pause)))
 }
 
 /// Adds the observations that depend on how long a state has lasted.
@@ -317,56 +322,56 @@ fn add_durations(ctx: &Context, desired: &Desired, observed: &mut Observed) {
     observed.leaderless_seconds = ctx.leaderless(&desired.name.uid, is_leaderless);
 }
 
-/// The PaxosCluster, what it asks for, and its objects, from fresh reads unless they are `known`; the time until the next
+/// The PaxosCluster, what it asks for, and its objects, from fresh reads unless they are `cached`; the time until the next
 /// reconcile if this operator has nothing to do for it.
 async fn gather(
     ctx: &Context,
     api: &Api<PaxosCluster>,
     ns: &str,
     name: &str,
-    known: Option<&Remembered>,
+    cached: Option<&CachedReads>,
 ) -> Result<ControlFlow<Option<Duration>, (PaxosCluster, Desired, Raw)>, Error> {
-    let fresh = match known {
-        Some(known) => known.cluster.clone(),
+    let fresh = match cached {
+        Some(cached) => cached.cluster.clone(),
         None => match fetch(ctx, api, ns, name).await? {
             ControlFlow::Continue(fresh) => fresh,
             ControlFlow::Break(pause) => return Ok(ControlFlow::Break(pause)),
         },
     };
-    // What is remembered is this operator's own.
-    if known.is_none()
+    // Cached reads exist only for clusters that this operator runs.
+    if cached.is_none()
         && let Some(other) = installation::other(ctx, &status_of(&fresh)).await?
     {
-        // Its turn, if it has one, is among the other operator's.
-        ctx.turns.end(&fresh.uid().unwrap_or_default());
-        leave_to(ctx, api, &fresh, &other).await?;
+        // Its rollout slot, if it has one, counts against the other operator's limit.
+        ctx.rollout_slots.end(&fresh.uid().unwrap_or_default());
+        report_other_operator(ctx, api, &fresh, &other).await?;
         return Ok(ControlFlow::Break(Some(LONGEST)));
     }
     let desired = match validate(&fresh, &ctx.settings.sidecar_image, &ctx.settings.cluster_domain) {
         Ok(desired) => desired,
         Err(invalid) => {
-            let refusal = Refusal { reason: Reason::InvalidSpec, message: invalid.to_string() };
-            return Ok(ControlFlow::Break(Some(reject(ctx, api, &fresh, &refusal).await?)));
+            let rejection = Rejection { reason: Reason::InvalidSpec, message: invalid.to_string() };
+            return Ok(ControlFlow::Break(Some(reject(ctx, api, &fresh, &rejection).await?)));
         }
     };
-    let raw = match known {
-        Some(known) => known.raw.clone(),
+    let raw = match cached {
+        Some(cached) => cached.raw.clone(),
         None => match read(ctx, &desired, fresh.metadata.deletion_timestamp.is_some()).await {
             Ok(raw) => raw,
             Err(error @ Error::RestoredCopy { .. }) => {
-                let refusal = Refusal { reason: Reason::RestoredCopy, message: error.to_string() };
-                return Ok(ControlFlow::Break(Some(reject(ctx, api, &fresh, &refusal).await?)));
+                let rejection = Rejection { reason: Reason::RestoredCopy, message: error.to_string() };
+                return Ok(ControlFlow::Break(Some(reject(ctx, api, &fresh, &rejection).await?)));
             }
-            Err(error) => return Err(tell_unseen(ctx, api, &fresh, error).await),
+            Err(error) => return Err(report_read_error(ctx, api, &fresh, error).await),
         },
     };
     Ok(ControlFlow::Continue((fresh, raw.resolve(desired), raw)))
 }
 
-/// Whether a cluster's turn to be rolled ends: it is stable, or it waits for its user.
-fn has_had_its_turn(desired: &Desired, observed: &Observed, plan: &Plan, nothing_done: bool) -> bool {
+/// Whether a cluster releases its rollout slot: it is stable, or it waits for its user.
+fn is_rollout_over(desired: &Desired, observed: &Observed, plan: &Plan, nothing_done: bool) -> bool {
     let still = matches!(&plan.gate, Some(gate) if gate.forbids_writes() || matches!(gate.kind, GateKind::Hibernated | GateKind::RestartBlocked));
-    // Not `Ready`: a refused size or Service, or a full disk, may last, and says nothing of the pods.
+    // Not `Ready`: a rejected size or Service, or a full disk, may last, and says nothing of the pods.
     let stable = || plan::View::new(desired, observed).is_rolled_out();
     still || (plan.step.is_none() && nothing_done && stable())
 }
@@ -386,7 +391,7 @@ async fn fetch(
         Ok(None) => Ok(ControlFlow::Break(None)),
         Err(kube::Error::SerdeError(why)) => {
             let meta = api.get_metadata_opt(name).await.map_err(Error::api("reading the PaxosCluster"))?;
-            meta.iter().filter_map(ResourceExt::uid).for_each(|uid| ctx.turns.end(&uid));
+            meta.iter().filter_map(ResourceExt::uid).for_each(|uid| ctx.rollout_slots.end(&uid));
             if let Some(meta) = meta
                 && finalizer::let_go(ctx, &meta.metadata).await?
             {
@@ -404,18 +409,18 @@ async fn reject(
     ctx: &Context,
     api: &Api<PaxosCluster>,
     fresh: &PaxosCluster,
-    refusal: &Refusal,
+    rejection: &Rejection,
 ) -> Result<Duration, Error> {
     // Nothing is rolled here until the spec is corrected.
-    ctx.turns.end(&fresh.uid().unwrap_or_default());
+    ctx.rollout_slots.end(&fresh.uid().unwrap_or_default());
     if finalizer::let_go(ctx, &fresh.metadata).await? {
         return Ok(Duration::ZERO);
     }
     let generation = fresh.metadata.generation.unwrap_or(0);
     let (old, now) = (status_of(fresh), ctx.now());
-    let mut new = match refusal.reason {
-        Reason::RestoredCopy => status::restored(&old, generation, now, &refusal.message),
-        reason => status::invalid(&old, generation, now, reason, &refusal.message),
+    let mut new = match rejection.reason {
+        Reason::RestoredCopy => status::restored(&old, generation, now, &rejection.message),
+        reason => status::invalid(&old, generation, now, reason, &rejection.message),
     };
     new.operator = Some(ctx.settings.lease.clone());
     announce_changes(ctx, fresh, &new).await;
@@ -423,7 +428,7 @@ async fn reject(
     Ok(LONGEST)
 }
 
-/// Counts a step that was taken, and tells of it in an Event.
+/// Counts a step that was taken, and reports it in an Event.
 async fn announce_step(ctx: &Context, fresh: &PaxosCluster, desired: &Desired, step: &Step) {
     ctx.metrics.step(step.as_str());
     let message = apply::describe(desired, step);
@@ -452,8 +457,8 @@ mod tests {
     #[tokio::test]
     async fn a_panic_is_the_failure_of_one_reconcile() {
         let pods: Vec<u32> = Vec::new();
-        let failed = guarded(async { Ok(pods[7]) }).await.unwrap_err();
+        let failed = catch_panic(async { Ok(pods[7]) }).await.unwrap_err();
         assert!(matches!(&failed, Error::Panicked(why) if why.contains("out of bounds")), "{failed}");
-        assert_eq!(guarded(async { Ok(7) }).await.unwrap(), 7);
+        assert_eq!(catch_panic(async { Ok(7) }).await.unwrap(), 7);
     }
 }

@@ -20,13 +20,13 @@ const LEASE: Duration = Duration::from_secs(15);
 /// Time after which a holder that cannot renew stops acting: well before another one may take over.
 const GIVE_UP: Duration = Duration::from_secs(8);
 /// Time limit of one attempt: two failed ones must still leave time before the holder gives up.
-const PATIENCE: Duration = Duration::from_secs(3);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time between two attempts.
 pub const PERIOD: Duration = Duration::from_secs(2);
 
 /// The result of an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum LeaseRole {
     /// This process holds the lease.
     Leader,
     /// Another process holds it.
@@ -69,9 +69,9 @@ impl Elector {
     ///
     /// If the API server does not answer, a leader remains leader until its own deadline, and a
     /// follower remains a follower.
-    pub async fn attempt(&mut self) -> Standing {
+    pub async fn attempt(&mut self) -> LeaseRole {
         let asked = Instant::now();
-        let answer = tokio::time::timeout(PATIENCE, self.write()).await;
+        let answer = tokio::time::timeout(REQUEST_TIMEOUT, self.write()).await;
         self.heard |= matches!(answer, Ok(Ok(_)));
         match answer {
             // Counted from before the write, since other processes count from when they see it.
@@ -81,10 +81,10 @@ impl Elector {
             Err(_) => tracing::warn!(lease = self.name, "the API server does not answer in time"),
         }
         match self.renewed {
-            Some(at) if at.elapsed() < GIVE_UP => Standing::Leader,
+            Some(at) if at.elapsed() < GIVE_UP => LeaseRole::Leader,
             _ => {
                 self.renewed = None;
-                Standing::Follower
+                LeaseRole::Follower
             }
         }
     }

@@ -5,13 +5,13 @@ use thiserror::Error;
 use crate::crd::Reason;
 use crate::members::MemberError;
 use crate::names::{ANNOTATION_NAMESPACE, ClusterName};
-use crate::status::Refusal;
+use crate::status::Rejection;
 use crate::tls::TlsError;
 
 /// Why a reconcile failed. The next one starts from fresh reads.
 #[derive(Debug, Error)]
 pub enum Error {
-    /// The API server refused, or did not answer.
+    /// The API server rejected a request, or did not answer.
     #[error("{doing}: {source}")]
     Api {
         /// The operation that failed.
@@ -19,7 +19,7 @@ pub enum Error {
         /// Why it failed.
         source: kube::Error,
     },
-    /// A member refused, or did not answer.
+    /// A member rejected a request, or did not answer.
     #[error("{pod}: {source}")]
     Member {
         /// The member's pod.
@@ -97,10 +97,10 @@ pub enum Error {
     /// The reconcile exceeded its time limit.
     #[error("the API server or a member does not answer: the reconcile was given up after 60 s")]
     TooLong,
-    /// The reconcile panicked. Those of other clusters go on.
+    /// The reconcile panicked. Those of other clusters continue.
     #[error("a fault of this program has ended the reconcile, please report it: {0}")]
     Panicked(String),
-    /// The API server refuses the StatefulSet.
+    /// The API server rejects the StatefulSet.
     #[error("the server refuses the pods of this spec: {0}")]
     Template(String),
 }
@@ -117,9 +117,9 @@ impl Error {
         matches!(self, Error::Api { source, .. } if code(source) == Some(409))
     }
 
-    /// What to report to the user if the API server or an object's owner refuses. An immediate retry is
+    /// What to report to the user if the API server or an object's owner rejects a write. An immediate retry is
     /// useless then, but everything else continues. docs: operator-rules.md, "Template".
-    pub fn refusal(&self) -> Option<Refusal> {
+    pub fn rejection(&self) -> Option<Rejection> {
         let (reason, message) = match self {
             Error::Template(_) => (Reason::InvalidTemplate, self.to_string()),
             Error::NameConflict { .. } | Error::UnknownOrigin { .. } => {
@@ -142,7 +142,7 @@ impl Error {
                 return None;
             }
         };
-        Some(Refusal { reason, message })
+        Some(Rejection { reason, message })
     }
 
     /// A short name for the metrics.

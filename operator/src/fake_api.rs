@@ -4,7 +4,7 @@
 use serde_json::{Map, Value, json};
 
 /// An error response of the API server.
-pub fn refusal(code: u16, message: &str) -> Value {
+pub fn rejection(code: u16, message: &str) -> Value {
     let reason = match code {
         403 => "Forbidden",
         404 => "NotFound",
@@ -49,7 +49,7 @@ pub fn goes_with(live: &Value, next: &Value) -> bool {
 /// Refuses a StatefulSet with an update strategy that contradicts itself. Source: `ValidateStatefulSetSpec` of Kubernetes.
 ///
 /// # Errors
-/// The HTTP status and the message of the refusal.
+/// The HTTP status and the message of the rejection.
 pub fn check_strategy(object: &Value) -> Result<(), (u16, String)> {
     let strategy = &object["spec"]["updateStrategy"];
     if strategy["type"] == "OnDelete" && !strategy["rollingUpdate"].is_null() {
@@ -61,7 +61,7 @@ pub fn check_strategy(object: &Value) -> Result<(), (u16, String)> {
 /// Refuses a write that names a version other than the current one.
 ///
 /// # Errors
-/// The HTTP status and the message of the refusal.
+/// The HTTP status and the message of the rejection.
 pub fn check_version(live: &Value, body: &Value) -> Result<(), (u16, String)> {
     let wanted = &body["metadata"]["resourceVersion"];
     if wanted.is_string() && *wanted != live["metadata"]["resourceVersion"] {

@@ -30,13 +30,13 @@ impl Leases {
     /// differ.
     fn is_in_use(&self, name: &str, lease: Option<LeaseSpec>, now: Timestamp) -> bool {
         let holder = lease.as_ref().and_then(|lease| lease.holder_identity.as_deref());
-        let patience = if holder.is_some_and(|h| !h.is_empty()) { SILENT_SECONDS } else { RELEASED_SECONDS };
+        let timeout = if holder.is_some_and(|h| !h.is_empty()) { SILENT_SECONDS } else { RELEASED_SECONDS };
         let mut leases = lock(&self.0);
         let seen = leases.entry(name.to_owned()).or_insert_with(|| (lease.clone(), now));
         if seen.0 != lease {
             *seen = (lease, now);
         }
-        now.duration_since(seen.1).as_secs() < patience
+        now.duration_since(seen.1).as_secs() < timeout
     }
 }
 

@@ -1,5 +1,5 @@
-//! Generates `manifests/crd.yaml`, `manifests/install.yaml` and the bundle in `manifests/olm` (run `cargo run -p synod-operator --bin
-//! crdgen`). The chart in `charts/synod` contains the same as templates.
+//! Generates `manifests/crd.yaml`, `manifests/install.yaml` and the bundle in `manifests/olm` (run `cargo run -p synod-operator
+//! --bin crdgen`). The chart in `charts/synod` contains the same as templates.
 
 mod olm;
 

@@ -27,7 +27,7 @@ pub struct Named {
 type Labels = Vec<(&'static str, String)>;
 
 /// What is shown of one PaxosCluster.
-struct Shown {
+struct ClusterGauges {
     conditions: Vec<(Labels, bool)>,
     members: Vec<(Labels, i32)>,
 }
@@ -42,7 +42,7 @@ pub struct Metrics {
     seconds: Histogram,
     leading: Gauge,
     /// By namespace and name.
-    clusters: Mutex<BTreeMap<(String, String), Shown>>,
+    clusters: Mutex<BTreeMap<(String, String), ClusterGauges>>,
 }
 
 impl Default for Metrics {
@@ -118,7 +118,7 @@ impl Metrics {
         let members =
             [("wanted", cluster.spec.replicas), ("voting", status.voters), ("ready", status.ready_replicas)];
         let members = members.map(|(state, count)| (of(&[("state", state)]), count));
-        let shown = Shown { conditions: conditions.collect(), members: members.into() };
+        let shown = ClusterGauges { conditions: conditions.collect(), members: members.into() };
         lock(&self.clusters).insert(key, shown);
     }
 
@@ -128,7 +128,7 @@ impl Metrics {
     }
 
     /// The state of all clusters, read at each scrape.
-    fn looked_at(&self) -> Registry {
+    fn cluster_registry(&self) -> Registry {
         let mut registry = Registry::with_prefix("synod_operator");
         let (conditions, members) = (Family::<Labels, Gauge>::default(), Family::<Labels, Gauge>::default());
         for shown in lock(&self.clusters).values() {
@@ -158,7 +158,7 @@ impl Metrics {
         // Writing to a String fails only if a metric's own encoder does, and half a page would
         // be worse than none.
         let encoded = encode_registry(&mut text, &lock(&self.registry))
-            .and_then(|()| encode_registry(&mut text, &self.looked_at()))
+            .and_then(|()| encode_registry(&mut text, &self.cluster_registry()))
             .and_then(|()| encode_eof(&mut text));
         match encoded {
             Ok(()) => text,

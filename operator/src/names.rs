@@ -20,23 +20,23 @@ pub const LABEL_ZONE: &str = "topology.kubernetes.io/zone";
 /// Label with the value `false` of the voters' pods that the disruption budget does not count: the leader does not
 /// report them as connected and caught up.
 pub const LABEL_COUNTED: &str = "synod.dev/counted";
-/// Label of a claim that is kept although its member was removed.
+/// Label of a PVC that is kept although its member was removed.
 pub const LABEL_RETIRED: &str = "synod.dev/retired";
-/// Annotation of a claim: the id of the member on its disk.
+/// Annotation of a PVC: the id of the member on its disk.
 pub const ANNOTATION_MEMBER: &str = "synod.dev/member-id";
-/// Annotation of a claim: the id of the cluster on its disk.
+/// Annotation of a PVC: the id of the cluster on its disk.
 pub const ANNOTATION_CLUSTER: &str = "synod.dev/cluster-id";
-/// Annotation of a claim: the volume on which that member was found. The marks of a claim are valid for this
+/// Annotation of a PVC: the volume on which that member was found. The marks of a PVC are valid for this
 /// volume only.
 pub const ANNOTATION_VOLUME: &str = "synod.dev/volume";
 /// Annotation of a PaxosCluster: the members that a person declares lost, separated by commas.
 pub const ANNOTATION_REPLACE: &str = "synod.dev/replace";
 /// Annotation of a PaxosCluster: the leadership that a person ends, as `BALLOT` or `BALLOT/POD`.
 pub const ANNOTATION_TRANSFER: &str = "synod.dev/transfer-leader";
-/// Annotation of a PaxosCluster: a new value requests a new authority. On the authority's Secret: the last
+/// Annotation of a PaxosCluster: a new value requests a new CA. On the CA's Secret: the last
 /// value that was carried out.
 pub const ANNOTATION_ROTATE: &str = "synod.dev/rotate-ca";
-/// Annotation of the Secret with the members' pairs: the authority that issued all of them.
+/// Annotation of the Secret with the members' pairs: the CA that issued all of them.
 pub const ANNOTATION_ISSUER: &str = "synod.dev/issuer";
 /// Annotation of an applied object: the hash of the applied content.
 pub const ANNOTATION_APPLIED: &str = "synod.dev/applied";
@@ -61,8 +61,8 @@ pub const ANNOTATION_TURN: &str = "synod.dev/upgrading";
 pub const CONTAINER: &str = "synod";
 /// Name of the pod's volume for the ConfigMap.
 pub const CONFIG_VOLUME: &str = "synod-config";
-/// Name of the volume claim template.
-pub const CLAIM: &str = "data";
+/// Name of the volumeClaimTemplate.
+pub const PVC: &str = "data";
 /// Port for the traffic between members.
 pub const PORT_PEER: u16 = 7400;
 /// Port of the admin service.
@@ -123,14 +123,14 @@ impl ClusterName {
         parse_ordinal(pod.strip_prefix(&self.name)?.strip_prefix('-')?)
     }
 
-    /// Name of the volume claim at an ordinal.
-    pub fn claim(&self, ordinal: u32) -> String {
-        format!("{CLAIM}-{}-{ordinal}", self.name)
+    /// Name of the PVC at an ordinal.
+    pub fn pvc(&self, ordinal: u32) -> String {
+        format!("{PVC}-{}-{ordinal}", self.name)
     }
 
-    /// The ordinal in a claim's name; `None` if the claim does not belong to this cluster.
-    pub fn ordinal_of_claim(&self, claim: &str) -> Option<u32> {
-        let pod = claim.strip_prefix(CLAIM)?.strip_prefix('-')?;
+    /// The ordinal in a PVC's name; `None` if the PVC does not belong to this cluster.
+    pub fn ordinal_of_pvc(&self, pvc: &str) -> Option<u32> {
+        let pod = pvc.strip_prefix(PVC)?.strip_prefix('-')?;
         self.ordinal_of_pod(pod)
     }
 
@@ -154,7 +154,7 @@ impl ClusterName {
         self.suffixed("tls")
     }
 
-    /// The Secret that holds the authority's key; no pod mounts it.
+    /// The Secret that holds the CA's key; no pod mounts it.
     pub fn ca_secret(&self) -> String {
         self.suffixed("ca")
     }
@@ -212,7 +212,7 @@ mod tests {
         assert_eq!(n.ordinal_of_pod("demo-011"), None);
         assert_eq!(n.ordinal_of_pod("demo-x"), None);
         assert_eq!(n.ordinal_of_pod("demo2-1"), None);
-        assert_eq!(n.ordinal_of_claim(&n.claim(3)), Some(3));
-        assert_eq!(n.ordinal_of_claim("demo-3"), None);
+        assert_eq!(n.ordinal_of_pvc(&n.pvc(3)), Some(3));
+        assert_eq!(n.ordinal_of_pvc("demo-3"), None);
     }
 }

@@ -39,7 +39,7 @@ pub struct Observed {
     /// The annotation `synod.dev/transfer-leader`, if it names a leadership.
     pub transfer: Option<Transfer>,
     /// The annotation `synod.dev/rotate-ca`. A value that differs from the last one carried out
-    /// requests a new authority.
+    /// requests a new CA.
     pub rotate: Option<String>,
     /// The current status.
     pub status: PaxosClusterStatus,
@@ -47,8 +47,8 @@ pub struct Observed {
     pub set: Option<SetFacts>,
     /// The pods, by ordinal.
     pub pods: BTreeMap<u32, PodFacts>,
-    /// The volume claims, by ordinal.
-    pub claims: BTreeMap<u32, ClaimFacts>,
+    /// The PVCs, by ordinal.
+    pub pvcs: BTreeMap<u32, PvcFacts>,
     /// The members' reports, by ordinal.
     pub reports: BTreeMap<u32, Report>,
     /// Why the other members did not answer, by ordinal.
@@ -59,16 +59,16 @@ pub struct Observed {
     pub budget: Option<i32>,
     /// Whether the budget lacks its owner, or has other metadata than the spec requests.
     pub budget_outdated: bool,
-    /// Whether the API server refused our budget recently. The refusal is reported, and nothing
+    /// Whether the API server rejected our budget recently. The rejection is reported, and nothing
     /// waits for the budget.
-    pub budget_refused: bool,
-    /// Writes of steps that the API server refused recently, with its messages.
-    pub refused: BTreeMap<Write, String>,
+    pub budget_rejected: bool,
+    /// Writes of steps that the API server rejected recently, with its messages.
+    pub rejected: BTreeMap<Write, String>,
     /// Whether this operator builds the pods differently from the previous version, and other
     /// clusters are rolled first.
-    pub waits_turn: bool,
-    /// Whether the API server has refused the StatefulSet's template lately.
-    pub template_refused: bool,
+    pub awaits_rollout_slot: bool,
+    /// Whether the API server has rejected the StatefulSet's template lately.
+    pub template_rejected: bool,
     /// UIDs of the pods whose members have run for a while without following the leader.
     pub cut_off: BTreeSet<String>,
     /// Seconds for which every reconcile has found a quorum that answers and has no leader.
@@ -79,25 +79,25 @@ pub struct Observed {
     pub nodes: Option<BTreeMap<String, NodeFacts>>,
 }
 
-/// A write that a step consists of: to the pod or the claim of an ordinal, or to the number of pods.
+/// A write that a step consists of: to the pod or the PVC of an ordinal, or to the number of pods.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Write {
     /// Labels the pod.
     Label(u32),
     /// Evicts or deletes the pod.
     Stop(u32),
-    /// Marks, retires or deletes the claim.
-    Claim(u32),
+    /// Marks, retires or deletes the PVC.
+    Pvc(u32),
     /// Changes the replicas of the StatefulSet.
     Size,
 }
 
 impl Write {
-    /// The key under which a refusal is remembered, and the UID of the object: the next one of that name is tried at once.
+    /// The key under which a rejection is remembered, and the UID of the object: the next one of that name is tried at once.
     pub(crate) fn key(self, observed: &Observed) -> (String, &str) {
         let uid = match self {
             Write::Label(ordinal) | Write::Stop(ordinal) => observed.pods.get(&ordinal).map(|p| &p.uid),
-            Write::Claim(ordinal) => observed.claims.get(&ordinal).map(|c| &c.uid),
+            Write::Pvc(ordinal) => observed.pvcs.get(&ordinal).map(|c| &c.uid),
             Write::Size => observed.set.as_ref().map(|s| &s.uid),
         };
         (format!("{self:?}"), uid.map_or("", String::as_str))
@@ -139,9 +139,9 @@ pub enum ObstacleKind {
     Unreadable,
 }
 
-/// The volume claim template of a StatefulSet, which is immutable.
+/// The volumeClaimTemplate of a StatefulSet, which is immutable.
 #[derive(Clone, Debug, PartialEq)]
-pub struct ClaimTemplate {
+pub struct PvcTemplate {
     /// The storage request.
     pub size: String,
     /// The storage class.
@@ -179,8 +179,8 @@ pub struct SetFacts {
     pub deleting: bool,
     /// Whether it has fields that the operator never sets, and that contradict those that it sets.
     pub contradicts: bool,
-    /// Its volume claim template.
-    pub claim_template: Option<ClaimTemplate>,
+    /// Its volumeClaimTemplate.
+    pub pvc_template: Option<PvcTemplate>,
 }
 
 /// A pod.
@@ -251,13 +251,13 @@ pub enum TroubleKind {
     Failed,
 }
 
-/// A volume claim.
+/// A PVC.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct ClaimFacts {
+pub struct PvcFacts {
     /// Its UID, which deletes carry.
     pub uid: String,
     /// Its resourceVersion. Decisions about a disk are carried out only if nobody has
-    /// changed the claim since.
+    /// changed the PVC since.
     pub version: String,
     /// Whether it is being deleted.
     pub deleting: bool,
@@ -348,14 +348,14 @@ pub struct Report {
     /// Version of the sidecar.
     pub version: String,
     /// The space on its disk.
-    pub room: Room,
+    pub room: DiskSpace,
     /// Free bytes on its disk.
     pub free_bytes: u64,
     /// Size of its disk; 0 from sidecars that do not say.
     pub disk_bytes: u64,
     /// Whether its disk has completed no write for seconds. It answers its peers all the same, and stores nothing.
     pub disk_hangs: bool,
-    /// How far it has followed a change of the authority.
+    /// How far it has followed a change of the CA.
     pub trust: Trust,
     /// The replicated settings; `None` before it knows a log, and from sidecars without such settings.
     pub settings: Option<InForce>,
@@ -363,24 +363,24 @@ pub struct Report {
 
 /// The space on a member's disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Room {
+pub enum DiskSpace {
     /// Enough, or not reported.
     #[default]
     Plenty,
     /// Less than four times the reserve.
     Low,
-    /// Less than the reserve: appends are refused.
+    /// Less than the reserve: appends are rejected.
     Full,
 }
 
-/// How far a member has followed a change of the authority. The handshake with it shows this.
+/// How far a member has followed a change of the CA. The handshake with it shows this.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Trust {
-    /// It knows only the old authority.
+    /// It knows only the old CA.
     Old,
-    /// It accepts certificates of the new authority, but still presents one of the old.
+    /// It accepts certificates of the new CA, but still presents one of the old.
     Both,
-    /// It presents a certificate of the newest authority.
+    /// It presents a certificate of the newest CA.
     #[default]
     Newest,
 }

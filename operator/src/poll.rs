@@ -67,7 +67,7 @@ pub(crate) fn start(
 pub(crate) async fn run(ctx: &Context, namespace: &str, name: &str) -> Result<Option<Duration>, Error> {
     let Some(poll) = ctx.take_poll(namespace, name) else { return Ok(None) };
     let left = Duration::try_from(poll.next_reconcile.duration_since(ctx.now())).unwrap_or_default();
-    let is_unchanged = ctx.told(namespace, name) == Some(poll.changes)
+    let is_unchanged = ctx.change_count(namespace, name) == Some(poll.changes)
         && poll.stamps.iter().all(|(kind, name, stamp)| ctx.watched.stamp(*kind, namespace, name) == *stamp);
     if !is_unchanged {
         return Ok(None);
@@ -95,7 +95,7 @@ pub(crate) async fn run(ctx: &Context, namespace: &str, name: &str) -> Result<Op
     if labels.iter().filter(|label| label.counted).count() >= poll.quorum {
         apply::uncount(ctx, &poll.desired, &labels).await?;
     }
-    ctx.read_again(namespace, name);
+    ctx.invalidate_reads(namespace, name);
     Ok(None)
 }
 

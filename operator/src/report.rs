@@ -12,7 +12,7 @@ use crate::installation;
 use crate::status;
 
 /// Reports in the status that the cluster belongs to another operator. Nothing else is changed.
-pub(crate) async fn leave_to(
+pub(crate) async fn report_other_operator(
     ctx: &Context,
     api: &Api<PaxosCluster>,
     fresh: &PaxosCluster,
@@ -61,7 +61,7 @@ pub(crate) async fn unreadable(ctx: &Context, ns: &str, name: &str, why: &str) -
 
 /// Reports that the operator may not read a cluster's objects: what the status says of them may be long past. Returns the
 /// error.
-pub(crate) async fn tell_unseen(
+pub(crate) async fn report_read_error(
     ctx: &Context,
     api: &Api<PaxosCluster>,
     fresh: &PaxosCluster,
@@ -69,9 +69,9 @@ pub(crate) async fn tell_unseen(
 ) -> Error {
     let is_forbidden =
         matches!(&error, Error::Api { source: kube::Error::Api(status), .. } if status.code == 403);
-    let Some(refusal) = error.refusal().filter(|_| is_forbidden) else { return error };
+    let Some(rejection) = error.rejection().filter(|_| is_forbidden) else { return error };
     let generation = fresh.metadata.generation.unwrap_or(0);
-    let new = status::unseen(&status_of(fresh), generation, ctx.now(), &refusal);
+    let new = status::unseen(&status_of(fresh), generation, ctx.now(), &rejection);
     announce_changes(ctx, fresh, &new).await;
     match write_status(ctx, api, fresh, new).await {
         Ok(_) => error,
@@ -144,7 +144,7 @@ pub(crate) async fn announce<K: Resource<DynamicType = ()>>(
     // The API limits the note to 1 kB and the action to 128 characters.
     let (note, action) = (cut(note, 1000), cut(action, 120));
     let event = Event { type_, reason: reason.into(), note: Some(note), action, secondary: None };
-    // Events are optional: a refused one must not stop the work.
+    // Events are optional: a rejected one must not stop the work.
     if let Err(error) = ctx.recorder.publish(&event, &object.object_ref(&())).await {
         debug!(%error, "an Event was not taken");
     }

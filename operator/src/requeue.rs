@@ -13,7 +13,7 @@ use crate::validate::Desired;
 
 /// Time between two reconciles of a cluster whose members run, so that one that is cut off or
 /// full is reported soon.
-const LOOK: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 /// The same for a cluster whose members do not run.
 const AT_REST: Duration = Duration::from_secs(30);
 /// The same for a cluster about which only the watches can report anything new.
@@ -22,7 +22,7 @@ const WATCHED: Duration = Duration::from_secs(900);
 pub(crate) const LONGEST: Duration = Duration::from_secs(60);
 
 /// Time until the next reconcile: none after a step, short while something is awaited, else longer. Changes
-/// of pods, sets and claims trigger it earlier. Repeated steps and waits back off.
+/// of pods, sets and PVCs trigger it earlier. Repeated steps and waits back off.
 pub(crate) fn pause(
     ctx: &Context,
     desired: &Desired,
@@ -44,18 +44,18 @@ pub(crate) fn pause(
             doubled(Duration::from_millis(50), again, AT_REST)
         }
         (_, Some(gate), _) => {
-            let (base, most) = patience(gate.kind);
+            let (base, most) = backoff_range(gate.kind);
             doubled(base, ctx.waits(uid, gate.kind.as_str()) / 8, most)
         }
         // Nothing is due; a member is still starting by itself.
-        _ if !at_rest => doubled(Duration::from_secs(1), ctx.waits(uid, "ready") / 8, LOOK),
-        _ => LOOK,
+        _ if !at_rest => doubled(Duration::from_secs(1), ctx.waits(uid, "ready") / 8, POLL_INTERVAL),
+        _ => POLL_INTERVAL,
     }
 }
 
 /// Whether only a watch can report that a gate opens: it waits for a person, or for the first
 /// node of unscheduled pods.
-pub(crate) fn is_told_by_watches(gate: GateKind, observed: &Observed) -> bool {
+pub(crate) fn is_covered_by_watches(gate: GateKind, observed: &Observed) -> bool {
     let unplaced = || {
         let pods = observed.set.as_ref().map_or(0, |s| usize::try_from(s.replicas).unwrap_or(0));
         // Failures to create a pod appear in Events, which are not watched.
@@ -63,7 +63,7 @@ pub(crate) fn is_told_by_watches(gate: GateKind, observed: &Observed) -> bool {
     };
     match gate {
         GateKind::Hibernated | GateKind::InvalidSpec => true,
-        // The deletion waits for the operator, which may have been refused a claim.
+        // The deletion waits for the operator, which may have been rejected a PVC.
         GateKind::Deleting => !observed.held,
         // Once the log is formed, members may be lost with their nodes, which are not watched.
         GateKind::PodsStarting => observed.status.cluster_id.is_none() && unplaced(),
@@ -73,7 +73,12 @@ pub(crate) fn is_told_by_watches(gate: GateKind, observed: &Observed) -> bool {
 
 /// Time until the next reconcile if no watch reports a change: increasingly long, but
 /// not beyond the deadline.
-pub(crate) fn unless_told(ctx: &Context, desired: &Desired, gate: GateKind, observed: &Observed) -> Duration {
+pub(crate) fn fallback_interval(
+    ctx: &Context,
+    desired: &Desired,
+    gate: GateKind,
+    observed: &Observed,
+) -> Duration {
     let waits = ctx.waits(&desired.name.uid, gate.as_str()).saturating_sub(1);
     let pause = Duration::from_secs(1).saturating_mul(1 << waits.min(10)).min(WATCHED);
     let began = observed.status.operation.as_ref().map(|o| o.started_at.0);
@@ -86,7 +91,7 @@ pub(crate) fn unless_told(ctx: &Context, desired: &Desired, gate: GateKind, obse
 
 /// The first and the longest pause while a gate is closed. Members must be asked for what only they know;
 /// watches report what Kubernetes does.
-fn patience(gate: GateKind) -> (Duration, Duration) {
+fn backoff_range(gate: GateKind) -> (Duration, Duration) {
     match gate {
         GateKind::Hibernated | GateKind::Paused | GateKind::Deleting | GateKind::InvalidSpec => {
             (AT_REST, AT_REST)
@@ -107,7 +112,7 @@ fn patience(gate: GateKind) -> (Duration, Duration) {
         | GateKind::QuorumLost
         | GateKind::Refused
         | GateKind::RestartBlocked
-        | GateKind::Unreachable => (Duration::from_secs(1), LOOK),
+        | GateKind::Unreachable => (Duration::from_secs(1), POLL_INTERVAL),
     }
 }
 
@@ -122,7 +127,7 @@ pub(crate) fn jittered(base: Duration) -> Duration {
 pub(crate) fn after_failure(ctx: &Context, ns: &str, name: &str, uid: &str, error: &Error) -> Duration {
     ctx.metrics.error(error.kind());
     let object = format!("paxoscluster/{ns}/{name}");
-    if apply::moved_on(error) {
+    if apply::is_stale_plan(error) {
         debug!(object, %error, "something has changed: plans again");
         return Duration::from_millis(300);
     }

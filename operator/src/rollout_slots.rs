@@ -11,29 +11,29 @@ use crate::error::code;
 use crate::lock::lock;
 use crate::names::ANNOTATION_TURN;
 
-/// The turns of all clusters, by their UIDs.
-pub struct Turns {
-    most: usize,
-    known: Mutex<Known>,
+/// The rollout slots of all clusters, by their UIDs.
+pub struct RolloutSlots {
+    limit: usize,
+    state: Mutex<State>,
 }
 
 #[derive(Default)]
-struct Known {
-    /// Whether a cluster has a turn. `false` outweighs an annotation that is not removed yet.
+struct State {
+    /// Whether a cluster has a slot. `false` outweighs an annotation that is not removed yet.
     held: BTreeMap<String, bool>,
-    /// Scopes whose StatefulSets are not listed yet: any of them may have a turn.
+    /// Scopes whose StatefulSets are not listed yet: any of them may have a slot.
     unlisted: BTreeSet<String>,
 }
 
-impl Turns {
-    /// Turns of which `most` can be held at a time.
-    pub fn new(most: usize) -> Turns {
-        Turns { most, known: Mutex::default() }
+impl RolloutSlots {
+    /// Slots of which `limit` can be held at a time.
+    pub fn new(limit: usize) -> RolloutSlots {
+        RolloutSlots { limit, state: Mutex::default() }
     }
 
-    /// Gives no new turn until the watch of `scope`, a namespace or empty for all, has listed its StatefulSets.
+    /// Grants no new slot until the watch of `scope`, a namespace or empty for all, has listed its StatefulSets.
     pub fn await_list(&self, scope: &str) {
-        lock(&self.known).unlisted.insert(scope.to_owned());
+        lock(&self.state).unlisted.insert(scope.to_owned());
     }
 
     /// Processes what the watch of the StatefulSets of `scope` reports.
@@ -45,10 +45,10 @@ impl Turns {
             }
             // Its PaxosCluster may have been deleted before this operator started.
             Ok(Event::Delete(set)) => owner(set).iter().for_each(|uid| self.forget(uid)),
-            Ok(Event::InitDone) => drop(lock(&self.known).unlisted.remove(scope)),
+            Ok(Event::InitDone) => drop(lock(&self.state).unlisted.remove(scope)),
             // No cluster is rolled in a namespace without rights.
             Err(Error::InitialListFailed(error)) if code(error) == Some(403) => {
-                lock(&self.known).unlisted.remove(scope);
+                lock(&self.state).unlisted.remove(scope);
             }
             _ => {}
         }
@@ -56,31 +56,31 @@ impl Turns {
 
     /// Records that a cluster's StatefulSet has the annotation.
     pub fn found(&self, uid: &str) {
-        lock(&self.known).held.entry(uid.to_owned()).or_insert(true);
+        lock(&self.state).held.entry(uid.to_owned()).or_insert(true);
     }
 
-    /// Whether a cluster has a turn.
+    /// Whether a cluster has a slot.
     pub fn holds(&self, uid: &str) -> bool {
-        lock(&self.known).held.get(uid) == Some(&true)
+        lock(&self.state).held.get(uid) == Some(&true)
     }
 
-    /// Gives a cluster a turn if one is free. Returns whether it has one.
+    /// Gives a cluster a slot if one is free. Returns whether it has one.
     pub fn take(&self, uid: &str) -> bool {
-        let Known { held, unlisted } = &mut *lock(&self.known);
-        if unlisted.is_empty() && held.values().filter(|held| **held).count() < self.most {
+        let State { held, unlisted } = &mut *lock(&self.state);
+        if unlisted.is_empty() && held.values().filter(|held| **held).count() < self.limit {
             held.insert(uid.to_owned(), true);
         }
         held.get(uid) == Some(&true)
     }
 
-    /// Ends a cluster's turn, if it has one.
+    /// Releases a cluster's slot, if it has one.
     pub fn end(&self, uid: &str) {
-        lock(&self.known).held.insert(uid.to_owned(), false);
+        lock(&self.state).held.insert(uid.to_owned(), false);
     }
 
     /// Forgets a cluster that is gone.
     pub fn forget(&self, uid: &str) {
-        lock(&self.known).held.remove(uid);
+        lock(&self.state).held.remove(uid);
     }
 }
 
@@ -91,31 +91,31 @@ mod tests {
 
     use super::*;
 
-    fn set_with_a_turn(owner: &str) -> StatefulSet {
+    fn set_with_slot(owner: &str) -> StatefulSet {
         let owner = json!({ "apiVersion": "v", "kind": "PaxosCluster", "name": "a", "uid": owner });
         let metadata = json!({ "annotations": { ANNOTATION_TURN: "true" }, "ownerReferences": [owner] });
         serde_json::from_value(json!({ "metadata": metadata })).unwrap()
     }
 
-    /// O13: whichever cluster a new process looks at first, the one that was being rolled keeps its turn.
+    /// O13: whichever cluster a new process reconciles first, the one that was being rolled keeps its slot.
     #[test]
-    fn an_operator_that_starts_finds_the_turn_of_the_last_one() {
-        let turns = Turns::new(1);
-        turns.await_list("");
-        assert!(!turns.take("b"), "the sets are not listed yet");
-        turns.note("", &Ok(Event::InitApply(set_with_a_turn("a"))));
-        turns.note("", &Ok(Event::<StatefulSet>::InitDone));
-        assert!(!turns.take("b") && turns.take("a"));
-        turns.end("a");
-        turns.note("", &Ok(Event::InitApply(set_with_a_turn("a"))));
-        assert!(turns.take("b"), "an annotation that is not removed yet holds up nothing");
+    fn held_slot_survives_operator_restart() {
+        let rollout_slots = RolloutSlots::new(1);
+        rollout_slots.await_list("");
+        assert!(!rollout_slots.take("b"), "the sets are not listed yet");
+        rollout_slots.note("", &Ok(Event::InitApply(set_with_slot("a"))));
+        rollout_slots.note("", &Ok(Event::<StatefulSet>::InitDone));
+        assert!(!rollout_slots.take("b") && rollout_slots.take("a"));
+        rollout_slots.end("a");
+        rollout_slots.note("", &Ok(Event::InitApply(set_with_slot("a"))));
+        assert!(rollout_slots.take("b"), "an annotation that is not removed yet holds up nothing");
     }
 
     #[test]
-    fn a_turn_goes_with_its_set() {
-        let turns = Turns::new(1);
-        turns.note("", &Ok(Event::InitApply(set_with_a_turn("a"))));
-        turns.note("", &Ok(Event::Delete(set_with_a_turn("a"))));
-        assert!(turns.take("b"));
+    fn deleting_statefulset_releases_slot() {
+        let rollout_slots = RolloutSlots::new(1);
+        rollout_slots.note("", &Ok(Event::InitApply(set_with_slot("a"))));
+        rollout_slots.note("", &Ok(Event::Delete(set_with_slot("a"))));
+        assert!(rollout_slots.take("b"));
     }
 }

@@ -1,7 +1,7 @@
-//! The certificates of a cluster with managed TLS: its authority, a pair for each ordinal, and
+//! The certificates of a cluster with managed TLS: its CA, a pair for each ordinal, and
 //! the operator's own pair.
 //!
-//! Certificates separate clusters, since each cluster has its own authority. Members are told apart by member
+//! Certificates separate clusters, since each cluster has its own CA. Members are told apart by member
 //! id, never by certificate. docs: operator-rules.md, "TLS"; security.md, "Who is trusted".
 
 use rcgen::string::Ia5String;
@@ -15,8 +15,8 @@ use x509_parser::extensions::GeneralName;
 
 use crate::names::ClusterName;
 
-/// Validity of an authority.
-const AUTHORITY_LIFE: Duration = Duration::days(3650);
+/// Validity of a CA.
+const CA_LIFETIME: Duration = Duration::days(3650);
 /// Validity of a member's pair, which is renewed after two thirds of that time.
 const MEMBER_LIFE: Duration = Duration::days(90);
 /// Validity of the operator's own pair. docs: operator-rules.md, "TLS".
@@ -67,34 +67,34 @@ impl std::fmt::Debug for Pair {
     }
 }
 
-/// The authority of one cluster.
-pub struct Authority {
+/// The CA of one cluster.
+pub struct CertificateAuthority {
     name: ClusterName,
     pair: Pair,
     issuer: Issuer<'static, KeyPair>,
 }
 
-impl Authority {
-    /// Creates an authority.
+impl CertificateAuthority {
+    /// Creates a CA.
     ///
     /// # Errors
     /// If the system cannot provide random bytes.
-    pub fn new(name: &ClusterName, now: OffsetDateTime) -> Result<Authority, TlsError> {
+    pub fn new(name: &ClusterName, now: OffsetDateTime) -> Result<CertificateAuthority, TlsError> {
         let failed = |source| TlsError::Make { name: name.name.clone(), source };
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(failed)?;
-        let mut params = authority_params(name);
+        let mut params = ca_params(name);
         params.not_before = now - SKEW;
-        params.not_after = now + AUTHORITY_LIFE;
+        params.not_after = now + CA_LIFETIME;
         let certificate = params.self_signed(&key).map_err(failed)?.pem();
         let pair = Pair { certificate, key: key.serialize_pem() };
-        Ok(Authority { name: name.clone(), pair, issuer: Issuer::new(params, key) })
+        Ok(CertificateAuthority { name: name.clone(), pair, issuer: Issuer::new(params, key) })
     }
 
-    /// Loads a stored authority.
+    /// Loads a stored CA.
     ///
     /// # Errors
     /// If the key or the certificate cannot be parsed, or they do not match.
-    pub fn stored(name: &ClusterName, pair: Pair) -> Result<Authority, TlsError> {
+    pub fn stored(name: &ClusterName, pair: Pair) -> Result<CertificateAuthority, TlsError> {
         let failed = |why: String| TlsError::Stored { secret: name.ca_secret(), why };
         let key = KeyPair::from_pem(&pair.key).map_err(|e| failed(e.to_string()))?;
         let (_, pem) = x509_parser::pem::parse_x509_pem(pair.certificate.as_bytes())
@@ -105,7 +105,7 @@ impl Authority {
         }
         let tls_id = tls_id(&pair.certificate).unwrap_or_else(|| name.tls_id.clone());
         let name = ClusterName { tls_id, ..name.clone() };
-        Ok(Authority { issuer: Issuer::new(authority_params(&name), key), name, pair })
+        Ok(CertificateAuthority { issuer: Issuer::new(ca_params(&name), key), name, pair })
     }
 
     /// The cluster for which it issues certificates, with the id that is in its own certificate.
@@ -185,9 +185,9 @@ fn distinguished_name(common_name: &str) -> DistinguishedName {
     name
 }
 
-/// The parameters of an authority except its dates. They are always the same for a cluster, so that a stored
+/// The parameters of a CA except its dates. They are always the same for a cluster, so that a stored
 /// key signs under the name that is in its certificate.
-fn authority_params(name: &ClusterName) -> CertificateParams {
+fn ca_params(name: &ClusterName) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = distinguished_name(&format!("{CA_NAME_PREFIX}{}", name.tls_id));
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -261,14 +261,14 @@ mod tests {
 
     #[test]
     fn a_pair_names_its_pod_and_its_cluster() {
-        let authority = Authority::new(&name(), at(0)).unwrap();
-        let stored = Authority::stored(&name(), authority.pair().clone()).unwrap();
+        let ca = CertificateAuthority::new(&name(), at(0)).unwrap();
+        let stored = CertificateAuthority::stored(&name(), ca.pair().clone()).unwrap();
         let pair = stored.member(2, at(0)).unwrap();
         let (_, pem) = x509_parser::pem::parse_x509_pem(pair.certificate.as_bytes()).unwrap();
         let cert = pem.parse_x509().unwrap();
-        let (_, ca) = x509_parser::pem::parse_x509_pem(authority.pair().certificate.as_bytes()).unwrap();
-        let ca = ca.parse_x509().unwrap();
-        assert_eq!(cert.issuer().to_string(), ca.subject().to_string());
+        let (_, issuer) = x509_parser::pem::parse_x509_pem(ca.pair().certificate.as_bytes()).unwrap();
+        let issuer = issuer.parse_x509().unwrap();
+        assert_eq!(cert.issuer().to_string(), issuer.subject().to_string());
         let names = cert.subject_alternative_name().unwrap().unwrap().value.general_names.clone();
         let text: Vec<String> = names.iter().map(ToString::to_string).collect();
         assert!(
@@ -286,8 +286,8 @@ mod tests {
     /// O35: a certificate is replaced not only when it is about to expire, but also if it has another name.
     #[test]
     fn a_certificate_of_another_name_is_stale() {
-        let authority = Authority::new(&name(), at(0)).unwrap();
-        let pair = authority.member(2, at(0)).unwrap();
+        let ca = CertificateAuthority::new(&name(), at(0)).unwrap();
+        let pair = ca.member(2, at(0)).unwrap();
         assert!(!is_stale(&pair.certificate, &name(), 2, at(0)));
         assert!(is_stale(&pair.certificate, &name(), 1, at(0)));
         assert!(is_stale(&pair.certificate, &ClusterName { tls_id: "other".into(), ..name() }, 2, at(0)));
@@ -296,7 +296,7 @@ mod tests {
 
     #[test]
     fn a_bundle_is_read_certificate_by_certificate() {
-        let make = || Authority::new(&name(), at(0)).unwrap().pair().certificate.clone();
+        let make = || CertificateAuthority::new(&name(), at(0)).unwrap().pair().certificate.clone();
         let (a, b) = (make(), make());
         assert_eq!(bundle(&format!("{a}{b}")), [a.replace("\r\n", "\n"), b.replace("\r\n", "\n")]);
         assert_eq!(bundle("nothing"), [""; 0]);
@@ -304,8 +304,8 @@ mod tests {
 
     #[test]
     fn the_operators_pair_lives_a_day_and_names_no_host() {
-        let authority = Authority::new(&name(), at(0)).unwrap();
-        let pair = authority.operator(at(0)).unwrap();
+        let ca = CertificateAuthority::new(&name(), at(0)).unwrap();
+        let pair = ca.operator(at(0)).unwrap();
         let (_, pem) = x509_parser::pem::parse_x509_pem(pair.certificate.as_bytes()).unwrap();
         let cert = pem.parse_x509().unwrap();
         let names = cert.subject_alternative_name().unwrap().unwrap().value.general_names.clone();
@@ -315,10 +315,13 @@ mod tests {
     }
 
     #[test]
-    fn a_key_of_another_authority_is_refused() {
-        let (a, b) = (Authority::new(&name(), at(0)).unwrap(), Authority::new(&name(), at(0)).unwrap());
+    fn a_key_of_another_ca_is_rejected() {
+        let (a, b) = (
+            CertificateAuthority::new(&name(), at(0)).unwrap(),
+            CertificateAuthority::new(&name(), at(0)).unwrap(),
+        );
         let mixed = Pair { certificate: a.pair().certificate.clone(), key: b.pair().key.clone() };
-        assert!(matches!(Authority::stored(&name(), mixed), Err(TlsError::Stored { .. })));
+        assert!(matches!(CertificateAuthority::stored(&name(), mixed), Err(TlsError::Stored { .. })));
     }
 
     #[test]
@@ -328,7 +331,7 @@ mod tests {
 
     #[test]
     fn a_key_stays_out_of_debug_output() {
-        let authority = Authority::new(&name(), at(0)).unwrap();
-        assert!(!format!("{:?}", authority.pair()).contains("PRIVATE"));
+        let ca = CertificateAuthority::new(&name(), at(0)).unwrap();
+        assert!(!format!("{:?}", ca.pair()).contains("PRIVATE"));
     }
 }

@@ -19,24 +19,24 @@ const ABSENT: &str = "absent";
 
 /// The known objects of each kind.
 #[derive(Default)]
-pub struct Watched {
+pub struct WatchCache {
     kinds: Mutex<BTreeMap<(Kind, String), Known>>,
-    told: Mutex<Told>,
+    change_count: Mutex<ChangeCounts>,
 }
 
 /// Number of changes that the watches have reported for each cluster.
 #[derive(Default)]
-struct Told {
+struct ChangeCounts {
     /// Watches, by plural and scope, that have read a complete list.
     complete: BTreeSet<(&'static str, String)>,
     /// By namespace and name of the cluster. A count is kept as long as the process runs, since a missing one
     /// must not look like 0.
     counts: BTreeMap<(String, String), u64>,
     /// Hash of what users last specified in each PaxosCluster.
-    said: BTreeMap<(String, String), u64>,
+    spec_hash: BTreeMap<(String, String), u64>,
 }
 
-/// Number of watches that report changes of a cluster: PaxosClusters, StatefulSets, pods, claims and budgets.
+/// Number of watches that report changes of a cluster: PaxosClusters, StatefulSets, pods, PVCs and budgets.
 const WATCHES: usize = 5;
 
 /// The objects of one kind that one watch has reported.
@@ -50,7 +50,7 @@ struct Known {
     pending: BTreeMap<(String, String), String>,
 }
 
-impl Watched {
+impl WatchCache {
     /// Processes an event of a watch. `scope` is the namespace that it watches, or empty for all of them.
     pub fn note<K: ResourceExt>(&self, kind: Kind, scope: &str, event: &Event<K>) {
         let key = |object: &K| (object.namespace().unwrap_or_default(), object.name_any());
@@ -83,18 +83,18 @@ impl Watched {
         event: &Event<K>,
         cluster: impl Fn(&K) -> Option<(String, String)>,
     ) {
-        let mut told = lock(&self.told);
+        let mut change_count = lock(&self.change_count);
         match event {
             Event::Init => {}
             // Objects that were deleted while the watch was interrupted are missing from the new
             // list, without an event.
             Event::InitDone => {
-                told.complete.insert((plural, scope.to_owned()));
-                told.counts.values_mut().for_each(|count| *count += 1);
+                change_count.complete.insert((plural, scope.to_owned()));
+                change_count.counts.values_mut().for_each(|count| *count += 1);
             }
             Event::InitApply(object) | Event::Apply(object) | Event::Delete(object) => {
                 if let Some(key) = cluster(object) {
-                    *told.counts.entry(key).or_default() += 1;
+                    *change_count.counts.entry(key).or_default() += 1;
                 }
             }
         }
@@ -102,12 +102,12 @@ impl Watched {
 
     /// Counts an event of the watch of PaxosClusters. Changes of the status do not count: the operator knows
     /// the one that it wrote, and does not overwrite that of another operator.
-    pub fn count_said<K: ResourceExt>(&self, scope: &str, event: &Event<K>) {
+    pub fn count_spec_change<K: ResourceExt>(&self, scope: &str, event: &Event<K>) {
         let key = |cluster: &K| (cluster.namespace().unwrap_or_default(), cluster.name_any());
         if let Event::InitApply(cluster) | Event::Apply(cluster) = event {
-            let mut told = lock(&self.told);
-            let before = told.said.insert(key(cluster), said(cluster));
-            if matches!(event, Event::Apply(_)) && before == Some(said(cluster)) {
+            let mut change_count = lock(&self.change_count);
+            let before = change_count.spec_hash.insert(key(cluster), spec_hash(cluster));
+            if matches!(event, Event::Apply(_)) && before == Some(spec_hash(cluster)) {
                 return;
             }
         }
@@ -115,11 +115,11 @@ impl Watched {
     }
 
     /// Number of changes reported for a cluster; `None` until every watch has read its list.
-    pub fn told(&self, namespace: &str, name: &str) -> Option<u64> {
-        let told = lock(&self.told);
+    pub fn change_count(&self, namespace: &str, name: &str) -> Option<u64> {
+        let change_count = lock(&self.change_count);
         let covers = |scope: &str| scope.is_empty() || scope == namespace;
-        let complete = told.complete.iter().filter(|(_, scope)| covers(scope)).count();
-        let count = told.counts.get(&(namespace.to_owned(), name.to_owned()));
+        let complete = change_count.complete.iter().filter(|(_, scope)| covers(scope)).count();
+        let count = change_count.counts.get(&(namespace.to_owned(), name.to_owned()));
         (complete >= WATCHES).then(|| count.copied().unwrap_or(0))
     }
 
@@ -147,7 +147,7 @@ impl Watched {
 }
 
 /// Hash of what users specify in an object: the generation, the annotations, and whether it is being deleted.
-pub fn said(cluster: &impl ResourceExt) -> u64 {
+pub fn spec_hash(cluster: &impl ResourceExt) -> u64 {
     let mut hasher = DefaultHasher::new();
     cluster.meta().generation.hash(&mut hasher);
     cluster.annotations().hash(&mut hasher);
@@ -183,25 +183,25 @@ mod tests {
 
     #[test]
     fn what_is_not_known_yet_is_not_taken_for_absent() {
-        let watched = Watched::default();
-        let look = || watched.stamp(Kind::ConfigMap, "ns", "a");
-        assert_eq!(look(), None);
+        let watched = WatchCache::default();
+        let read = || watched.stamp(Kind::ConfigMap, "ns", "a");
+        assert_eq!(read(), None);
         watched.note(Kind::ConfigMap, "", &Event::<ConfigMap>::Init);
         watched.note(Kind::ConfigMap, "", &Event::InitApply(map("1")));
-        assert_eq!(look(), None, "the list is not complete");
+        assert_eq!(read(), None, "the list is not complete");
         watched.note(Kind::ConfigMap, "", &Event::<ConfigMap>::InitDone);
-        assert_eq!(look().as_deref(), Some("u/1"));
+        assert_eq!(read().as_deref(), Some("u/1"));
         watched.note(Kind::ConfigMap, "", &Event::Apply(map("2")));
-        assert_eq!(look().as_deref(), Some("u/2"));
+        assert_eq!(read().as_deref(), Some("u/2"));
         watched.note(Kind::ConfigMap, "", &Event::Delete(map("2")));
-        assert_eq!(look().as_deref(), Some("absent"));
+        assert_eq!(read().as_deref(), Some("absent"));
         assert_eq!(watched.stamp(Kind::Service, "ns", "a"), None, "another kind");
     }
 
     /// Found by the operator's simulator, seed 42126: a Service was written at every reconcile.
     #[test]
     fn a_state_that_a_watch_repeats_is_corrected_once() {
-        let watched = Watched::default();
+        let watched = WatchCache::default();
         watched.note(Kind::ConfigMap, "", &Event::<ConfigMap>::Init);
         watched.note(Kind::ConfigMap, "", &Event::<ConfigMap>::InitDone);
         watched.note(Kind::ConfigMap, "", &Event::Apply(map("1")));
@@ -215,7 +215,7 @@ mod tests {
 
     #[test]
     fn a_list_that_is_read_again_drops_what_went_meanwhile() {
-        let watched = Watched::default();
+        let watched = WatchCache::default();
         watched.note(Kind::ConfigMap, "ns", &Event::Apply(map("1")));
         watched.note(Kind::ConfigMap, "ns", &Event::<ConfigMap>::Init);
         watched.note(Kind::ConfigMap, "ns", &Event::<ConfigMap>::InitDone);
@@ -224,21 +224,21 @@ mod tests {
 
     #[test]
     fn what_is_told_of_a_cluster_is_counted_once_every_watch_runs() {
-        let watched = Watched::default();
+        let watched = WatchCache::default();
         let own = |_: &ConfigMap| Some(("ns".to_owned(), "demo".to_owned()));
-        let look = || watched.told("ns", "demo");
+        let read = || watched.change_count("ns", "demo");
         for plural in ["a", "b", "c", "d", "e"] {
-            assert_eq!(look(), None);
+            assert_eq!(read(), None);
             watched.count(plural, "", &Event::InitApply(map("1")), own);
             watched.count(plural, "", &Event::InitDone, own);
         }
-        let before = look().unwrap();
+        let before = read().unwrap();
         watched.count("a", "", &Event::Apply(map("2")), |_| Some(("ns".into(), "other".into())));
-        assert_eq!(look(), Some(before), "of another cluster");
+        assert_eq!(read(), Some(before), "of another cluster");
         watched.count("a", "", &Event::Delete(map("2")), own);
-        assert_eq!(look(), Some(before + 1));
+        assert_eq!(read(), Some(before + 1));
         watched.count("a", "", &Event::InitDone, own);
-        assert_eq!(look(), Some(before + 2), "what went while nobody watched");
+        assert_eq!(read(), Some(before + 2), "what went while nobody watched");
     }
 
     #[test]

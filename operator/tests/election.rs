@@ -8,7 +8,7 @@ use http_body_util::BodyExt;
 use kube::Client;
 use kube::client::Body;
 use serde_json::{Value, json};
-use synod_operator::election::{Elector, Standing};
+use synod_operator::election::{Elector, LeaseRole};
 
 /// The Lease as it is stored, and how many requests shall fail from now on.
 #[derive(Default)]
@@ -72,13 +72,13 @@ fn elector(server: &Arc<Mutex<Server>>, identity: &str) -> Elector {
 async fn of_two_one_leads_until_it_releases() {
     let server = Arc::default();
     let (mut a, mut b) = (elector(&server, "a"), elector(&server, "b"));
-    assert_eq!(a.attempt().await, Standing::Leader);
-    assert_eq!(b.attempt().await, Standing::Follower);
-    assert_eq!(a.attempt().await, Standing::Leader);
-    assert_eq!(b.attempt().await, Standing::Follower);
+    assert_eq!(a.attempt().await, LeaseRole::Leader);
+    assert_eq!(b.attempt().await, LeaseRole::Follower);
+    assert_eq!(a.attempt().await, LeaseRole::Leader);
+    assert_eq!(b.attempt().await, LeaseRole::Follower);
     a.release().await;
-    assert_eq!(b.attempt().await, Standing::Leader);
-    assert_eq!(a.attempt().await, Standing::Follower);
+    assert_eq!(b.attempt().await, LeaseRole::Leader);
+    assert_eq!(a.attempt().await, LeaseRole::Follower);
     let lease = server.lock().unwrap().lease.clone().unwrap();
     assert_eq!(lease["spec"]["holderIdentity"], "b");
     assert_eq!(lease["spec"]["leaseTransitions"], 1);
@@ -98,9 +98,9 @@ async fn a_follower_releases_nothing() {
 async fn a_short_outage_of_the_api_server_costs_no_leadership() {
     let server: Arc<Mutex<Server>> = Arc::default();
     let mut a = elector(&server, "a");
-    assert_eq!(a.attempt().await, Standing::Leader);
+    assert_eq!(a.attempt().await, LeaseRole::Leader);
     server.lock().unwrap().down = true;
-    assert_eq!(a.attempt().await, Standing::Leader, "its lease has not run out");
+    assert_eq!(a.attempt().await, LeaseRole::Leader, "its lease has not run out");
     let mut b = elector(&server, "b");
-    assert_eq!(b.attempt().await, Standing::Follower, "an outage makes nobody a leader");
+    assert_eq!(b.attempt().await, LeaseRole::Follower, "an outage makes nobody a leader");
 }

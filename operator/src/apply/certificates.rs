@@ -1,8 +1,8 @@
-//! Maintains the two Secrets of a cluster with managed TLS: the authority's, which no pod mounts, and the one
+//! Maintains the two Secrets of a cluster with managed TLS: the CA's, which no pod mounts, and the one
 //! with a certificate and key for each ordinal. docs: operator-rules.md, "TLS".
 //!
-//! The authority is replaced in three steps, each after every member has shown that it followed the previous
-//! one: add the new certificate to the bundle beside the old one; issue all pairs from the new authority;
+//! The CA is replaced in three steps, each after every member has shown that it followed the previous
+//! one: add the new certificate to the bundle beside the old one; issue all pairs from the new CA;
 //! remove the old certificate from the bundle.
 
 use std::collections::BTreeMap;
@@ -15,11 +15,11 @@ use serde_json::{Value, json};
 
 use crate::build::{self, content_hash, prepared_ordinals};
 use crate::context::Context;
-use crate::dereference::{Access, Dereferenced, authority, offset, secret, text};
+use crate::dereference::{Access, Dereferenced, ca, offset, secret, text};
 use crate::error::Error;
 use crate::names::{ANNOTATION_ISSUER, ANNOTATION_ROTATE};
 use crate::observation::{Observed, Trust};
-use crate::tls::{Authority, bundle, is_due, is_stale};
+use crate::tls::{CertificateAuthority, bundle, is_due, is_stale};
 use crate::validate::Desired;
 
 use super::adoption::acquire;
@@ -27,12 +27,12 @@ use super::objects::applying;
 use super::steps::merging;
 
 /// Seconds between two reads of the Secrets, which are read by name only and never watched.
-const LOOK_SECONDS: i64 = 60;
+const CHECK_SECONDS: i64 = 60;
 /// The component labels of the two Secrets.
 const CA_COMPONENT: &str = "authority";
 const TLS_COMPONENT: &str = "tls";
 
-/// Creates what is missing or due, and takes the next step of a change of the authority.
+/// Creates what is missing or due, and takes the next step of a change of the CA.
 pub(super) async fn ensure(
     ctx: &Context,
     desired: &Desired,
@@ -43,10 +43,10 @@ pub(super) async fn ensure(
     let rotate = read.observed.rotate.clone().unwrap_or_default();
     let (uid, key, hash) =
         (&desired.name.uid, "Certificates", format!("{count}/{rotate}/{:?}", desired.metadata));
-    if ctx.applied_within(uid, key, &hash, LOOK_SECONDS) {
+    if ctx.applied_within(uid, key, &hash, CHECK_SECONDS) {
         return Ok(());
     }
-    let mut stored = authority(ctx, desired).await?;
+    let mut stored = ca(ctx, desired).await?;
     let mut live = secret(ctx, desired, &desired.name.tls_secret()).await?;
     let secrets =
         [(stored.as_mut().map(|stored| &mut stored.secret), CA_COMPONENT), (live.as_mut(), TLS_COMPONENT)];
@@ -55,27 +55,27 @@ pub(super) async fn ensure(
             update_metadata(ctx, desired, secret, component).await?;
         }
     }
-    let standing = Standing::of(live.as_ref());
-    let authority = match stored {
+    let standing = MountedCertificates::of(live.as_ref());
+    let ca = match stored {
         None => found(ctx, desired, &rotate).await?,
         Some(stored) => {
             let done = stored.secret.annotations().get(ANNOTATION_ROTATE).cloned().unwrap_or_default();
             let asked = !rotate.is_empty() && rotate != done;
-            let ends = is_due(&stored.authority.pair().certificate, offset(ctx.now()));
+            let ends = is_due(&stored.ca.pair().certificate, offset(ctx.now()));
             // One change after the other: the members must follow the last one first.
-            let settled = standing.bundle == bundle(&stored.authority.pair().certificate);
+            let settled = standing.bundle == bundle(&stored.ca.pair().certificate);
             match (asked || ends) && settled {
                 true => renew(ctx, desired, &stored, &rotate).await?,
-                false => stored.authority,
+                false => stored.ca,
             }
         }
     };
-    let settled = pairs(ctx, desired, &authority, standing, live.as_ref(), read, count).await?;
+    let settled = pairs(ctx, desired, &ca, standing, live.as_ref(), read, count).await?;
     if settled {
         ctx.applied(uid, key, &hash, None);
     } else {
         // The members must be asked again, based on the Secrets as they are now.
-        ctx.read_again(&desired.name.namespace, &desired.name.name);
+        ctx.invalidate_reads(&desired.name.namespace, &desired.name.name);
     }
     Ok(())
 }
@@ -109,16 +109,16 @@ async fn update_metadata(
 }
 
 /// What the members mount now.
-struct Standing {
-    /// The authorities that they are to trust.
+struct MountedCertificates {
+    /// The CAs that they are to trust.
     bundle: Vec<String>,
-    /// Hash of the authority that issued all pairs; `None` if that is not recorded.
+    /// Hash of the CA that issued all pairs; `None` if that is not recorded.
     issuer: Option<String>,
 }
 
-impl Standing {
-    fn of(live: Option<&Secret>) -> Standing {
-        Standing {
+impl MountedCertificates {
+    fn of(live: Option<&Secret>) -> MountedCertificates {
+        MountedCertificates {
             bundle: live.map(|s| bundle(&text(s, "ca.crt"))).unwrap_or_default(),
             issuer: live.and_then(|s| s.annotations().get(ANNOTATION_ISSUER).cloned()),
         }
@@ -128,23 +128,23 @@ impl Standing {
 /// The next step, based on the current Secrets and on what every member shows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Move {
-    /// The authorities to trust.
+    /// The CAs to trust.
     bundle: Vec<String>,
-    /// Whether to issue all pairs from the newest authority, not only those that are missing or due.
+    /// Whether to issue all pairs from the newest CA, not only those that are missing or due.
     reissue: bool,
-    /// Whether all pairs are from the newest authority afterwards.
+    /// Whether all pairs are from the newest CA afterwards.
     issued: bool,
     /// Whether the change is complete.
     settled: bool,
 }
 
-/// Chooses the next step, without side effects. `newest` is the authority's certificate; `everyone` is the
+/// Chooses the next step, without side effects. `newest` is the CA's certificate; `everyone` is the
 /// least trust that any member shows, or `None` if one shows none.
-fn next_move(standing: &Standing, newest: &str, everyone: Option<Trust>) -> Move {
+fn next_move(standing: &MountedCertificates, newest: &str, everyone: Option<Trust>) -> Move {
     let own = bundle(newest);
     let issued = match &standing.issuer {
         Some(issuer) => *issuer == fingerprint(newest),
-        // Written by an older operator, which knew only one authority at a time.
+        // Written by an older operator, which knew only one CA at a time.
         None => standing.bundle == own,
     };
     let old = standing.bundle.iter().filter(|c| !own.contains(c)).cloned();
@@ -174,10 +174,10 @@ fn fingerprint(certificate: &str) -> String {
 }
 
 /// The least trust that the member of any running pod shows; `None` if one shows none, or if the members were
-/// asked before this authority was the newest.
+/// asked before this CA was the newest.
 fn everyone(access: &Access, observed: &Observed, newest: &str) -> Option<Trust> {
     match access {
-        Access::Tls(ways) if ways.first().is_some_and(|way| way.credentials.authority == newest) => {}
+        Access::Tls(ways) if ways.first().is_some_and(|way| way.credentials.ca == newest) => {}
         Access::Tls(_) => return None,
         // The members could not be asked. Only if no pod runs, no member can be left behind.
         Access::Plain | Access::NotYet if observed.pods.is_empty() => {}
@@ -187,12 +187,12 @@ fn everyone(access: &Access, observed: &Observed, newest: &str) -> Option<Trust>
     shown.min().unwrap_or(Some(Trust::Newest))
 }
 
-/// Creates a first authority, or a replacement for one whose Secret is gone. It uses create, not apply: if
-/// two operators do this, one fails here and then reads the other's authority.
-async fn found(ctx: &Context, desired: &Desired, rotate: &str) -> Result<Authority, Error> {
+/// Creates a first CA, or a replacement for one whose Secret is gone. It uses create, not apply: if
+/// two operators do this, one fails here and then reads the other's CA.
+async fn found(ctx: &Context, desired: &Desired, rotate: &str) -> Result<CertificateAuthority, Error> {
     let name = &desired.name;
-    let made = Authority::new(name, offset(ctx.now()))?;
-    let value = authority_secret(desired, &made, None, rotate);
+    let made = CertificateAuthority::new(name, offset(ctx.now()))?;
+    let value = ca_secret(desired, &made, None, rotate);
     let api: Api<Secret> = Api::namespaced(ctx.client.clone(), &name.namespace);
     let params =
         PostParams { field_manager: Some(crate::names::FIELD_MANAGER.into()), ..PostParams::default() };
@@ -203,16 +203,16 @@ async fn found(ctx: &Context, desired: &Desired, rotate: &str) -> Result<Authori
     Ok(made)
 }
 
-/// Creates a new authority beside the existing one, whose key is kept while the members change over.
+/// Creates a new CA beside the existing one, whose key is kept while the members change over.
 async fn renew(
     ctx: &Context,
     desired: &Desired,
     stored: &crate::dereference::Stored,
     rotate: &str,
-) -> Result<Authority, Error> {
+) -> Result<CertificateAuthority, Error> {
     let name = &desired.name;
-    let made = Authority::new(stored.authority.cluster(), offset(ctx.now()))?;
-    let mut value = authority_secret(desired, &made, Some(&stored.authority), rotate);
+    let made = CertificateAuthority::new(stored.ca.cluster(), offset(ctx.now()))?;
+    let mut value = ca_secret(desired, &made, Some(&stored.ca), rotate);
     value["metadata"]["resourceVersion"] = stored.secret.resource_version().into();
     let api: Api<Secret> = Api::namespaced(ctx.client.clone(), &name.namespace);
     let doing = format!("writing the Secret {}", name.ca_secret());
@@ -222,10 +222,10 @@ async fn renew(
     Ok(made)
 }
 
-fn authority_secret(
+fn ca_secret(
     desired: &Desired,
-    made: &Authority,
-    previous: Option<&Authority>,
+    made: &CertificateAuthority,
+    previous: Option<&CertificateAuthority>,
     rotate: &str,
 ) -> Value {
     let mut data = json!({ "ca.crt": made.pair().certificate, "ca.key": made.pair().key });
@@ -240,19 +240,19 @@ fn authority_secret(
     value
 }
 
-/// Issues pairs for all ordinals that may exist soon. Existing pairs stay until they are due or the authority
+/// Issues pairs for all ordinals that may exist soon. Existing pairs stay until they are due or the CA
 /// changes. Returns whether nothing is left to do.
 async fn pairs(
     ctx: &Context,
     desired: &Desired,
-    authority: &Authority,
-    standing: Standing,
+    ca: &CertificateAuthority,
+    standing: MountedCertificates,
     live: Option<&Secret>,
     read: &Dereferenced,
     count: u32,
 ) -> Result<bool, Error> {
     let name = &desired.name;
-    let newest = &authority.pair().certificate;
+    let newest = &ca.pair().certificate;
     let next = next_move(&standing, newest, everyone(&read.access, &read.observed, newest));
     let now = offset(ctx.now());
     let mut data = json!({ "ca.crt": next.bundle.concat() });
@@ -261,10 +261,10 @@ async fn pairs(
         let (crt, key) = (format!("{}.crt", name.pod(ordinal)), format!("{}.key", name.pod(ordinal)));
         let stands = |field: &str| live.map(|s| text(s, field)).unwrap_or_default();
         let (old_crt, old_key) = (stands(&crt), stands(&key));
-        let stale = old_key.is_empty() || is_stale(&old_crt, authority.cluster(), ordinal, now);
+        let stale = old_key.is_empty() || is_stale(&old_crt, ca.cluster(), ordinal, now);
         (data[&crt], data[&key]) = if next.reissue || stale {
             changed = true;
-            let pair = authority.member(ordinal, now)?;
+            let pair = ca.member(ordinal, now)?;
             (pair.certificate.into(), pair.key.into())
         } else {
             (old_crt.into(), old_key.into())
@@ -309,24 +309,24 @@ mod tests {
     use super::*;
     use crate::names::ClusterName;
 
-    fn authority() -> String {
+    fn ca() -> String {
         let name = ClusterName::new("ns", "demo", "u", "d");
         let now = time::OffsetDateTime::from_unix_timestamp(1_700_000_000).unwrap();
-        Authority::new(&name, now).unwrap().pair().certificate.clone()
+        CertificateAuthority::new(&name, now).unwrap().pair().certificate.clone()
     }
 
-    fn standing(trusted: &[&String], issuer: Option<&String>) -> Standing {
-        Standing {
+    fn standing(trusted: &[&String], issuer: Option<&String>) -> MountedCertificates {
+        MountedCertificates {
             bundle: trusted.iter().flat_map(|c| bundle(c)).collect(),
             issuer: issuer.map(|c| fingerprint(c)),
         }
     }
 
-    /// O5: first the bundle, then the pairs, then the old authority out, each when every member
+    /// O5: first the bundle, then the pairs, then the old CA out, each when every member
     /// shows the step before.
     #[test]
-    fn a_new_authority_comes_in_three_moves() {
-        let (old, new) = (authority(), authority());
+    fn a_new_ca_comes_in_three_moves() {
+        let (old, new) = (ca(), ca());
         let both = [bundle(&new), bundle(&old)].concat();
         let announced = next_move(&standing(&[&old], Some(&old)), &new, Some(Trust::Old));
         assert_eq!(
@@ -350,14 +350,14 @@ mod tests {
         assert_eq!(rest, Move { bundle: bundle(&new), reissue: false, issued: true, settled: true });
     }
 
-    /// What members showed about an older authority says nothing about the newest one.
+    /// What members showed about an older CA says nothing about the newest one.
     #[test]
-    fn members_are_judged_by_the_newest_authority_only() {
+    fn members_are_judged_by_the_newest_ca_only() {
         let world = crate::plan::tests::world::World::formed(3);
-        let (old, new) = (authority(), authority());
+        let (old, new) = (ca(), ca());
         let pair = || crate::tls::Pair { certificate: String::new(), key: String::new() };
-        let asked = |authority: &String| {
-            Access::Tls(vec![crate::dereference::Way::new(Trust::Newest, authority.clone(), pair())])
+        let asked = |ca: &String| {
+            Access::Tls(vec![crate::dereference::MemberAccess::new(Trust::Newest, ca.clone(), pair())])
         };
         assert_eq!(everyone(&asked(&new), &world.o, &new), Some(Trust::Newest));
         assert_eq!(everyone(&asked(&old), &world.o, &new), None);
@@ -370,8 +370,8 @@ mod tests {
     }
 
     #[test]
-    fn a_first_authority_and_one_of_an_older_operator_need_no_moves() {
-        let own = authority();
+    fn a_first_ca_and_one_of_an_older_operator_need_no_moves() {
+        let own = ca();
         let first = next_move(&standing(&[], None), &own, None);
         assert_eq!(first, Move { bundle: bundle(&own), reissue: true, issued: true, settled: true });
         let older = next_move(&standing(&[&own], None), &own, Some(Trust::Newest));

@@ -11,11 +11,11 @@ use crate::crd::PaxosCluster;
 use crate::error::{Error, gone_is_fine};
 use crate::names::FINALIZER;
 use crate::plan::Plan;
-use crate::status::Refusal;
+use crate::status::Rejection;
 use crate::validate::Desired;
 
 use super::steps::merging;
-use super::{Desk, pvcs};
+use super::{Applier, pvcs};
 
 /// Adds or removes the finalizer, if the plan says so. Returns whether it was written: the PaxosCluster must be read
 /// again then.
@@ -27,15 +27,15 @@ pub(crate) async fn update(
     desired: &Desired,
     cluster: &ObjectMeta,
     plan: &Plan,
-    refusals: &mut Vec<Refusal>,
+    rejections: &mut Vec<Rejection>,
 ) -> Result<bool, Error> {
     let Some(held) = plan.finalizer else { return Ok(false) };
-    let mut desk = Desk { ctx, desired, refusals };
+    let mut applier = Applier { ctx, desired, rejections };
     // Without the finalizer, the garbage collector deletes at once what the PaxosCluster owns.
-    if !held && !pvcs::patch(&mut desk, plan).await? {
+    if !held && !pvcs::patch(&mut applier, plan).await? {
         return Ok(false);
     }
-    desk.attempt("Finalizer", if held { "held" } else { "free" }, set(ctx, cluster, held)).await
+    applier.attempt("Finalizer", if held { "held" } else { "free" }, set(ctx, cluster, held)).await
 }
 
 /// Lets the deletion of a PaxosCluster end whose spec cannot be followed. Its volumes stay. Returns whether it did.

@@ -22,7 +22,7 @@ use crate::watch_cache::stamp;
 
 use super::adoption::{acquire, check_not_deleted};
 use super::steps::merging;
-use super::{Desk, Put};
+use super::{Applier, SetWrite};
 
 /// Parameters of every apply: one field manager, whose values win for the fields that it names.
 pub(super) fn applying() -> PatchParams {
@@ -45,14 +45,14 @@ pub(crate) fn set_key(desired: &Desired) -> String {
 }
 
 /// Applies Services, ConfigMap and NetworkPolicy, and deletes those that are no longer wanted.
-pub(super) async fn surroundings(desk: &mut Desk<'_>, size: u32) -> Result<(), Error> {
-    let (ctx, desired) = (desk.ctx, desk.desired);
+pub(super) async fn surroundings(applier: &mut Applier<'_>, size: u32) -> Result<(), Error> {
+    let (ctx, desired) = (applier.ctx, applier.desired);
     for object in build::surroundings(desired, size) {
         let key = key(object.kind, &object.name);
-        desk.attempt(&key, object.hash(), ensure(ctx, desired, &object)).await?;
+        applier.attempt(&key, object.hash(), ensure(ctx, desired, &object)).await?;
     }
     for (kind, name) in build::unwanted(desired) {
-        desk.attempt(&key(kind, &name), "absent", remove(ctx, desired, kind, &name)).await?;
+        applier.attempt(&key(kind, &name), "absent", remove(ctx, desired, kind, &name)).await?;
     }
     Ok(())
 }
@@ -61,7 +61,7 @@ pub(super) async fn surroundings(desk: &mut Desk<'_>, size: u32) -> Result<(), E
 async fn ensure(ctx: &Context, desired: &Desired, object: &Object) -> Result<(), Error> {
     let (uid, key) = (&desired.name.uid, key(object.kind, &object.name));
     let stamp = ctx.watched.stamp(object.kind, &desired.name.namespace, &object.name);
-    if ctx.stands(uid, &key, object.hash(), stamp.as_deref()) {
+    if ctx.is_applied(uid, &key, object.hash(), stamp.as_deref()) {
         return Ok(());
     }
     ensure_now(ctx, desired, object).await
@@ -93,7 +93,7 @@ pub(super) async fn ensure_now(ctx: &Context, desired: &Desired, object: &Object
 pub(super) async fn remove(ctx: &Context, desired: &Desired, kind: Kind, name: &str) -> Result<(), Error> {
     let (uid, key) = (&desired.name.uid, key(kind, name));
     let seen = ctx.watched.stamp(kind, &desired.name.namespace, name);
-    if ctx.stands(uid, &key, "absent", seen.as_deref()) {
+    if ctx.is_applied(uid, &key, "absent", seen.as_deref()) {
         return Ok(());
     }
     let api = api(ctx, desired, kind);
@@ -117,17 +117,21 @@ pub(super) async fn remove(ctx: &Context, desired: &Desired, kind: Kind, name: &
     Ok(())
 }
 
-/// Applies the StatefulSet. A dry run comes first, so that a template that the server refuses leaves the
+/// Applies the StatefulSet. A dry run comes first, so that a template that the server rejects leaves the
 /// old one in place; the write then requires that nobody has changed the set since. If the template is
-/// invalid or refused, only the size is written, so that members can still be added, removed or replaced
+/// invalid or rejected, only the size is written, so that members can still be added, removed or replaced
 /// with the last valid template.
-pub(super) async fn stateful_set(desk: &mut Desk<'_>, read: &Dereferenced, size: u32) -> Result<Put, Error> {
-    let (ctx, desired) = (desk.ctx, desk.desired);
+pub(super) async fn stateful_set(
+    applier: &mut Applier<'_>,
+    read: &Dereferenced,
+    size: u32,
+) -> Result<SetWrite, Error> {
+    let (ctx, desired) = (applier.ctx, applier.desired);
     let set = read.observed.set.as_ref();
     if set.is_some_and(|s| s.deleting) {
-        return Ok(Put::Stands);
+        return Ok(SetWrite::Unchanged);
     }
-    let mut object = build::stateful_set(desired, size, set.and_then(|s| s.claim_template.as_ref()));
+    let mut object = build::stateful_set(desired, size, set.and_then(|s| s.pvc_template.as_ref()));
     let (uid, key) = (&desired.name.uid, key(object.kind, &object.name));
     let hash = object.hash().to_owned();
     let unchanged = read.set_hash.as_deref() == Some(hash.as_str());
@@ -136,25 +140,25 @@ pub(super) async fn stateful_set(desk: &mut Desk<'_>, read: &Dereferenced, size:
     let asked = format!("{hash}/{}", read.observed.generation);
     let marked = set.is_some_and(|s| s.has_turn);
     if marked {
-        ctx.turns.found(uid);
+        ctx.rollout_slots.found(uid);
     }
-    let as_asked = unchanged && marked == ctx.turns.holds(uid);
-    if as_asked && generation.is_some() && ctx.stands(uid, &key, &asked, generation.as_deref()) {
-        // The set is as desired. A write that was refused since then had other content, perhaps from a stale
+    let as_asked = unchanged && marked == ctx.rollout_slots.holds(uid);
+    if as_asked && generation.is_some() && ctx.is_applied(uid, &key, &asked, generation.as_deref()) {
+        // The set is as desired. A write that was rejected since then had other content, perhaps from a stale
         // read.
         ctx.note_success(uid, &key);
-        return Ok(Put::Stands);
+        return Ok(SetWrite::Unchanged);
     }
     object.value["metadata"]["annotations"][ANNOTATION_GENERATION] =
         Value::String(read.observed.generation.to_string());
     let template = build::content_hash(&object.value["spec"]["template"]);
     object.value["metadata"]["annotations"][ANNOTATION_TEMPLATE] = Value::String(template.clone());
-    let waiting = set.filter(|set| waits_for_its_turn(desk, read, set, &template));
-    ctx.note_turn(uid, waiting.is_some());
+    let waiting = set.filter(|set| waits_for_its_turn(applier, read, set, &template));
+    ctx.set_awaits_rollout_slot(uid, waiting.is_some());
     if let Some(set) = waiting {
-        return resize(desk, &read.observed, set, size).await;
+        return resize(applier, &read.observed, set, size).await;
     }
-    if ctx.turns.holds(uid) {
+    if ctx.rollout_slots.holds(uid) {
         object.value["metadata"]["annotations"][ANNOTATION_TURN] = "true".into();
     }
     if let Some(set) = set.filter(|_| !mutant!(SetWithoutVersion)) {
@@ -171,39 +175,39 @@ pub(super) async fn stateful_set(desk: &mut Desk<'_>, read: &Dereferenced, size:
             });
             Ok(())
         };
-        // The hash of the template, not of the set: the size may change while the template is refused.
-        desk.attempt(&key, &template, work).await?
+        // The hash of the template, not of the set: the size may change while the template is rejected.
+        applier.attempt(&key, &template, work).await?
     };
     match (taken, after, set) {
         (true, Some(after), _) => {
             let after = after.map(|g| g.to_string());
             ctx.applied(uid, &key, &asked, after.clone());
-            Ok(if after == generation { Put::Stands } else { Put::Changed })
+            Ok(if after == generation { SetWrite::Unchanged } else { SetWrite::Changed })
         }
-        (_, _, None) => Ok(Put::Missing),
-        (_, _, Some(set)) => resize(desk, &read.observed, set, size).await,
+        (_, _, None) => Ok(SetWrite::Missing),
+        (_, _, Some(set)) => resize(applier, &read.observed, set, size).await,
     }
 }
 
 /// Whether the pods would be rolled because of another version of the operator, not because of
 /// their own spec, while other clusters are being rolled for the same reason. docs:
 /// operator-rules.md, "Objects it owns".
-fn waits_for_its_turn(desk: &Desk<'_>, read: &Dereferenced, set: &SetFacts, template: &str) -> bool {
+fn waits_for_its_turn(applier: &Applier<'_>, read: &Dereferenced, set: &SetFacts, template: &str) -> bool {
     let by_the_user = set.made_from.is_some_and(|from| from != read.observed.generation);
-    // The turn ends when the cluster is stable. One whose pods cannot run would keep it from all others. A refusal says
+    // The turn ends when the cluster is stable. One whose pods cannot run would keep it from all others. A rejection says
     // nothing of the pods, and may be due to this version of the operator.
-    let refusals = [Reason::Refused, Reason::InvalidTemplate, Reason::InvalidSpec, Reason::NameConflict];
+    let rejections = [Reason::Refused, Reason::InvalidTemplate, Reason::InvalidSpec, Reason::NameConflict];
     let stalled = read.observed.status.conditions.iter().any(|c| {
-        let refused = refusals.iter().any(|reason| c.reason == reason.as_str());
-        c.type_ == ConditionType::Stalled.as_str() && c.status == "True" && !refused
+        let rejected = rejections.iter().any(|reason| c.reason == reason.as_str());
+        c.type_ == ConditionType::Stalled.as_str() && c.status == "True" && !rejected
     });
     let other = set.template.as_deref() != Some(template);
     let runs = !read.observed.pods.is_empty();
-    other && !by_the_user && runs && !stalled && !desk.ctx.turns.take(&desk.desired.name.uid)
+    other && !by_the_user && runs && !stalled && !applier.ctx.rollout_slots.take(&applier.desired.name.uid)
 }
 
 /// Creates the set and returns its generation. An apply would overwrite a set, maybe of another size, that
-/// someone created since it was looked for; a create is refused in that case. docs: decisions/0060.
+/// someone created since it was looked for; a create is rejected in that case. docs: decisions/0060.
 async fn create(ctx: &Context, desired: &Desired, object: &Object) -> Result<Option<i64>, Error> {
     let api = api(ctx, desired, object.kind);
     let new = serde_json::from_value(object.value.clone()).map_err(kube::Error::SerdeError);
@@ -253,7 +257,7 @@ async fn take_over(api: &Api<StatefulSet>, object: &mut Object) -> Result<(), Er
     amend(api, object, json!({ "metadata": { "managedFields": fields } }), doing).await
 }
 
-/// Removes fields that somebody else has set and that an apply leaves in place: the server refuses a rolling update beside
+/// Removes fields that somebody else has set and that an apply leaves in place: the server rejects a rolling update beside
 /// our strategy, and other ordinals give the pods other names.
 async fn clear(api: &Api<StatefulSet>, object: &mut Object) -> Result<(), Error> {
     let strategy = json!({ "type": "OnDelete", "rollingUpdate": null });
@@ -301,10 +305,15 @@ pub(super) fn owns_template(entry: &ManagedFieldsEntry) -> bool {
 }
 
 /// Writes only the size.
-async fn resize(desk: &mut Desk<'_>, observed: &Observed, set: &SetFacts, size: u32) -> Result<Put, Error> {
-    let (ctx, desired) = (desk.ctx, desk.desired);
+async fn resize(
+    applier: &mut Applier<'_>,
+    observed: &Observed,
+    set: &SetFacts,
+    size: u32,
+) -> Result<SetWrite, Error> {
+    let (ctx, desired) = (applier.ctx, applier.desired);
     if set.replicas == size && set.applied_size == Some(size) {
-        return Ok(Put::Stands);
+        return Ok(SetWrite::Unchanged);
     }
     let api: Api<StatefulSet> = Api::namespaced(ctx.client.clone(), &desired.name.namespace);
     let annotations = json!({ ANNOTATION_SIZE: size.to_string() });
@@ -318,18 +327,18 @@ async fn resize(desk: &mut Desk<'_>, observed: &Observed, set: &SetFacts, size: 
         patched.map(drop).map_err(Error::api(doing))
     };
     let (key, uid) = Write::Size.key(observed);
-    if desk.attempt(&key, uid, work).await? {
-        return Ok(Put::Changed);
+    if applier.attempt(&key, uid, work).await? {
+        return Ok(SetWrite::Changed);
     }
-    if observed.refused.contains_key(&Write::Size) {
-        return Ok(Put::Stands);
+    if observed.rejected.contains_key(&Write::Size) {
+        return Ok(SetWrite::Unchanged);
     }
-    // The whole set may have been refused for its size alone: its template is tried again with the old one.
+    // The whole set may have been rejected for its size alone: its template is tried again with the old one.
     ctx.note_success(&desired.name.uid, &set_key(desired));
-    Ok(Put::SizeRefused)
+    Ok(SetWrite::SizeRejected)
 }
 
-/// Asks the server whether it would accept the set. 422 means that the template is invalid; any other refusal
+/// Asks the server whether it would accept the set. 422 means that the template is invalid; any other rejection
 /// (admission, quota, a namespace that is being deleted) is reported as it is.
 async fn dry_run(api: &Api<StatefulSet>, object: &Object) -> Result<(), Error> {
     match api.patch(&object.name, &applying().dry_run(), &Patch::Apply(&object.value)).await {

@@ -1,4 +1,4 @@
-//! Patches claims one by one, so that a refused patch does not prevent the others.
+//! Patches PVCs one by one, so that a rejected patch does not prevent the others.
 
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::api::Patch;
@@ -8,46 +8,46 @@ use serde_json::{Value, json};
 use crate::build;
 use crate::context::Context;
 use crate::error::{Error, gone_is_fine};
-use crate::plan::{ClaimChange, Plan};
+use crate::plan::{Plan, PvcChange};
 use crate::validate::Desired;
 
-use super::Desk;
+use super::Applier;
 use super::steps::merging;
 
-/// Carries out the plan's patches. Returns whether no change of an owner was refused.
-pub(super) async fn patch(desk: &mut Desk<'_>, plan: &Plan) -> Result<bool, Error> {
-    let (ctx, desired) = (desk.ctx, desk.desired);
+/// Carries out the plan's patches. Returns whether no change of an owner was rejected.
+pub(super) async fn patch(applier: &mut Applier<'_>, plan: &Plan) -> Result<bool, Error> {
+    let (ctx, desired) = (applier.ctx, applier.desired);
     let mut owners_fit = true;
-    for patch in &plan.claims {
-        let claim = desired.name.claim(patch.ordinal);
+    for patch in &plan.pvcs {
+        let pvc = desired.name.pvc(patch.ordinal);
         let (key, hash) = match &patch.change {
-            ClaimChange::Own(owned) => (format!("claim/{claim}/owner"), owned.to_string()),
-            ClaimChange::Resize(size) => (format!("claim/{claim}/size"), size.clone()),
-            ClaimChange::Metadata(metadata) => (format!("claim/{claim}/metadata"), metadata.to_string()),
+            PvcChange::Own(owned) => (format!("claim/{pvc}/owner"), owned.to_string()),
+            PvcChange::Resize(size) => (format!("claim/{pvc}/size"), size.clone()),
+            PvcChange::Metadata(metadata) => (format!("claim/{pvc}/metadata"), metadata.to_string()),
         };
         match &patch.change {
-            ClaimChange::Own(owned) => {
+            PvcChange::Own(owned) => {
                 let work = own(ctx, desired, patch.ordinal, &patch.uid, *owned);
-                owners_fit &= desk.attempt(&key, &hash, work).await?;
+                owners_fit &= applier.attempt(&key, &hash, work).await?;
             }
-            ClaimChange::Metadata(metadata) => {
-                let doing = format!("labelling PVC {claim}");
+            PvcChange::Metadata(metadata) => {
+                let doing = format!("labelling PVC {pvc}");
                 let work =
                     write(ctx, desired, patch.ordinal, &patch.uid, json!({ "metadata": metadata }), doing);
-                desk.attempt(&key, &hash, work).await?;
+                applier.attempt(&key, &hash, work).await?;
             }
-            ClaimChange::Resize(size) => {
+            PvcChange::Resize(size) => {
                 let request = json!({ "spec": { "resources": { "requests": { "storage": size } } } });
-                let doing = format!("enlarging claim {claim} to {size}");
+                let doing = format!("enlarging claim {pvc} to {size}");
                 let work = write(ctx, desired, patch.ordinal, &patch.uid, request, doing);
-                desk.attempt(&key, &hash, work).await?;
+                applier.attempt(&key, &hash, work).await?;
             }
         }
     }
     Ok(owners_fit)
 }
 
-/// Applies a merge patch on the condition that the claim is still the same object.
+/// Applies a merge patch on the condition that the PVC is still the same object.
 pub(super) async fn write(
     ctx: &Context,
     desired: &Desired,
@@ -56,25 +56,25 @@ pub(super) async fn write(
     mut patch: Value,
     doing: String,
 ) -> Result<(), Error> {
-    let claim = desired.name.claim(ordinal);
+    let pvc = desired.name.pvc(ordinal);
     patch["metadata"]["uid"] = uid.into();
-    let patched = api(ctx, desired).patch(&claim, &merging(), &Patch::Merge(&patch)).await;
+    let patched = api(ctx, desired).patch(&pvc, &merging(), &Patch::Merge(&patch)).await;
     gone_is_fine(patched).map_err(Error::api(doing))?;
     Ok(())
 }
 
 async fn own(ctx: &Context, desired: &Desired, ordinal: u32, uid: &str, owned: bool) -> Result<(), Error> {
-    let name = desired.name.claim(ordinal);
+    let name = desired.name.pvc(ordinal);
     let doing = format!("reading claim {name}");
-    let claim = api(ctx, desired).get_opt(&name).await.map_err(Error::api(doing))?;
-    let Some(claim) = claim else { return Ok(()) };
+    let pvc = api(ctx, desired).get_opt(&name).await.map_err(Error::api(doing))?;
+    let Some(pvc) = pvc else { return Ok(()) };
     let ours = &desired.name.uid;
-    let others = claim.owner_references().iter().filter(|o| o.uid != *ours);
+    let others = pvc.owner_references().iter().filter(|o| o.uid != *ours);
     let mut owners: Vec<Value> = others.filter_map(|o| serde_json::to_value(o).ok()).collect();
     if owned {
         owners.push(build::owner(&desired.name));
     }
-    let version = claim.resource_version();
+    let version = pvc.resource_version();
     let patch = json!({ "metadata": { "ownerReferences": owners, "resourceVersion": version } });
     let does = if owned { "go with" } else { "outlive" };
     write(ctx, desired, ordinal, uid, patch, format!("letting claim {name} {does} the PaxosCluster")).await

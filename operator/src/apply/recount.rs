@@ -16,16 +16,16 @@ use crate::ownership::owned;
 use crate::plan::RoleLabel;
 use crate::validate::Desired;
 
-use super::Desk;
+use super::Applier;
 use super::steps::{label_pod, merging};
 
 /// Key of the annotation in the operator's memory.
 const KEY: &str = "Counted";
 
-/// Brings the annotation up to date; `written` are the labels that have changed since the reads. Every reconcile calls this, since
-/// the one that wrote a label may have ended right after it.
+/// Brings the annotation up to date; `written` are the labels that have changed since the reads. Every reconcile calls this,
+/// since the one that wrote a label may have ended right after it.
 pub(super) async fn recount(
-    desk: &mut Desk<'_>,
+    applier: &mut Applier<'_>,
     observed: &Observed,
     written: &[RoleLabel],
 ) -> Result<(), Error> {
@@ -33,7 +33,7 @@ pub(super) async fn recount(
         written.iter().find(|label| label.ordinal == **ordinal).map_or(pod.counted, |label| label.counted)
     });
     match observed.budget {
-        Some(_) => annotate(desk, counted.map(|(ordinal, _)| *ordinal).collect()).await,
+        Some(_) => annotate(applier, counted.map(|(ordinal, _)| *ordinal).collect()).await,
         None => Ok(()),
     }
 }
@@ -41,19 +41,19 @@ pub(super) async fn recount(
 /// Takes the pods whose `labels` are not `counted` out of the budget; `labels` has every pod that it counts now. This can
 /// only forbid evictions of the others, so it needs no fresh reads. The next reconcile reports a rejection.
 pub(crate) async fn uncount(ctx: &Context, desired: &Desired, labels: &[RoleLabel]) -> Result<(), Error> {
-    let mut desk = Desk { ctx, desired, refusals: &mut Vec::new() };
+    let mut applier = Applier { ctx, desired, rejections: &mut Vec::new() };
     let (counted, lost): (Vec<_>, Vec<_>) = labels.iter().partition(|label| label.counted);
     for label in lost {
         match label_pod(ctx, desired, label).await {
-            Err(error) if error.refusal().is_some() => return Ok(()),
+            Err(error) if error.rejection().is_some() => return Ok(()),
             result => result?,
         }
     }
-    annotate(&mut desk, counted.into_iter().map(|label| label.ordinal).collect()).await
+    annotate(&mut applier, counted.into_iter().map(|label| label.ordinal).collect()).await
 }
 
-async fn annotate(desk: &mut Desk<'_>, counted: Vec<u32>) -> Result<(), Error> {
-    let (ctx, name) = (desk.ctx, &desk.desired.name);
+async fn annotate(applier: &mut Applier<'_>, counted: Vec<u32>) -> Result<(), Error> {
+    let (ctx, name) = (applier.ctx, &applier.desired.name);
     let pods = counted.into_iter().map(|ordinal| name.pod(ordinal)).collect::<Vec<_>>().join(",");
     if ctx.applied_within(&name.uid, KEY, &pods, i64::MAX) || mutant!(BudgetNotRecounted) {
         return Ok(());
@@ -73,5 +73,5 @@ async fn annotate(desk: &mut Desk<'_>, counted: Vec<u32>) -> Result<(), Error> {
         ctx.applied(&name.uid, KEY, &pods, None);
         Ok(())
     };
-    desk.attempt(KEY, &pods, work).await.map(drop)
+    applier.attempt(KEY, &pods, work).await.map(drop)
 }

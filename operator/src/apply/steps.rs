@@ -16,76 +16,78 @@ use crate::names::{
     LABEL_ROLE, MemberId,
 };
 use crate::observation::Write;
-use crate::plan::{ClaimMark, Plan, RoleLabel, Step};
+use crate::plan::{Plan, PvcMark, RoleLabel, Step};
 use crate::settings::Settings;
 use crate::validate::Desired;
 
 use super::recount::recount;
-use super::{Desk, Outcome, objects, pvcs};
+use super::{Applier, Outcome, objects, pvcs};
 
 /// Carries out a step. Scaling is already done, because the set was applied with the plan's size, and the
 /// status stage writes what belongs into the status.
 pub(super) async fn take(
-    desk: &mut Desk<'_>,
+    applier: &mut Applier<'_>,
     read: &Dereferenced,
     plan: &Plan,
     step: &Step,
 ) -> Result<Outcome, Error> {
-    let (ctx, desired) = (desk.ctx, desk.desired);
-    let hand = Hand { ctx, desired, read };
+    let (ctx, desired) = (applier.ctx, applier.desired);
+    let step_ctx = StepContext { ctx, desired, read };
     match step {
         Step::Scale { .. } | Step::Adopt { .. } | Step::RecordBootstrap { .. } | Step::ConfirmBootstrap => {}
         Step::Initialize { cluster, members, targets } => {
             let members: Vec<(String, MemberId)> =
                 members.iter().map(|(o, id)| (desired.name.pod(*o), *id)).collect();
-            // Use the settings that were recorded with the list of founders: the spec may have changed since
+            // Use the settings that were recorded with the list of bootstrap members: the spec may have changed since
             // the first of them was initialized.
             let recorded = read.observed.status.bootstrap.as_ref().and_then(|b| b.settings.as_ref());
             let recorded = recorded.filter(|_| !mutant!(SettingsOfTheDay)).map(Settings::from);
             let settings = recorded.unwrap_or(desired.settings);
             for ordinal in targets {
                 let cluster = *cluster;
-                hand.ask(*ordinal, Ask::Initialize { cluster, members: members.clone(), settings }).await?;
+                step_ctx
+                    .ask(*ordinal, Ask::Initialize { cluster, members: members.clone(), settings })
+                    .await?;
             }
         }
         Step::Tighten { labels, marks, budget } => {
-            return tighten(desk, &hand, labels, marks, budget.then_some(plan)).await;
+            return tighten(applier, &step_ctx, labels, marks, budget.then_some(plan)).await;
         }
         Step::Join { ordinal, cluster, digest } => {
-            hand.ask(*ordinal, Ask::Join { cluster: *cluster, digest: digest.clone() }).await?;
+            step_ctx.ask(*ordinal, Ask::Join { cluster: *cluster, digest: digest.clone() }).await?;
         }
         Step::AddLearner(change) => {
             let pod = desired.name.pod(change.ordinal);
-            hand.ask(change.via, Ask::AddLearner(change.clone(), pod)).await?;
+            step_ctx.ask(change.via, Ask::AddLearner(change.clone(), pod)).await?;
         }
-        Step::Promote(change) => hand.ask(change.via, Ask::Promote(change.clone())).await?,
-        Step::RemoveMember(change) => hand.ask(change.via, Ask::Remove(change.clone())).await?,
+        Step::Promote(change) => step_ctx.ask(change.via, Ask::Promote(change.clone())).await?,
+        Step::RemoveMember(change) => step_ctx.ask(change.via, Ask::Remove(change.clone())).await?,
         Step::ChangeSettings { via, cluster, version, settings } => {
             let ask = Ask::ChangeSettings { cluster: *cluster, version: *version, settings: *settings };
-            hand.ask(*via, ask).await?;
+            step_ctx.ask(*via, ask).await?;
         }
         Step::TransferLeader { from, member, cluster, .. } => {
-            hand.ask(*from, Ask::Transfer { cluster: *cluster, to: *member }).await?;
+            step_ctx.ask(*from, Ask::Transfer { cluster: *cluster, to: *member }).await?;
         }
         Step::TakeLeadership { ordinal, member, cluster, .. } => {
-            let asked = hand.ask(*ordinal, Ask::Transfer { cluster: *cluster, to: *member }).await;
-            // A sidecar of an older version refuses this, and would be asked again at once.
+            let asked = step_ctx.ask(*ordinal, Ask::Transfer { cluster: *cluster, to: *member }).await;
+            // A sidecar of an older version rejects this, and would be asked again at once.
             if let Err(Error::Member { source: source @ MemberError::Refused { .. }, pod }) = asked {
                 return Ok(Outcome::Refused(format!("{pod} does not take over leadership: {source}")));
             }
             asked?;
         }
-        Step::Renew { ordinal, member, left } => hand.ask(*ordinal, Ask::Renew(*member, *left)).await?,
-        Step::DeletePod { ordinal, uid, force } => hand.delete_pod(*ordinal, uid, *force).await?,
+        Step::Renew { ordinal, member, left } => step_ctx.ask(*ordinal, Ask::Renew(*member, *left)).await?,
+        Step::DeletePod { ordinal, uid, force } => step_ctx.delete_pod(*ordinal, uid, *force).await?,
         Step::Evict { ordinal, uid } if mutant!(RestartedByDelete) => {
-            hand.delete_pod(*ordinal, uid, false).await?;
+            step_ctx.delete_pod(*ordinal, uid, false).await?;
         }
-        Step::Evict { ordinal, uid } => return hand.evict(*ordinal, uid).await,
-        Step::DeleteClaim { ordinal, uid, version } => hand.delete_claim(*ordinal, uid, version).await?,
+        Step::Evict { ordinal, uid } => return step_ctx.evict(*ordinal, uid).await,
+        Step::DeleteClaim { ordinal, uid, version } => step_ctx.delete_pvc(*ordinal, uid, version).await?,
         Step::RetireClaim { ordinal, uid, version, member } => {
             let labels = json!({ LABEL_RETIRED: member.to_string() });
             let patch = json!({ "metadata": { "resourceVersion": version, "labels": labels } });
-            hand.patch_claim(*ordinal, uid, patch).await?;
+            step_ctx.patch_pvc(*ordinal, uid, patch).await?;
         }
     }
     Ok(Outcome::Done)
@@ -93,44 +95,45 @@ pub(super) async fn take(
 
 /// Writes each label and each mark by itself, and then the budget of a plan, if one is given.
 async fn tighten(
-    desk: &mut Desk<'_>,
-    hand: &Hand<'_>,
+    applier: &mut Applier<'_>,
+    step_ctx: &StepContext<'_>,
     labels: &[RoleLabel],
-    marks: &[ClaimMark],
+    marks: &[PvcMark],
     budget: Option<&Plan>,
 ) -> Result<Outcome, Error> {
-    let observed = &hand.read.observed;
+    let observed = &step_ctx.read.observed;
     let mut written = Vec::new();
-    // All at once: a webhook that hangs takes seconds for each refusal, and the first would be forgotten before the last.
-    let results = join_all(labels.iter().map(|label| label_pod(hand.ctx, hand.desired, label))).await;
+    // All at once: a webhook that hangs takes seconds for each rejection, and the first would be forgotten before the last.
+    let results = join_all(labels.iter().map(|label| label_pod(step_ctx.ctx, step_ctx.desired, label))).await;
     for (label, result) in labels.iter().zip(results) {
         let (key, uid) = Write::Label(label.ordinal).key(observed);
-        if desk.attempt(&key, uid, ready(result)).await? {
+        if applier.attempt(&key, uid, ready(result)).await? {
             written.push(label.clone());
         }
     }
-    recount(desk, observed, &written).await?;
+    recount(applier, observed, &written).await?;
     let mut complete = written.len() == labels.len();
-    for (mark, result) in marks.iter().zip(join_all(marks.iter().map(|mark| hand.mark(mark))).await) {
-        let (key, uid) = Write::Claim(mark.ordinal).key(observed);
-        complete &= desk.attempt(&key, uid, ready(result)).await?;
+    for (mark, result) in marks.iter().zip(join_all(marks.iter().map(|mark| step_ctx.mark(mark))).await) {
+        let (key, uid) = Write::Pvc(mark.ordinal).key(observed);
+        complete &= applier.attempt(&key, uid, ready(result)).await?;
     }
-    // After a refusal the next plan has the right budget: this one relies on all labels.
+    // After a rejection the next plan has the right budget: this one relies on all labels.
     if let Some(plan) = budget.filter(|_| complete) {
-        complete = desk.attempt(&objects::budget_key(hand.desired), "", hand.budget(plan.budget)).await?;
+        complete =
+            applier.attempt(&objects::budget_key(step_ctx.desired), "", step_ctx.budget(plan.budget)).await?;
     }
     Ok(if complete { Outcome::Done } else { Outcome::Deferred })
 }
 
 /// What every step needs.
-struct Hand<'a> {
+struct StepContext<'a> {
     ctx: &'a Context,
     desired: &'a Desired,
     read: &'a Dereferenced,
 }
 
-impl Hand<'_> {
-    fn claims(&self) -> Api<PersistentVolumeClaim> {
+impl StepContext<'_> {
+    fn pvcs(&self) -> Api<PersistentVolumeClaim> {
         Api::namespaced(self.ctx.client.clone(), &self.desired.name.namespace)
     }
 
@@ -151,17 +154,17 @@ impl Hand<'_> {
         answer.map(drop).map_err(failed)
     }
 
-    async fn mark(&self, mark: &ClaimMark) -> Result<(), Error> {
-        let claim = self.read.observed.claims.get(&mark.ordinal);
+    async fn mark(&self, mark: &PvcMark) -> Result<(), Error> {
+        let pvc = self.read.observed.pvcs.get(&mark.ordinal);
         let patch = json!({ "metadata": {
             "annotations": {
                 ANNOTATION_MEMBER: mark.member.to_string(),
                 ANNOTATION_CLUSTER: mark.cluster.map(|c| c.to_string()),
-                ANNOTATION_VOLUME: claim.and_then(|c| c.volume.as_ref()),
+                ANNOTATION_VOLUME: pvc.and_then(|c| c.volume.as_ref()),
             },
             "labels": { LABEL_RETIRED: Value::Null },
         }});
-        self.patch_claim(mark.ordinal, &mark.uid, patch).await
+        self.patch_pvc(mark.ordinal, &mark.uid, patch).await
     }
 
     async fn budget(&self, min_available: Option<u32>) -> Result<(), Error> {
@@ -182,21 +185,21 @@ impl Hand<'_> {
         }
     }
 
-    async fn patch_claim(&self, ordinal: u32, uid: &str, patch: Value) -> Result<(), Error> {
-        let doing = format!("patching claim {}", self.desired.name.claim(ordinal));
+    async fn patch_pvc(&self, ordinal: u32, uid: &str, patch: Value) -> Result<(), Error> {
+        let doing = format!("patching claim {}", self.desired.name.pvc(ordinal));
         pvcs::write(self.ctx, self.desired, ordinal, uid, patch, doing).await
     }
 
-    /// The delete also requires the claim's version, because the disk may have got another member since
+    /// The delete also requires the PVC's version, because the disk may have got another member since
     /// the plan was made.
-    async fn delete_claim(&self, ordinal: u32, uid: &str, version: &str) -> Result<(), Error> {
-        let claim = self.desired.name.claim(ordinal);
+    async fn delete_pvc(&self, ordinal: u32, uid: &str, version: &str) -> Result<(), Error> {
+        let pvc = self.desired.name.pvc(ordinal);
         let mut params = exactly(uid);
         if let Some(conditions) = params.preconditions.as_mut().filter(|_| !mutant!(ClaimOfThenDeleted)) {
             conditions.resource_version = Some(version.to_owned());
         }
-        let deleted = self.claims().delete(&claim, &params).await;
-        gone_is_fine(deleted).map_err(Error::api(format!("deleting claim {claim}")))?;
+        let deleted = self.pvcs().delete(&pvc, &params).await;
+        gone_is_fine(deleted).map_err(Error::api(format!("deleting claim {pvc}")))?;
         Ok(())
     }
 
@@ -254,7 +257,7 @@ fn exactly(uid: &str) -> DeleteParams {
 }
 
 /// Whether a step failed because something changed in the meantime, so that the next plan is due at once.
-pub(crate) fn moved_on(error: &Error) -> bool {
+pub(crate) fn is_stale_plan(error: &Error) -> bool {
     match error {
         Error::Api { source, .. } => code(source) == Some(409),
         Error::Moved { .. } => true,
@@ -319,9 +322,9 @@ pub fn describe(desired: &Desired, step: &Step) -> String {
             format!("removes {}, which is not heard of any more, so that it starts again", pod(ordinal))
         }
         Step::Evict { ordinal, .. } => format!("restarts {} into the new revision", pod(ordinal)),
-        Step::DeleteClaim { ordinal, .. } => format!("deletes claim {}", desired.name.claim(*ordinal)),
+        Step::DeleteClaim { ordinal, .. } => format!("deletes claim {}", desired.name.pvc(*ordinal)),
         Step::RetireClaim { ordinal, member, .. } => {
-            format!("keeps claim {} of removed member {member}", desired.name.claim(*ordinal))
+            format!("keeps claim {} of removed member {member}", desired.name.pvc(*ordinal))
         }
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use clap::{Parser, Subcommand, ValueEnum};
 use kube::{Client, Config};
 use synod_operator::context::{Context, Settings};
-use synod_operator::election::{Elector, PERIOD, Standing};
+use synod_operator::election::{Elector, LeaseRole, PERIOD};
 use synod_operator::metrics::Metrics;
 use synod_operator::{check, controller, http, manifests};
 use tokio::signal::unix::{SignalKind, signal};
@@ -174,14 +174,14 @@ async fn run(arguments: Arguments) -> Result<(), String> {
         if elector.was_heard() {
             ready.send_replace(true);
         }
-        metrics.leading(standing == Standing::Leader);
+        metrics.leading(standing == LeaseRole::Leader);
         match (standing, &controllers) {
-            (Standing::Leader, None) => {
+            (LeaseRole::Leader, None) => {
                 info!("holds the lease and acts");
                 let ctx = Arc::new(Context::new(client.clone(), settings.clone(), Arc::clone(&metrics)));
                 controllers = Some(tokio::spawn(controller::run(ctx, stopping.clone())));
             }
-            (Standing::Follower, Some(_)) => {
+            (LeaseRole::Follower, Some(_)) => {
                 // Steps may be under way, and only the end of the process guarantees that none continues.
                 break Err("lost the lease: ends, and starts again as a follower".to_owned());
             }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::{labels, owner};
 use crate::crd::CustomMetadata;
-use crate::names::{ANNOTATION_CUSTOM_KEYS, ANNOTATION_NAMESPACE, CLAIM, LABEL_CLUSTER};
+use crate::names::{ANNOTATION_CUSTOM_KEYS, ANNOTATION_NAMESPACE, LABEL_CLUSTER, PVC};
 use crate::validate::Desired;
 
 /// Metadata of every object that a cluster owns.
@@ -24,16 +24,16 @@ pub(crate) fn metadata(desired: &Desired, object: &str, component: &str) -> Valu
     metadata
 }
 
-/// Metadata of the volume claim template. The StatefulSet controller adds the cluster's label.
-pub(crate) fn claim_template_metadata(desired: &Desired) -> Value {
-    let mut metadata = json!({ "name": CLAIM });
+/// Metadata of the volumeClaimTemplate. The StatefulSet controller adds the cluster's label.
+pub(crate) fn pvc_template_metadata(desired: &Desired) -> Value {
+    let mut metadata = json!({ "name": PVC });
     add_custom(&mut metadata, &desired.pvc_metadata);
     metadata
 }
 
 /// The merge patch for the metadata of a PVC; `None` if it is up to date.
 pub(crate) fn pvc_patch(desired: &Desired, live: &ObjectMeta) -> Option<Value> {
-    let mut wanted = claim_template_metadata(desired);
+    let mut wanted = pvc_template_metadata(desired);
     wanted["labels"][LABEL_CLUSTER] = desired.name.name.clone().into();
     metadata_patch(&wanted, live)
 }

@@ -19,7 +19,7 @@ use synod_types::Hex;
 use crate::names::{ANNOTATION_APPLIED, ClusterName, LABEL_CLUSTER, LABEL_MANAGED_BY, MANAGED_BY};
 use crate::validate::Desired;
 
-pub(crate) use metadata::{claim_template_metadata, metadata, metadata_patch, pvc_patch};
+pub(crate) use metadata::{metadata, metadata_patch, pvc_patch, pvc_template_metadata};
 pub use workload::{disruption_budget, stateful_set};
 
 /// Kinds of objects that the operator creates.

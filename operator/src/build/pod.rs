@@ -10,8 +10,8 @@ use serde_json::{Map, Value, json};
 
 use crate::crd::{PodSecurity, PodTemplate, Resources, Socket, Tls, TlsMode, Tracing};
 use crate::names::{
-    ANNOTATION_NAMESPACE, CLAIM, CONFIG_VOLUME, CONTAINER, LABEL_CLUSTER, LABEL_ZONE, PORT_ADMIN,
-    PORT_HEALTH, PORT_PEER,
+    ANNOTATION_NAMESPACE, CONFIG_VOLUME, CONTAINER, LABEL_CLUSTER, LABEL_ZONE, PORT_ADMIN, PORT_HEALTH,
+    PORT_PEER, PVC,
 };
 use crate::validate::Desired;
 
@@ -102,7 +102,7 @@ pub(super) fn template(desired: &Desired, parts: &Parts<'_>) -> Value {
     Value::Object(whole)
 }
 
-/// Makes one of all entries with the same key. Kubernetes takes several when it creates a StatefulSet, and refuses every
+/// Makes one of all entries with the same key. Kubernetes takes several when it creates a StatefulSet, and rejects every
 /// later change.
 fn merge_twins(items: &mut Vec<Value>, key: &str) {
     let mut merged: Vec<Value> = Vec::new();
@@ -149,7 +149,7 @@ fn apart(desired: &Desired) -> Value {
 fn outfit(container: &mut Value, restricted: bool) {
     let Some(container) = container.as_object_mut() else { return };
     let mut env = array(container.get("env"));
-    // Only the last variable of a name has an effect. Kubernetes takes the others when it creates a StatefulSet, and refuses
+    // Only the last variable of a name has an effect. Kubernetes takes the others when it creates a StatefulSet, and rejects
     // every later change.
     let mut names = BTreeSet::new();
     env.reverse();
@@ -203,7 +203,7 @@ fn sidecar(desired: &Desired, parts: &Parts<'_>) -> Value {
     };
     let port = |name: &str, port: u16| json!({ "name": name, "containerPort": port, "protocol": "TCP" });
     let mut mounts = vec![
-        json!({ "name": CLAIM, "mountPath": "/data" }),
+        json!({ "name": PVC, "mountPath": "/data" }),
         json!({ "name": SOCKET_VOLUME, "mountPath": SOCKET_DIR }),
         json!({ "name": CONFIG_VOLUME, "mountPath": "/etc/synod/config", "readOnly": true }),
     ];

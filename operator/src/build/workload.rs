@@ -7,14 +7,14 @@ use crate::crd::{
     WhenScaled,
 };
 use crate::names::{ANNOTATION_SIZE, ANNOTATION_TLS_ID, LABEL_COUNTED, LABEL_ROLE};
-use crate::observation::ClaimTemplate;
+use crate::observation::PvcTemplate;
 use crate::validate::Desired;
 
-use super::{Kind, Object, claim_template_metadata, metadata, pod, selector};
+use super::{Kind, Object, metadata, pod, pvc_template_metadata, selector};
 
-/// The StatefulSet at the size that the plan chose. `existing` is the claim template of an existing set: it is immutable,
+/// The StatefulSet at the size that the plan chose. `existing` is the volumeClaimTemplate of an existing set: it is immutable,
 /// so PVCs are patched one by one (docs: operator-rules.md, rule 11).
-pub fn stateful_set(desired: &Desired, size: u32, existing: Option<&ClaimTemplate>) -> Object {
+pub fn stateful_set(desired: &Desired, size: u32, existing: Option<&PvcTemplate>) -> Object {
     // Every field is named, so that a new one must be used here or in the pod, or be
     // listed as used elsewhere.
     let PaxosClusterSpec {
@@ -62,7 +62,7 @@ pub fn stateful_set(desired: &Desired, size: u32, existing: Option<&ClaimTemplat
             "persistentVolumeClaimRetentionPolicy": { "whenDeleted": "Retain", "whenScaled": "Retain" },
             "selector": { "matchLabels": selector(&desired.name) },
             "template": pod::template(desired, &parts),
-            "volumeClaimTemplates": [claim_template(desired, storage, existing)],
+            "volumeClaimTemplates": [pvc_template(desired, storage, existing)],
         },
     });
     let mut value = value;
@@ -71,10 +71,10 @@ pub fn stateful_set(desired: &Desired, size: u32, existing: Option<&ClaimTemplat
     Object::seal(Kind::StatefulSet, name, value)
 }
 
-fn claim_template(desired: &Desired, storage: &Storage, existing: Option<&ClaimTemplate>) -> Value {
+fn pvc_template(desired: &Desired, storage: &Storage, existing: Option<&PvcTemplate>) -> Value {
     let Storage { size, storage_class_name, metadata: _, when_scaled, when_deleted, replace_lost, auto_grow } =
         storage;
-    // The plan applies these to each claim; the set itself always keeps every claim.
+    // The plan applies these to each PVC; the set itself always keeps every PVC.
     let _: (&WhenScaled, &WhenDeleted, &ReplaceLost) = (when_scaled, when_deleted, replace_lost);
     let _: &Option<AutoGrow> = auto_grow;
     let mut spec = json!({
@@ -88,7 +88,7 @@ fn claim_template(desired: &Desired, storage: &Storage, existing: Option<&ClaimT
     json!({
         "apiVersion": "v1",
         "kind": "PersistentVolumeClaim",
-        "metadata": existing.map_or_else(|| claim_template_metadata(desired), |template| template.metadata.clone()),
+        "metadata": existing.map_or_else(|| pvc_template_metadata(desired), |template| template.metadata.clone()),
         "spec": spec,
     })
 }

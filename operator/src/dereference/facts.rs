@@ -10,14 +10,14 @@ use crate::names::{
     ANNOTATION_TURN, ANNOTATION_VOLUME, CONTAINER, ClusterName, LABEL_CLUSTER, LABEL_COUNTED, LABEL_RETIRED,
     LABEL_ROLE, LABEL_ZONE,
 };
-use crate::observation::{ClaimFacts, ClaimTemplate, PodFacts, SetFacts, Trouble, TroubleKind};
+use crate::observation::{PodFacts, PvcFacts, PvcTemplate, SetFacts, Trouble, TroubleKind};
 use crate::validate::parse_quantity;
 
 /// The facts that the plan needs about a StatefulSet.
 pub(super) fn set(set: &StatefulSet) -> SetFacts {
     let spec = set.spec.as_ref();
     let status = set.status.as_ref();
-    let claims = spec.and_then(|s| s.volume_claim_templates.as_ref());
+    let pvcs = spec.and_then(|s| s.volume_claim_templates.as_ref());
     let applied_size = set.metadata.annotations.as_ref().and_then(|a| a.get(ANNOTATION_SIZE));
     let annotation = |key: &str| set.metadata.annotations.as_ref().and_then(|a| a.get(key));
     let made_from = annotation(ANNOTATION_GENERATION);
@@ -37,13 +37,13 @@ pub(super) fn set(set: &StatefulSet) -> SetFacts {
             let strategy = s.update_strategy.as_ref();
             s.ordinals.is_some() || strategy.is_some_and(|strategy| strategy.rolling_update.is_some())
         }),
-        claim_template: claims.and_then(|c| c.first()).and_then(claim_template),
+        pvc_template: pvcs.and_then(|c| c.first()).and_then(pvc_template),
     }
 }
 
-fn claim_template(template: &PersistentVolumeClaim) -> Option<ClaimTemplate> {
+fn pvc_template(template: &PersistentVolumeClaim) -> Option<PvcTemplate> {
     let spec = template.spec.as_ref()?;
-    Some(ClaimTemplate {
+    Some(PvcTemplate {
         size: spec.resources.as_ref()?.requests.as_ref()?.get("storage")?.0.clone(),
         storage_class: spec.storage_class_name.clone(),
         metadata: serde_json::to_value(&template.metadata).ok()?,
@@ -168,27 +168,27 @@ fn brief(message: &str) -> String {
     }
 }
 
-/// The facts that the plan needs about the claims, by ordinal.
-pub(super) fn claims(name: &ClusterName, claims: &[PersistentVolumeClaim]) -> BTreeMap<u32, ClaimFacts> {
-    let ordinal = |c: &PersistentVolumeClaim| name.ordinal_of_claim(c.metadata.name.as_deref()?);
-    claims.iter().filter_map(|c| Some((ordinal(c)?, claim(name, c)))).collect()
+/// The facts that the plan needs about the PVCs, by ordinal.
+pub(super) fn pvcs(name: &ClusterName, pvcs: &[PersistentVolumeClaim]) -> BTreeMap<u32, PvcFacts> {
+    let ordinal = |c: &PersistentVolumeClaim| name.ordinal_of_pvc(c.metadata.name.as_deref()?);
+    pvcs.iter().filter_map(|c| Some((ordinal(c)?, pvc(name, c)))).collect()
 }
 
-fn claim(name: &ClusterName, claim: &PersistentVolumeClaim) -> ClaimFacts {
-    let meta = &claim.metadata;
+fn pvc(name: &ClusterName, pvc: &PersistentVolumeClaim) -> PvcFacts {
+    let meta = &pvc.metadata;
     let annotation = |key: &str| meta.annotations.as_ref().and_then(|a| a.get(key));
-    let requests = claim.spec.as_ref().and_then(|s| s.resources.as_ref()).and_then(|r| r.requests.as_ref());
-    let status = claim.status.as_ref();
+    let requests = pvc.spec.as_ref().and_then(|s| s.resources.as_ref()).and_then(|r| r.requests.as_ref());
+    let status = pvc.status.as_ref();
     let capacity = status.and_then(|s| s.capacity.as_ref()).and_then(|c| c.get("storage"));
     let mut conditions = status.and_then(|s| s.conditions.as_ref()).into_iter().flatten();
     let pending = conditions.find(|c| c.type_ == "FileSystemResizePending" && c.status == "True");
-    let volume = claim.spec.as_ref().and_then(|s| s.volume_name.clone()).filter(|v| !v.is_empty());
-    // A user can recreate a claim for another volume and copy its metadata.
+    let volume = pvc.spec.as_ref().and_then(|s| s.volume_name.clone()).filter(|v| !v.is_empty());
+    // A user can recreate a PVC for another volume and copy its metadata.
     let of = annotation(ANNOTATION_VOLUME);
     let own = of.is_none() || of == volume.as_ref() || mutant!(MarkBelieved);
     let mark = |key: &str| annotation(key).filter(|_| own);
     let retired = meta.labels.as_ref().and_then(|l| l.get(LABEL_RETIRED));
-    ClaimFacts {
+    PvcFacts {
         capacity: capacity.and_then(|q| parse_quantity(&q.0)).unwrap_or(0),
         grows_since: pending.and_then(|c| c.last_transition_time.as_ref()).map(|t| t.0),
         uid: meta.uid.clone().unwrap_or_default(),
@@ -223,8 +223,8 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_says_since_when_its_file_system_should_grow() {
-        let claim: PersistentVolumeClaim = serde_json::from_value(json!({
+    fn a_pvc_says_since_when_its_file_system_should_grow() {
+        let pvc: PersistentVolumeClaim = serde_json::from_value(json!({
             "metadata": { "name": "data-demo-0" },
             "spec": { "resources": { "requests": { "storage": "2Gi" } } },
             "status": {
@@ -236,7 +236,7 @@ mod tests {
             },
         }))
         .unwrap();
-        let facts = claims(&name(), &[claim]).remove(&0).unwrap();
+        let facts = pvcs(&name(), &[pvc]).remove(&0).unwrap();
         assert_eq!((facts.requested, facts.capacity), (2 << 30, 1 << 30));
         assert_eq!(facts.grows_since, Some(Timestamp::UNIX_EPOCH));
     }
@@ -307,8 +307,8 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_says_whose_it_is() {
-        let claim: PersistentVolumeClaim = serde_json::from_value(json!({
+    fn a_pvc_says_whose_it_is() {
+        let pvc: PersistentVolumeClaim = serde_json::from_value(json!({
             "metadata": {
                 "name": "data-demo-2", "uid": "c2",
                 "labels": { "synod.dev/retired": "000000000000000a" },
@@ -318,17 +318,17 @@ mod tests {
             "spec": { "resources": { "requests": { "storage": "1Gi" } } },
         }))
         .unwrap();
-        let facts = claims(&name(), &[claim]).remove(&2).unwrap();
+        let facts = pvcs(&name(), &[pvc]).remove(&2).unwrap();
         assert_eq!(facts.member, Some(crate::names::MemberId(10)));
         assert_eq!((facts.requested, facts.owned), (1 << 30, true));
     }
 
-    /// A user has recreated the claim for another volume and copied its metadata.
+    /// A user has recreated the PVC for another volume and copied its metadata.
     #[test]
     fn the_marks_of_another_volume_are_left_out() {
         let id = Some(crate::names::MemberId(10));
         for (of, member, old) in [(None, id, true), (Some("pv-1"), id, false), (Some("pv-2"), None, false)] {
-            let mut claim = json!({
+            let mut pvc = json!({
                 "metadata": {
                     "name": "data-demo-2", "labels": { "synod.dev/retired": "000000000000000a" },
                     "annotations": { "synod.dev/member-id": "000000000000000a" },
@@ -336,10 +336,10 @@ mod tests {
                 "spec": { "volumeName": "pv-1" },
             });
             if let Some(of) = of {
-                claim["metadata"]["annotations"]["synod.dev/volume"] = of.into();
+                pvc["metadata"]["annotations"]["synod.dev/volume"] = of.into();
             }
-            let claim: PersistentVolumeClaim = serde_json::from_value(claim).unwrap();
-            let facts = claims(&name(), &[claim]).remove(&2).unwrap();
+            let pvc: PersistentVolumeClaim = serde_json::from_value(pvc).unwrap();
+            let facts = pvcs(&name(), &[pvc]).remove(&2).unwrap();
             assert_eq!((facts.member, facts.has_old_marks), (member, old), "{of:?}");
             assert_eq!(facts.retired.is_some(), member.is_some(), "{of:?}");
         }

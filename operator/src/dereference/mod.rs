@@ -17,7 +17,7 @@ use kube::{Api, ResourceExt};
 
 use members::{Answers, ask};
 pub use objects::{Raw, read};
-pub(crate) use secrets::{Stored, authority, offset, secret, text};
+pub(crate) use secrets::{Stored, ca, offset, secret, text};
 
 use crate::context::{Context, status_of};
 use crate::crd::PaxosCluster;
@@ -26,9 +26,9 @@ use crate::members::{Credentials, Target};
 use crate::names::{
     ANNOTATION_REPLACE, ANNOTATION_ROTATE, ANNOTATION_TRANSFER, ClusterName, FINALIZER, MemberId,
 };
-use crate::observation::{ClaimFacts, NodeFacts, Observed, PodFacts, SetFacts, TroubleKind, Trust, Write};
+use crate::observation::{NodeFacts, Observed, PodFacts, PvcFacts, SetFacts, TroubleKind, Trust, Write};
 use crate::ownership::is_orphan;
-use crate::status::Refusal;
+use crate::status::Rejection;
 use crate::tls::Pair;
 use crate::validate::Desired;
 
@@ -47,32 +47,32 @@ pub struct Dereferenced {
     /// The operator's credentials for the members.
     pub access: Access,
     /// Problems with those credentials that a person has to solve; nothing else waits for that.
-    pub refusals: Vec<Refusal>,
+    pub rejections: Vec<Rejection>,
 }
 
 /// How the operator connects to members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Access {
     /// Over TLS, with one of these sets of credentials, newest first.
-    Tls(Vec<Way>),
+    Tls(Vec<MemberAccess>),
     /// `tls.mode: Disabled`.
     Plain,
-    /// There is no authority yet, so no pod can have started.
+    /// There is no CA yet, so no pod can have started.
     NotYet,
 }
 
 /// One set of credentials for the members.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Way {
+pub struct MemberAccess {
     /// What a member shows about its own trust by accepting them.
     pub trust: Trust,
-    /// The operator's certificate and the authority that it trusts.
+    /// The operator's certificate and the CA that it trusts.
     pub credentials: Credentials,
 }
 
-impl Way {
-    pub(crate) fn new(trust: Trust, authority: String, pair: Pair) -> Way {
-        Way { trust, credentials: Credentials { authority, pair } }
+impl MemberAccess {
+    pub(crate) fn new(trust: Trust, ca: String, pair: Pair) -> MemberAccess {
+        MemberAccess { trust, credentials: Credentials { ca, pair } }
     }
 }
 
@@ -85,28 +85,28 @@ pub async fn dereference(ctx: &Context, cluster: &PaxosCluster, desired: &Desire
         is_foreign,
         set_hash,
         mut pods,
-        mut claims,
+        mut pvcs,
         budget,
         budget_outdated,
         access,
-        mut refusals,
+        mut rejections,
         inherited: _,
     } = raw;
     let now = ctx.now();
     let Answers { reports, silent, without_space } = ask(ctx, desired, &pods, &access).await;
     let failed_creates = failed_creates(ctx, name, set.as_ref(), pods.len()).await;
     add_warnings(ctx, name, &mut pods).await;
-    add_words_of_claim(ctx, name, &mut pods, &claims).await;
+    add_words_of_pvc(ctx, name, &mut pods, &pvcs).await;
     let silent_somewhere = (0..set.as_ref().map_or(0, |s| s.replicas)).any(|o| !reports.contains_key(&o));
     // A member is about to be given up, and its node may have returned since the nodes were listed.
     let lost = status_of(cluster).members.iter().any(|m| m.lost_since.is_some());
     let needs_nodes = silent_somewhere || pods.values().any(|pod| pod.node_is_silent);
     let nodes = if needs_nodes { list_nodes(ctx, &pods, lost).await } else { None };
     if let Some(nodes) = &nodes {
-        for (_, claim) in claims.iter_mut().filter(|(ordinal, _)| !reports.contains_key(ordinal)) {
+        for (_, pvc) in pvcs.iter_mut().filter(|(ordinal, _)| !reports.contains_key(ordinal)) {
             // A volume that cannot be read is not considered stranded.
-            let volume = read_volume(ctx, claim.volume.as_deref()).await;
-            claim.stranded = volume.is_some_and(|volume| nodes::stranded(&volume, nodes));
+            let volume = read_volume(ctx, pvc.volume.as_deref()).await;
+            pvc.stranded = volume.is_some_and(|volume| nodes::stranded(&volume, nodes));
         }
     }
     let annotation = |key: &str| cluster.annotations().get(key);
@@ -124,27 +124,27 @@ pub async fn dereference(ctx: &Context, cluster: &PaxosCluster, desired: &Desire
         status: status_of(cluster),
         set,
         pods,
-        claims,
+        pvcs,
         reports,
         silent,
         without_space,
         budget,
         budget_outdated,
-        budget_refused: ctx.refused_lately(&name.uid, &crate::apply::budget_key(desired)),
-        refused: BTreeMap::new(),
-        waits_turn: ctx.waits_turn(&name.uid),
+        budget_rejected: ctx.recently_rejected(&name.uid, &crate::apply::budget_key(desired)),
+        rejected: BTreeMap::new(),
+        awaits_rollout_slot: ctx.awaits_rollout_slot(&name.uid),
         cut_off: BTreeSet::new(),
         leaderless_seconds: 0,
-        template_refused: ctx.refused_lately(&name.uid, &crate::apply::set_key(desired)),
+        template_rejected: ctx.recently_rejected(&name.uid, &crate::apply::set_key(desired)),
         failed_creates,
         nodes: nodes.map(|n| (*n).clone()),
     };
     placement::add_obstacles(ctx, desired, &mut observed).await;
-    for (write, refusal) in refused_writes(ctx, name, &observed) {
-        observed.refused.insert(write, refusal.message.clone());
-        refusals.push(refusal);
+    for (write, rejection) in rejected_writes(ctx, name, &observed) {
+        observed.rejected.insert(write, rejection.message.clone());
+        rejections.push(rejection);
     }
-    Dereferenced { observed, set_hash, access, refusals }
+    Dereferenced { observed, set_hash, access, rejections }
 }
 
 /// Why the StatefulSet controller cannot create a missing pod, newest first.
@@ -171,15 +171,15 @@ async fn add_warnings(ctx: &Context, name: &ClusterName, pods: &mut BTreeMap<u32
     }
 }
 
-/// The recent refusals of writes to the objects that exist now.
-fn refused_writes(ctx: &Context, name: &ClusterName, observed: &Observed) -> Vec<(Write, Refusal)> {
+/// The recent rejections of writes to the objects that exist now.
+fn rejected_writes(ctx: &Context, name: &ClusterName, observed: &Observed) -> Vec<(Write, Rejection)> {
     let pods = observed.pods.keys().flat_map(|ordinal| [Write::Label(*ordinal), Write::Stop(*ordinal)]);
-    let refused = |write: Write| {
+    let rejected = |write: Write| {
         let (key, uid) = write.key(observed);
-        Some((write, ctx.refused(&name.uid, &key, uid)?))
+        Some((write, ctx.rejected(&name.uid, &key, uid)?))
     };
-    let claims = observed.claims.keys().copied().map(Write::Claim);
-    pods.chain(claims).chain([Write::Size]).filter_map(refused).collect()
+    let pvcs = observed.pvcs.keys().copied().map(Write::Pvc);
+    pods.chain(pvcs).chain([Write::Size]).filter_map(rejected).collect()
 }
 
 /// Whether the deletion of a PaxosCluster leaves the other objects in place. Kubernetes takes its own finalizer for this
@@ -269,22 +269,22 @@ async fn events(
     found.into_iter().map(|(_, message)| message).collect()
 }
 
-/// The scheduler does not say why a pod's claim has no volume, but the claim's Events do. Only the first pod in trouble is
+/// The scheduler does not say why a pod's PVC has no volume, but the PVC's Events do. Only the first pod in trouble is
 /// reported in the status.
-async fn add_words_of_claim(
+async fn add_words_of_pvc(
     ctx: &Context,
     name: &ClusterName,
     pods: &mut BTreeMap<u32, PodFacts>,
-    claims: &BTreeMap<u32, ClaimFacts>,
+    pvcs: &BTreeMap<u32, PvcFacts>,
 ) {
     let first = pods.iter_mut().find_map(|(ordinal, pod)| Some((*ordinal, pod.trouble.as_mut()?)));
     let Some((ordinal, trouble)) = first else { return };
     if trouble.kind == TroubleKind::Unschedulable
         && trouble.message.contains("PersistentVolumeClaim")
-        && let Some(claim) = claims.get(&ordinal)
-        && let Some(told) = events(ctx, &name.namespace, &claim.uid, None, None).await.into_iter().next()
+        && let Some(pvc) = pvcs.get(&ordinal)
+        && let Some(told) = events(ctx, &name.namespace, &pvc.uid, None, None).await.into_iter().next()
     {
-        trouble.message = format!("{}; {}: {told}", trouble.message, name.claim(ordinal));
+        trouble.message = format!("{}; {}: {told}", trouble.message, name.pvc(ordinal));
     }
 }
 

@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::{
 
 use crate::observation::{NodeFacts, Obstacle, ObstacleKind};
 
-/// The taint with which a person declares a node to be shut down for good.
+/// The taint with which a person declares a node to be shut down permanently.
 const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
 /// The taint of a cordoned node.

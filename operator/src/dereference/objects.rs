@@ -17,9 +17,9 @@ use crate::error::Error;
 use crate::names::{
     ANNOTATION_APPLIED, ANNOTATION_TLS_ID, CONFIG_VOLUME, ClusterName, LABEL_COUNTED, MAX_MEMBERS,
 };
-use crate::observation::{ClaimFacts, PodFacts, SetFacts};
+use crate::observation::{PodFacts, PvcFacts, SetFacts};
 use crate::ownership::{Ownership, check_origin, check_owner, owned};
-use crate::status::Refusal;
+use crate::status::Rejection;
 use crate::validate::Desired;
 
 /// Seconds between two searches for unlabelled PVCs at ordinals without a pod.
@@ -36,11 +36,11 @@ pub struct Raw {
     pub(super) is_foreign: bool,
     pub(super) set_hash: Option<String>,
     pub(super) pods: BTreeMap<u32, PodFacts>,
-    pub(super) claims: BTreeMap<u32, ClaimFacts>,
+    pub(super) pvcs: BTreeMap<u32, PvcFacts>,
     pub(super) budget: Option<i32>,
     pub(super) budget_outdated: bool,
     pub(super) access: Access,
-    pub(super) refusals: Vec<Refusal>,
+    pub(super) rejections: Vec<Rejection>,
     pub(super) inherited: Inherited,
 }
 
@@ -81,18 +81,18 @@ pub async fn read(ctx: &Context, desired: &Desired, is_deleting: bool) -> Result
     let (client, ns) = (ctx.client.clone(), name.namespace.as_str());
     let sets: Api<StatefulSet> = Api::namespaced(client.clone(), ns);
     let pods: Api<Pod> = Api::namespaced(client.clone(), ns);
-    let claims: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), ns);
+    let pvcs: Api<PersistentVolumeClaim> = Api::namespaced(client.clone(), ns);
     let budgets: Api<PodDisruptionBudget> = Api::namespaced(client, ns);
     let selected = ListParams::default().labels(&name.selector());
-    let (set, pods, claims, budget) = tokio::join!(
+    let (set, pods, pvcs, budget) = tokio::join!(
         sets.get_opt(&name.name),
         pods.list(&selected),
-        claims.list(&selected),
+        pvcs.list(&selected),
         budgets.get_opt(&name.name),
     );
     let set = set.map_err(Error::api("reading the StatefulSet"))?;
     let mut pods = pods.map_err(Error::api("listing the pods"))?.items;
-    let mut claims = claims.map_err(Error::api("listing the volume claims"))?.items;
+    let mut pvcs = pvcs.map_err(Error::api("listing the volume claims"))?.items;
     let budget = budget.map_err(Error::api("reading the disruption budget"))?;
     pods.retain(|pod| name.ordinal_of_pod(&pod.name_any()).is_some());
     set.iter()
@@ -107,10 +107,10 @@ pub async fn read(ctx: &Context, desired: &Desired, is_deleting: bool) -> Result
         tls_id: own_set.and_then(|set| set.annotations().get(ANNOTATION_TLS_ID)).cloned(),
     };
     let desired = &inherited.apply_to(desired.clone());
-    let mut refusals = Vec::new();
-    let (access, tls_id) = secrets::access(ctx, desired).await.or_else(|error| match error.refusal() {
-        Some(refusal) if !matches!(error, Error::RestoredCopy { .. }) => {
-            refusals.push(refusal);
+    let mut rejections = Vec::new();
+    let (access, tls_id) = secrets::access(ctx, desired).await.or_else(|error| match error.rejection() {
+        Some(rejection) if !matches!(error, Error::RestoredCopy { .. }) => {
+            rejections.push(rejection);
             Ok((Access::NotYet, None))
         }
         _ => Err(error),
@@ -122,7 +122,7 @@ pub async fn read(ctx: &Context, desired: &Desired, is_deleting: bool) -> Result
     if ownership != Some(None) && !mutant!(UnlabelledPvcsIgnored) {
         let pod_count = pods.keys().last().map_or(0, |ordinal| ordinal + 1);
         let in_use = set_facts.as_ref().filter(|_| !is_deleting).map(|set| set.replicas.max(pod_count));
-        claims.extend(unlabelled_claims(ctx, desired, &claims, in_use).await?);
+        pvcs.extend(unlabelled_pvcs(ctx, desired, &pvcs, in_use).await?);
     }
     let budget = budget.filter(|b| check_owner(&b.metadata, desired, Kind::PodDisruptionBudget).is_ok());
     Ok(Raw {
@@ -130,11 +130,11 @@ pub async fn read(ctx: &Context, desired: &Desired, is_deleting: bool) -> Result
         is_foreign: set.as_ref().is_some_and(|s| !owned(&s.metadata, &name.uid)),
         set_hash: set.as_ref().and_then(|s| s.annotations().get(ANNOTATION_APPLIED)).cloned(),
         pods,
-        claims: claim_facts(desired, &claims),
+        pvcs: pvc_facts(desired, &pvcs),
         budget: budget.as_ref().and_then(min_available),
         budget_outdated: budget.is_some_and(|budget| is_outdated(desired, &budget)),
         access,
-        refusals,
+        rejections,
         inherited,
     })
 }
@@ -152,7 +152,7 @@ fn has_legacy_names(name: &ClusterName, set: Option<&StatefulSet>, pods: &[Pod])
 
 /// Reads by name the PVCs that are not among the `labelled` ones: a StatefulSet uses a PVC whatever its labels are. Ordinals
 /// from `in_use` on are searched only at intervals; `None` searches all.
-async fn unlabelled_claims(
+async fn unlabelled_pvcs(
     ctx: &Context,
     desired: &Desired,
     labelled: &[PersistentVolumeClaim],
@@ -163,7 +163,7 @@ async fn unlabelled_claims(
     // A change of the size starts a new search, so that a PVC is not lost from view when its pod goes.
     let scope = format!("{in_use:?}/{}", desired.replicas);
     let limit = in_use.filter(|_| ctx.applied_within(&name.uid, SEARCH_KEY, &scope, SEARCH_SECONDS));
-    let names = (0..limit.unwrap_or(MAX_MEMBERS)).map(|ordinal| name.claim(ordinal));
+    let names = (0..limit.unwrap_or(MAX_MEMBERS)).map(|ordinal| name.pvc(ordinal));
     let missing: Vec<String> = names.filter(|name| !labelled.iter().any(|c| c.name_any() == *name)).collect();
     let found = try_join_all(missing.iter().map(|name| api.get_opt(name))).await;
     let found: Vec<_> = found.map_err(Error::api("reading a PVC"))?.into_iter().flatten().collect();
@@ -175,11 +175,11 @@ async fn unlabelled_claims(
     Ok(found)
 }
 
-fn claim_facts(desired: &Desired, claims: &[PersistentVolumeClaim]) -> BTreeMap<u32, ClaimFacts> {
-    let mut all = facts::claims(&desired.name, claims);
-    for claim in claims {
-        if let Some(facts) = desired.name.ordinal_of_claim(&claim.name_any()).and_then(|o| all.get_mut(&o)) {
-            facts.metadata_patch = build::pvc_patch(desired, &claim.metadata);
+fn pvc_facts(desired: &Desired, pvcs: &[PersistentVolumeClaim]) -> BTreeMap<u32, PvcFacts> {
+    let mut all = facts::pvcs(&desired.name, pvcs);
+    for pvc in pvcs {
+        if let Some(facts) = desired.name.ordinal_of_pvc(&pvc.name_any()).and_then(|o| all.get_mut(&o)) {
+            facts.metadata_patch = build::pvc_patch(desired, &pvc.metadata);
         }
     }
     all

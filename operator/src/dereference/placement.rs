@@ -17,7 +17,7 @@ pub(super) async fn add_obstacles(ctx: &Context, desired: &Desired, observed: &m
     for (ordinal, pod) in observed.pods.iter().filter(|(_, pod)| !pod.deleting) {
         let is_unschedulable = pod.trouble.as_ref().is_some_and(|t| t.kind == TroubleKind::Unschedulable);
         if is_unschedulable || (pod.node.is_some() && view.needs_restart(*ordinal)) {
-            let volume = observed.claims.get(ordinal).and_then(|claim| claim.volume.as_deref());
+            let volume = observed.pvcs.get(ordinal).and_then(|pvc| pvc.volume.as_deref());
             found.push((*ordinal, obstacle(ctx, desired, observed, pod, volume).await));
         }
     }

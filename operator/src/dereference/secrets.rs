@@ -1,4 +1,4 @@
-//! Reads a cluster's authority, and issues the operator's own pair from it.
+//! Reads a cluster's CA, and issues the operator's own pair from it.
 
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::jiff::Timestamp;
@@ -11,10 +11,10 @@ use crate::crd::TlsMode;
 use crate::error::Error;
 use crate::observation::Trust;
 use crate::ownership::check_owner;
-use crate::tls::{Authority, Pair, bundle, is_unfit, tls_id};
+use crate::tls::{CertificateAuthority, Pair, bundle, is_unfit, tls_id};
 use crate::validate::Desired;
 
-use super::{Access, Way};
+use super::{Access, MemberAccess};
 
 /// The operator's credentials for the members of this cluster, and the id in its managed certificates, if there are any.
 pub(super) async fn access(ctx: &Context, desired: &Desired) -> Result<(Access, Option<String>), Error> {
@@ -22,16 +22,16 @@ pub(super) async fn access(ctx: &Context, desired: &Desired) -> Result<(Access, 
         TlsMode::Disabled => Ok((Access::Plain, None)),
         TlsMode::Provided => Ok((provided(ctx, desired).await?, None)),
         TlsMode::Managed => {
-            let stored = authority(ctx, desired).await?;
+            let stored = ca(ctx, desired).await?;
             let pairs = secret(ctx, desired, &desired.name.tls_secret()).await?;
             let trusted = pairs.map(|secret| text(&secret, "ca.crt")).unwrap_or_default();
-            let id = stored.as_ref().map(|stored| stored.authority.cluster().tls_id.clone());
+            let id = stored.as_ref().map(|stored| stored.ca.cluster().tls_id.clone());
             Ok((managed(ctx, desired, stored, bundle(&trusted))?, id.or_else(|| tls_id(&trusted))))
         }
     }
 }
 
-/// Credentials for the members of a cluster with managed TLS, newest first. While the authority changes, the
+/// Credentials for the members of a cluster with managed TLS, newest first. While the CA changes, the
 /// credentials that a member accepts show how far it has followed. docs: operator-rules.md, "TLS".
 fn managed(
     ctx: &Context,
@@ -43,11 +43,11 @@ fn managed(
     let Some(stored) = stored else {
         let pair = ctx.last_pair(&name.uid);
         return Ok(match (pair, standing.is_empty()) {
-            (Some(pair), false) => Access::Tls(vec![Way::new(Trust::Old, standing.concat(), pair)]),
+            (Some(pair), false) => Access::Tls(vec![MemberAccess::new(Trust::Old, standing.concat(), pair)]),
             _ => Access::NotYet,
         });
     };
-    let newest = stored.authority.pair().certificate.clone();
+    let newest = stored.ca.pair().certificate.clone();
     let now = offset(ctx.now());
     let old = match &stored.previous {
         Some(previous) => Some(previous.operator(now)?),
@@ -55,40 +55,40 @@ fn managed(
     };
     let pair = match ctx.pair(&name.uid, &newest).filter(|p| !is_unfit(&p.certificate, now)) {
         Some(pair) => pair,
-        None => stored.authority.operator(now)?,
+        None => stored.ca.operator(now)?,
     };
     let settled = standing.is_empty() || standing == bundle(&newest);
-    let mut ways = vec![Way::new(Trust::Newest, newest.clone(), pair.clone())];
+    let mut ways = vec![MemberAccess::new(Trust::Newest, newest.clone(), pair.clone())];
     if settled {
         ctx.keep_pair(&name.uid, &newest, pair);
     } else {
         let mut both = bundle(&newest);
         both.extend(standing.into_iter().filter(|c| !bundle(&newest).contains(c)));
-        ways.push(Way::new(Trust::Both, both.concat(), pair));
-        ways.extend(old.map(|pair| Way::new(Trust::Old, both.concat(), pair)));
+        ways.push(MemberAccess::new(Trust::Both, both.concat(), pair));
+        ways.extend(old.map(|pair| MemberAccess::new(Trust::Old, both.concat(), pair)));
     }
     Ok(Access::Tls(ways))
 }
 
-/// The stored authority of a cluster.
+/// The stored CA of a cluster.
 pub(crate) struct Stored {
     /// The newest one.
-    pub(crate) authority: Authority,
+    pub(crate) ca: CertificateAuthority,
     /// The previous one, while the members change over.
-    pub(crate) previous: Option<Authority>,
+    pub(crate) previous: Option<CertificateAuthority>,
     /// The Secret.
     pub(crate) secret: Secret,
 }
 
-/// The stored authority of a cluster, if there is one.
-pub(crate) async fn authority(ctx: &Context, desired: &Desired) -> Result<Option<Stored>, Error> {
+/// The stored CA of a cluster, if there is one.
+pub(crate) async fn ca(ctx: &Context, desired: &Desired) -> Result<Option<Stored>, Error> {
     let Some(secret) = secret(ctx, desired, &desired.name.ca_secret()).await? else { return Ok(None) };
     let pair = |crt, key| Pair { certificate: text(&secret, crt), key: text(&secret, key) };
-    let authority = Authority::stored(&desired.name, pair("ca.crt", "ca.key"))?;
+    let ca = CertificateAuthority::stored(&desired.name, pair("ca.crt", "ca.key"))?;
     let previous = pair("previous.crt", "previous.key");
     let previous = Some(previous).filter(|p| !p.key.is_empty());
-    let previous = previous.and_then(|pair| Authority::stored(&desired.name, pair).ok());
-    Ok(Some(Stored { authority, previous, secret }))
+    let previous = previous.and_then(|pair| CertificateAuthority::stored(&desired.name, pair).ok());
+    Ok(Some(Stored { ca, previous, secret }))
 }
 
 /// A Secret of this cluster, if there is one.
@@ -114,14 +114,14 @@ async fn provided(ctx: &Context, desired: &Desired) -> Result<Access, Error> {
     let Some(secret) = secret else {
         return Err(Error::Secret { secret: name, why: "does not exist".into(), hint });
     };
-    let (authority, certificate, key) =
+    let (ca, certificate, key) =
         (text(&secret, "ca.crt"), text(&secret, "operator.crt"), text(&secret, "operator.key"));
-    for (field, value) in [("ca.crt", &authority), ("operator.crt", &certificate), ("operator.key", &key)] {
+    for (field, value) in [("ca.crt", &ca), ("operator.crt", &certificate), ("operator.key", &key)] {
         if value.is_empty() {
             return Err(Error::Secret { secret: name, why: format!("has no {field}"), hint });
         }
     }
-    Ok(Access::Tls(vec![Way::new(Trust::Newest, authority, Pair { certificate, key })]))
+    Ok(Access::Tls(vec![MemberAccess::new(Trust::Newest, ca, Pair { certificate, key })]))
 }
 
 /// A field of a Secret as text; empty if it is missing or not text.

@@ -4,11 +4,11 @@ use k8s_openapi::api::core::v1::Secret;
 use serde_json::{Value, json};
 
 use super::api::{Race, Server};
-use super::cluster::{AUTHORITY, BUDGET, CLUSTER, CONFIG_MAP, Cluster, PAIRS, PEERS, SET};
+use super::cluster::{BUDGET, CA, CLUSTER, CONFIG_MAP, Cluster, PAIRS, PEERS, SET};
 use crate::dereference::text;
 use crate::names::{ANNOTATION_NAMESPACE, ClusterName};
 
-const OBJECTS: [&str; 6] = [AUTHORITY, PAIRS, CONFIG_MAP, PEERS, BUDGET, SET];
+const OBJECTS: [&str; 6] = [CA, PAIRS, CONFIG_MAP, PEERS, BUDGET, SET];
 
 /// `kubectl delete --cascade=orphan`, and the same manifest again.
 fn recreate(server: &mut Server) {
@@ -37,7 +37,7 @@ async fn with_tls() -> Cluster {
 #[tokio::test]
 async fn orphans_are_adopted_as_the_same_log_without_a_restart() {
     // Secrets and budgets of the previous version may record no namespace.
-    for unrecorded in [&[][..], &[AUTHORITY, PAIRS, BUDGET]] {
+    for unrecorded in [&[][..], &[CA, PAIRS, BUDGET]] {
         let cluster = with_tls().await;
         let state = || {
             (
@@ -63,7 +63,7 @@ async fn orphans_are_adopted_as_the_same_log_without_a_restart() {
 /// A running member rejects a certificate with another id than its first one.
 #[tokio::test]
 async fn certificates_keep_their_id_after_an_adoption() {
-    for lost in [&[][..], &[AUTHORITY], &[PAIRS], &[AUTHORITY, PAIRS]] {
+    for lost in [&[][..], &[CA], &[PAIRS], &[CA, PAIRS]] {
         let cluster = with_tls().await;
         let first = cluster.object(CLUSTER)["metadata"]["uid"].clone();
         cluster.with(|s| recreate(&mut s.server));
@@ -110,7 +110,7 @@ async fn a_reconcile_that_races_with_the_deletion_adopts_nothing() {
         s.now += 3_600;
         s.server.race = Some(Race { path: "/configmaps/", write: Box::new(|server| server.remove(CLUSTER)) });
     });
-    assert!(cluster.look().await.is_err());
+    assert!(cluster.reconcile().await.is_err());
     assert_eq!(owner(&cluster, PEERS), Value::Null);
 }
 

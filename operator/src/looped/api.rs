@@ -1,4 +1,4 @@
-//! A small API server in memory: objects by path, resource versions and generations, preconditions, refusals
+//! A small API server in memory: objects by path, resource versions and generations, preconditions, rejections
 //! on demand, and as much of server-side apply as one field manager beside manual edits needs.
 
 use std::collections::BTreeMap;
@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use serde_json::{Value, json};
 
 use crate::fake_api::{
-    begin, check_strategy, check_version, goes_with, is_held, lay_over, merge_patch, note_creation, refusal,
-    split, takes_over,
+    begin, check_strategy, check_version, goes_with, is_held, lay_over, merge_patch, note_creation,
+    rejection, split, takes_over,
 };
 
 /// A rule for refusing requests.
 #[derive(Clone, Debug)]
-pub(crate) struct Refuse {
+pub(crate) struct Reject {
     /// The method; empty: any method.
     pub(crate) method: &'static str,
     /// A part of the path.
@@ -42,8 +42,8 @@ pub(crate) struct Server {
     pub(crate) writes: Vec<String>,
     /// Number of reads.
     pub(crate) reads: usize,
-    /// Rules for requests that are refused.
-    pub(crate) refuse: Vec<Refuse>,
+    /// Rules for requests that are rejected.
+    pub(crate) reject: Vec<Reject>,
     /// A race that has not happened yet.
     pub(crate) race: Option<Race>,
 }
@@ -75,17 +75,17 @@ impl Server {
         }
         // 422 is about the requested object, and a change of the managed fields requests nothing.
         let asks = |code: u16| code != 422 || !takes_over(&asked.body);
-        let refused = self.refuse.iter().find(|r| {
+        let rejected = self.reject.iter().find(|r| {
             let is_meant = if r.method.is_empty() { !reads } else { r.method == asked.method };
             is_meant && asked.path.contains(&r.path) && asks(r.code)
         });
-        let answer = match refused {
+        let answer = match rejected {
             Some(r) => no(r.code, r.words),
             None => self.serve(&asked),
         };
         match answer {
             Ok(value) => (200, value),
-            Err((code, message)) => (code, refusal(code, &message)),
+            Err((code, message)) => (code, rejection(code, &message)),
         }
     }
 
@@ -230,7 +230,7 @@ impl Server {
         if version.is_string() && *version != live["metadata"]["resourceVersion"] {
             return no(409, "another resourceVersion");
         }
-        // The pod that uses a claim keeps it from being removed.
+        // The pod that uses a PVC keeps it from being removed.
         if path.contains("persistentvolumeclaims") || is_held(&live) {
             let mut next = live;
             next["metadata"]["deletionTimestamp"] = "2026-01-01T00:00:00Z".into();

@@ -59,15 +59,15 @@ async fn o9_the_budget_is_written_although_all_labels_are_right() {
 async fn a_poll_of_the_leader_takes_a_lost_voter_out_of_the_budget() {
     let cluster = Cluster::formed(json!({})).await;
     cluster.watch();
-    cluster.look().await.unwrap();
+    cluster.reconcile().await.unwrap();
     let reads = cluster.with(|s| s.server.reads);
     for _ in 0..25 {
         cluster.with(|s| s.now += 1);
-        assert_eq!(cluster.look().await.unwrap(), Some(Duration::from_secs(1)));
+        assert_eq!(cluster.reconcile().await.unwrap(), Some(Duration::from_secs(1)));
     }
     assert_eq!(cluster.with(|s| (s.server.reads, s.server.writes.len())), (reads, 0));
     cluster.with(|s| s.down.insert("demo-2".into()));
-    cluster.look().await.unwrap();
+    cluster.reconcile().await.unwrap();
     let writes = cluster.with(|s| s.server.writes.clone());
     assert_eq!(writes[..2], [format!("PATCH {PODS}/demo-2"), format!("PATCH {BUDGET}")]);
     assert_eq!(cluster.object(BUDGET)["metadata"]["annotations"]["synod.dev/counted"], "demo-0,demo-1");

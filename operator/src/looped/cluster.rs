@@ -21,8 +21,8 @@ use x509_parser::extensions::ParsedExtension;
 
 use super::api::{Asked, Server};
 use crate::build::{Kind, content_hash};
-use crate::context::{Context, Outside, Settings};
-use crate::controller::look;
+use crate::context::{Context, Environment, Settings};
+use crate::controller::reconcile;
 use crate::dereference::text;
 use crate::error::Error;
 use crate::members::{Answer, Ask, MemberError, Members, Target};
@@ -34,14 +34,14 @@ use crate::settings::InForce;
 pub(crate) const CLUSTER: &str = "/apis/synod.dev/v1alpha1/namespaces/ns/paxosclusters/demo";
 pub(crate) const SET: &str = "/apis/apps/v1/namespaces/ns/statefulsets/demo";
 pub(crate) const PODS: &str = "/api/v1/namespaces/ns/pods";
-pub(crate) const CLAIMS: &str = "/api/v1/namespaces/ns/persistentvolumeclaims";
+pub(crate) const PVCS: &str = "/api/v1/namespaces/ns/persistentvolumeclaims";
 pub(crate) const PAIRS: &str = "/api/v1/namespaces/ns/secrets/demo-synod-tls";
-pub(crate) const AUTHORITY: &str = "/api/v1/namespaces/ns/secrets/demo-synod-ca";
+pub(crate) const CA: &str = "/api/v1/namespaces/ns/secrets/demo-synod-ca";
 pub(crate) const CONFIG_MAP: &str = "/api/v1/namespaces/ns/configmaps/demo-synod-config";
 pub(crate) const PEERS: &str = "/api/v1/namespaces/ns/services/demo-peers";
 pub(crate) const BUDGET: &str = "/apis/policy/v1/namespaces/ns/poddisruptionbudgets/demo";
 
-/// A disk, identified by the UID of its claim.
+/// A disk, identified by the UID of its PVC.
 #[derive(Clone, Debug)]
 pub(super) struct Disk {
     pub(super) member: MemberId,
@@ -61,8 +61,8 @@ impl Loaded {
     }
 }
 
-/// Whether one of the authorities issued the certificate, according to the key identifiers.
-fn trusted(authorities: &str, certificate: &str) -> bool {
+/// Whether one of the CAs issued the certificate, according to the key identifiers.
+fn trusted(cas: &str, certificate: &str) -> bool {
     let identifiers = |pem: &str| {
         let (_, pem) = x509_parser::pem::parse_x509_pem(pem.as_bytes()).unwrap();
         let parsed = pem.parse_x509().unwrap();
@@ -80,7 +80,7 @@ fn trusted(authorities: &str, certificate: &str) -> bool {
     };
     let (_, issuer) = identifiers(certificate);
     assert!(!issuer.is_empty(), "a certificate names its authority");
-    crate::tls::bundle(authorities).iter().any(|authority| identifiers(authority).0 == issuer)
+    crate::tls::bundle(cas).iter().any(|ca| identifiers(ca).0 == issuer)
 }
 
 /// The log that the members hold.
@@ -90,7 +90,7 @@ pub(super) struct Log {
     removed: Vec<Removed>,
     pub(super) leader: Option<MemberId>,
     pub(super) settings: Option<InForce>,
-    founders: usize,
+    bootstrap_members: usize,
 }
 
 /// Everything outside the operator.
@@ -117,7 +117,7 @@ pub(crate) struct Cluster {
 
 struct Fake(Arc<Mutex<State>>);
 
-impl Outside for Fake {
+impl Environment for Fake {
     fn now(&self) -> Timestamp {
         Timestamp::from_second(self.0.lock().unwrap().now).unwrap()
     }
@@ -134,7 +134,7 @@ impl Members for Fake {
         let mut state = self.0.lock().unwrap();
         let admitted = match (&target.credentials, state.loaded.get(&target.pod)) {
             (Some(shown), Some(loaded)) => {
-                loaded.trusts(&shown.pair.certificate) && trusted(&shown.authority, &loaded.certificate)
+                loaded.trusts(&shown.pair.certificate) && trusted(&shown.ca, &loaded.certificate)
             }
             _ => true,
         };
@@ -222,8 +222,8 @@ impl Cluster {
     }
 
     /// One reconcile by the operator; nothing else happens.
-    pub(crate) async fn look(&self) -> Result<Option<Duration>, Error> {
-        look(&self.ctx, "ns", "demo").await
+    pub(crate) async fn reconcile(&self) -> Result<Option<Duration>, Error> {
+        reconcile(&self.ctx, "ns", "demo").await
     }
 
     /// Alternates reconciles and the effects of Kubernetes until there were no writes for a while.
@@ -231,10 +231,10 @@ impl Cluster {
         let mut quiet = 0;
         for _ in 0..400 {
             let before = self.with(|s| (s.server.writes.len(), s.asked));
-            let (pause, failed) = match self.look().await {
+            let (pause, failed) = match self.reconcile().await {
                 Ok(pause) => (pause.unwrap(), None),
                 Err(error) => {
-                    assert!(crate::apply::moved_on(&error), "{error}");
+                    assert!(crate::apply::is_stale_plan(&error), "{error}");
                     (Duration::from_secs(1), Some(error.to_string()))
                 }
             };
@@ -267,7 +267,7 @@ impl Cluster {
 
     /// One reconcile, and the pause after it.
     pub(crate) async fn pass(&self) {
-        let pause = self.look().await.unwrap().unwrap();
+        let pause = self.reconcile().await.unwrap().unwrap();
         self.with(|s| {
             s.now += i64::try_from(pause.as_secs()).unwrap().max(1);
             s.tick();
@@ -328,10 +328,10 @@ impl Cluster {
         self.with(|s| s.log.config.voters().map(|m| m.member).collect())
     }
 
-    /// Deletes a member's claim and pod.
+    /// Deletes a member's PVC and pod.
     pub(crate) fn lose_disk(&self, ordinal: u32) {
         self.with(|s| {
-            s.server.remove(&format!("{CLAIMS}/data-demo-{ordinal}"));
+            s.server.remove(&format!("{PVCS}/data-demo-{ordinal}"));
             s.server.remove(&format!("{PODS}/demo-{ordinal}"));
             s.tick();
         });
@@ -380,7 +380,7 @@ impl Cluster {
 impl State {
     /// The next effects of the StatefulSet controller, the volume controller and the kubelets.
     pub(crate) fn tick(&mut self) {
-        for path in self.server.under(CLAIMS) {
+        for path in self.server.under(PVCS) {
             let pod = path.replace("persistentvolumeclaims/data-", "pods/");
             let going = !self.server.get(&path).unwrap()["metadata"]["deletionTimestamp"].is_null();
             if going && self.server.get(&pod).is_none() {
@@ -408,8 +408,8 @@ impl State {
     }
 
     fn start(&mut self, ordinal: u64, set: &Value, revision: &str) {
-        let (pod, claim) = (format!("{PODS}/demo-{ordinal}"), format!("{CLAIMS}/data-demo-{ordinal}"));
-        if self.server.get(&claim).is_none() {
+        let (pod, pvc) = (format!("{PODS}/demo-{ordinal}"), format!("{PVCS}/data-demo-{ordinal}"));
+        if self.server.get(&pvc).is_none() {
             let requests = &set["spec"]["volumeClaimTemplates"][0]["spec"]["resources"];
             let object = json!({
                 "metadata": {
@@ -418,7 +418,7 @@ impl State {
                 },
                 "spec": { "resources": requests },
             });
-            self.server.make(&claim, object);
+            self.server.make(&pvc, object);
         }
         if self.server.get(&pod).is_none() {
             let mut labels = set["spec"]["template"]["metadata"]["labels"].clone();
@@ -439,7 +439,7 @@ impl State {
         if !self.loaded.contains_key(&name) {
             self.reload(&name);
         }
-        let uid = self.claim_uid(&name);
+        let uid = self.pvc_uid(&name);
         if !self.disks.contains_key(&uid) {
             self.next_member += 1;
             let member = MemberId(self.next_member);
@@ -472,7 +472,7 @@ impl State {
     }
 
     /// Checks that every member accepts every other's certificate; returns the numbers of
-    /// authorities that they trust.
+    /// CAs that they trust.
     pub(crate) fn trust(&self) -> Result<BTreeSet<usize>, String> {
         for (pod, loaded) in &self.loaded {
             for (other, shows) in &self.loaded {
@@ -484,8 +484,8 @@ impl State {
         Ok(self.loaded.values().map(|l| l.bundle.len()).collect())
     }
 
-    pub(super) fn claim_uid(&self, pod: &str) -> String {
-        let claim = self.server.get(&format!("{CLAIMS}/data-{pod}"));
-        claim.and_then(|c| c["metadata"]["uid"].as_str()).unwrap_or_default().to_owned()
+    pub(super) fn pvc_uid(&self, pod: &str) -> String {
+        let pvc = self.server.get(&format!("{PVCS}/data-{pod}"));
+        pvc.and_then(|c| c["metadata"]["uid"].as_str()).unwrap_or_default().to_owned()
     }
 }

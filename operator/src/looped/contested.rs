@@ -30,7 +30,7 @@ async fn o32_a_second_operator_leaves_a_cluster_alone_until_the_first_is_gone() 
     cluster.turn_of(SECOND);
     cluster.edit(json!({ "replicas": 5 }));
     for _ in 0..5 {
-        cluster.look().await.unwrap();
+        cluster.reconcile().await.unwrap();
     }
     assert_eq!(
         cluster.with(|s| s.server.writes.clone()),

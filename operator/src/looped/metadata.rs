@@ -2,13 +2,13 @@
 
 use serde_json::{Value, json};
 
-use super::cluster::{AUTHORITY, BUDGET, CLAIMS, CONFIG_MAP, Cluster, PAIRS, PEERS, PODS, SET};
+use super::cluster::{BUDGET, CA, CONFIG_MAP, Cluster, PAIRS, PEERS, PODS, PVCS, SET};
 
 #[tokio::test]
 async fn common_metadata_is_set_on_every_object_and_removed_again() {
     let spec = json!({ "tls": { "mode": "Managed" }, "service": { "ports": [{ "port": 80 }] }, "networkPolicy": {} });
     let cluster = Cluster::formed(spec).await;
-    let (pvc, pod) = (format!("{CLAIMS}/data-demo-1"), format!("{PODS}/demo-1"));
+    let (pvc, pod) = (format!("{PVCS}/data-demo-1"), format!("{PODS}/demo-1"));
     let (service, policy) = (
         "/api/v1/namespaces/ns/services/demo",
         "/apis/networking.k8s.io/v1/namespaces/ns/networkpolicies/demo",
@@ -20,7 +20,7 @@ async fn common_metadata_is_set_on_every_object_and_removed_again() {
         );
         cluster.settle().await;
         assert_eq!(cluster.condition("Ready").0, "True", "{}", cluster.status());
-        for path in [AUTHORITY, PAIRS, CONFIG_MAP, PEERS, BUDGET, SET, service, policy, &pvc, &pod] {
+        for path in [CA, PAIRS, CONFIG_MAP, PEERS, BUDGET, SET, service, policy, &pvc, &pod] {
             let metadata = &cluster.object(path)["metadata"];
             assert!(metadata.is_object() && metadata["labels"]["team"] == value, "{path}: {metadata}");
             // The fake StatefulSet controller copies no annotations.
@@ -31,7 +31,7 @@ async fn common_metadata_is_set_on_every_object_and_removed_again() {
 }
 
 #[tokio::test]
-async fn pvc_metadata_changes_without_a_restart_or_a_new_claim_template() {
+async fn pvc_metadata_changes_without_a_restart_or_a_new_pvc_template() {
     let backup = |value: &str| json!({ "storage": { "metadata": { "labels": { "backup": value } } } });
     let cluster = Cluster::formed(backup("daily")).await;
     let template = || cluster.object(SET)["spec"]["volumeClaimTemplates"].clone();
@@ -39,6 +39,6 @@ async fn pvc_metadata_changes_without_a_restart_or_a_new_claim_template() {
     assert_eq!(template()[0]["metadata"]["labels"]["backup"], "daily", "admission sees it at the creation");
     cluster.edit(backup("hourly"));
     cluster.settle().await;
-    assert_eq!(cluster.object(&format!("{CLAIMS}/data-demo-0"))["metadata"]["labels"]["backup"], "hourly");
+    assert_eq!(cluster.object(&format!("{PVCS}/data-demo-0"))["metadata"]["labels"]["backup"], "hourly");
     assert_eq!((cluster.pods(), template()), before);
 }

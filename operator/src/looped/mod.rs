@@ -1,4 +1,4 @@
-//! Tests of the whole loop (reads, plan, writes, status) against a Kubernetes in memory: refusals by the API
+//! Tests of the whole loop (reads, plan, writes, status) against a Kubernetes in memory: rejections by the API
 //! server, and other people's changes to our objects.
 
 mod adoption;
@@ -12,20 +12,20 @@ mod nodes;
 mod pvcs;
 mod races;
 mod recoveries;
-mod refusals;
+mod rejections;
 mod restores;
 mod unplaced;
 mod upgrades;
 
 use serde_json::{Value, json};
 
-use api::Refuse;
-use cluster::{AUTHORITY, CLAIMS, CLUSTER, Cluster, PAIRS, PODS, SET};
+use api::Reject;
+use cluster::{CA, CLUSTER, Cluster, PAIRS, PODS, PVCS, SET};
 
 use crate::build::Kind;
 
-fn refuse(method: &'static str, path: &str, code: u16, words: &'static str) -> Refuse {
-    Refuse { method, path: path.into(), code, words }
+fn reject(method: &'static str, path: &str, code: u16, words: &'static str) -> Reject {
+    Reject { method, path: path.into(), code, words }
 }
 
 #[tokio::test]
@@ -33,16 +33,16 @@ async fn a_cluster_is_formed_and_at_rest_nothing_is_written() {
     let cluster = Cluster::formed(json!({})).await;
     assert_eq!(cluster.voters().len(), 3);
     for _ in 0..50 {
-        cluster.look().await.unwrap();
+        cluster.reconcile().await.unwrap();
         cluster.with(|s| s.tick());
     }
     assert_eq!(cluster.with(|s| s.server.writes.clone()), [""; 0]);
 }
 
-/// O1: `kubectl patch` to Retain, then `kubectl delete` at once: the claims stay, whatever state the cluster is in, and
+/// O1: `kubectl patch` to Retain, then `kubectl delete` at once: the PVCs stay, whatever state the cluster is in, and
 /// although the operator reads nothing in between. Without the patch they go.
 #[tokio::test]
-async fn o1_the_spec_at_the_deletion_decides_about_the_claims() {
+async fn o1_the_spec_at_the_deletion_decides_about_the_pvcs() {
     for state in ["at rest", "hibernated", "paused", "no quorum", "bad template", "invalid"] {
         for kept in [true, false] {
             let cluster = Cluster::formed(json!({ "storage": { "whenDeleted": "Delete" } })).await;
@@ -55,7 +55,7 @@ async fn o1_the_spec_at_the_deletion_decides_about_the_claims() {
                     cluster.with(|s| s.down.extend(down));
                 }
                 "bad template" => cluster.edit(json!({ "template": { "spec": { "hostNetwork": true } } })),
-                // No operator can read this, so that the claims stay.
+                // No operator can read this, so that the PVCs stay.
                 _ if !kept => continue,
                 _ => cluster.edit(json!({ "socket": { "mode": 7 } })),
             }
@@ -67,12 +67,12 @@ async fn o1_the_spec_at_the_deletion_decides_about_the_claims() {
             }
             cluster.with(|s| s.server.delete(CLUSTER, &Value::Null).unwrap());
             for _ in 0..5 {
-                cluster.look().await.unwrap();
+                cluster.reconcile().await.unwrap();
             }
             assert!(cluster.with(|s| s.server.get(CLUSTER).is_none()), "{state}: the deletion ends");
-            let owned = |claim: &Value| claim["metadata"]["ownerReferences"][0]["kind"] == "PaxosCluster";
+            let owned = |pvc: &Value| pvc["metadata"]["ownerReferences"][0]["kind"] == "PaxosCluster";
             let owned = cluster.with(|s| {
-                let paths = s.server.under(CLAIMS);
+                let paths = s.server.under(PVCS);
                 paths.iter().filter(|path| owned(s.server.get(path).unwrap())).count()
             });
             assert_eq!(owned, if kept { 0 } else { 3 }, "{state}");
@@ -83,7 +83,7 @@ async fn o1_the_spec_at_the_deletion_decides_about_the_claims() {
 /// O1: `kubectl delete --cascade=orphan`, then `kubectl delete statefulset`, while no operator runs: Kubernetes has taken
 /// its finalizer away by then. A deletion in the foreground takes the other objects with it.
 #[tokio::test]
-async fn o1_claims_stay_if_other_objects_outlive_the_cluster() {
+async fn o1_pvcs_stay_if_other_objects_outlive_the_cluster() {
     let map = "/api/v1/namespaces/ns/configmaps/demo-synod-config";
     for kept in [true, false] {
         let cluster = Cluster::formed(json!({ "storage": { "whenDeleted": "Delete" } })).await;
@@ -96,19 +96,19 @@ async fn o1_claims_stay_if_other_objects_outlive_the_cluster() {
             s.server.delete(CLUSTER, &Value::Null).unwrap();
         });
         for _ in 0..5 {
-            cluster.look().await.unwrap();
+            cluster.reconcile().await.unwrap();
         }
-        let claim = cluster.with(|s| s.server.get(&format!("{CLAIMS}/data-demo-0")).unwrap().clone());
-        assert_eq!(claim["metadata"]["ownerReferences"][0].is_null(), kept, "{claim}");
+        let pvc = cluster.with(|s| s.server.get(&format!("{PVCS}/data-demo-0")).unwrap().clone());
+        assert_eq!(pvc["metadata"]["ownerReferences"][0].is_null(), kept, "{pvc}");
     }
 }
 
-/// O7: a refused Service is reported with the server's message, and a lost disk is replaced in the meantime.
+/// O7: a rejected Service is reported with the server's message, and a lost disk is replaced in the meantime.
 #[tokio::test]
-async fn o7_one_refused_object_stops_nothing_else() {
+async fn o7_one_rejected_object_stops_nothing_else() {
     let cluster = Cluster::formed(json!({})).await;
     let words = "spec.ports[0].name: Required value";
-    cluster.with(|s| s.server.refuse.push(refuse("PATCH", "services/demo", 422, words)));
+    cluster.with(|s| s.server.reject.push(reject("PATCH", "services/demo", 422, words)));
     cluster.edit(json!({ "service": { "ports": [{ "port": 80 }, { "port": 81 }] } }));
     let before = cluster.voters();
     cluster.lose_disk(2);
@@ -121,7 +121,7 @@ async fn o7_one_refused_object_stops_nothing_else() {
     assert_eq!(after.len(), 3);
     assert_ne!(before, after, "the lost member was replaced: {}", cluster.status());
     // Once the problem is solved, the cluster becomes Ready by itself.
-    cluster.with(|s| s.server.refuse.clear());
+    cluster.with(|s| s.server.reject.clear());
     cluster.with(|s| s.server.writes.clear());
     for _ in 0..40 {
         cluster.settle().await;
@@ -141,11 +141,11 @@ async fn o8_a_bad_template_stops_no_healing_and_no_scaling() {
         if code > 0 {
             // Refuse only the new template: the size alone is written by another kind of patch.
             cluster
-                .with(|s| s.server.refuse.push(refuse("PATCH", "statefulsets/demo", code, "no such field")));
+                .with(|s| s.server.reject.push(reject("PATCH", "statefulsets/demo", code, "no such field")));
         }
         cluster.edit(json!({ "template": template }));
-        cluster.look().await.unwrap();
-        cluster.with(|s| s.server.refuse.clear());
+        cluster.reconcile().await.unwrap();
+        cluster.with(|s| s.server.reject.clear());
         cluster.lose_disk(1);
         if code == 0 {
             cluster.edit(json!({ "replicas": 4 }));
@@ -154,7 +154,7 @@ async fn o8_a_bad_template_stops_no_healing_and_no_scaling() {
             assert_eq!(cluster.with(|s| s.server.get(SET).unwrap()["spec"]["replicas"].clone()), 4);
         } else {
             for _ in 0..20 {
-                cluster.look().await.unwrap();
+                cluster.reconcile().await.unwrap();
                 cluster.with(|s| s.tick());
             }
             assert_eq!(cluster.voters().len(), 3);
@@ -173,10 +173,10 @@ async fn o8_a_bad_template_stops_no_healing_and_no_scaling() {
 
 /// O11: if the storage class cannot grow volumes, a condition says so, and everything else continues.
 #[tokio::test]
-async fn o11_a_refused_resize_is_told() {
+async fn o11_a_rejected_resize_is_told() {
     let cluster = Cluster::formed(json!({ "storage": { "whenDeleted": "Delete" } })).await;
     let words = "only dynamically provisioned pvc can be resized";
-    cluster.with(|s| s.server.refuse.push(refuse("PATCH", "persistentvolumeclaims", 403, words)));
+    cluster.with(|s| s.server.reject.push(reject("PATCH", "persistentvolumeclaims", 403, words)));
     cluster.edit(json!({ "storage": { "size": "20Gi" } }));
     cluster.settle().await;
     assert!(cluster.told("Stalled").contains(words), "{}", cluster.told("Stalled"));
@@ -215,7 +215,7 @@ async fn o14_a_set_changed_by_hand_is_put_back_and_nobody_is_restarted() {
             });
             s.server.store(SET, set);
         });
-        cluster.look().await.unwrap();
+        cluster.reconcile().await.unwrap();
         assert_eq!(cluster.with(|s| s.server.get(SET).unwrap()["spec"].clone()), spec, "{what}");
         cluster.settle().await;
         assert_eq!(cluster.pods(), pods, "{what}: no pod was restarted");
@@ -261,16 +261,16 @@ async fn rollout_restart_still_rolls() {
 async fn o38_ready_waits_for_what_an_edit_makes() {
     let cluster = Cluster::formed(json!({})).await;
     cluster.edit(json!({ "image": "sidecar:2" }));
-    cluster.look().await.unwrap();
+    cluster.reconcile().await.unwrap();
     assert_eq!(cluster.condition("Ready").0, "False", "{}", cluster.status());
     cluster.settle().await;
     assert_eq!(cluster.condition("Ready").0, "True");
 }
 
-/// Rule 5: founders with different settings would never agree, so all get those that were
+/// Rule 5: bootstrap members with different settings would never agree, so all get those that were
 /// recorded with their list.
 #[tokio::test]
-async fn rule_5_founders_are_told_the_settings_that_were_recorded() {
+async fn rule_5_bootstrap_members_are_told_the_settings_that_were_recorded() {
     let cluster = Cluster::new(json!({ "replicas": 3, "tls": { "mode": "Disabled" } }));
     while !cluster.status().contains("\"bootstrap\"") {
         cluster.pass().await;
@@ -290,9 +290,9 @@ async fn rule_5_founders_are_told_the_settings_that_were_recorded() {
 #[tokio::test]
 async fn a_cluster_that_is_not_found_is_looked_for_again() {
     let cluster = Cluster::formed(json!({})).await;
-    let result = crate::controller::look(&cluster.ctx, "ns", "other").await;
+    let result = crate::controller::reconcile(&cluster.ctx, "ns", "other").await;
     assert!(matches!(result, Ok(None)), "{result:?}");
-    let pause = crate::controller::next_look(&cluster.ctx, "ns", "other", "uid", &result);
+    let pause = crate::controller::requeue_after(&cluster.ctx, "ns", "other", "uid", &result);
     assert_eq!(pause, crate::requeue::LONGEST);
 }
 
@@ -312,26 +312,26 @@ async fn o15_a_deleted_object_is_back_at_once() {
         note(&Event::InitDone);
     };
     tell();
-    cluster.look().await.unwrap();
+    cluster.reconcile().await.unwrap();
     assert_eq!(cluster.with(|s| s.server.writes.clone()), [""; 0], "what stands is not written again");
     cluster.with(|s| s.server.remove(path));
     tell();
-    cluster.look().await.unwrap();
+    cluster.reconcile().await.unwrap();
     assert!(cluster.with(|s| s.server.get(path).is_some()));
     cluster.with(|s| s.server.edit(path, &json!({ "data": { "peers": "nonsense" } })));
     tell();
-    cluster.look().await.unwrap();
+    cluster.reconcile().await.unwrap();
     let peers = cluster.with(|s| s.server.get(path).unwrap()["data"]["peers"].clone());
     assert!(peers.as_str().unwrap().contains("demo-0"), "{peers}");
 }
 
-/// O36: a namespace that is being deleted refuses with 403, which does not mean that the template is invalid.
+/// O36: a namespace that is being deleted rejects with 403, which does not mean that the template is invalid.
 #[tokio::test]
 async fn o36_only_422_is_an_invalid_template() {
     let words = "forbidden: unable to create new content in namespace ns because it is being terminated";
     let cluster = Cluster::new(json!({ "replicas": 3, "tls": { "mode": "Disabled" } }));
     for method in ["PATCH", "POST"] {
-        cluster.with(|s| s.server.refuse.push(refuse(method, "/namespaces/ns/", 403, words)));
+        cluster.with(|s| s.server.reject.push(reject(method, "/namespaces/ns/", 403, words)));
     }
     cluster.settle().await;
     assert_eq!(
@@ -344,12 +344,12 @@ async fn o36_only_422_is_an_invalid_template() {
     assert_eq!(cluster.with(|s| s.server.under(PODS)), [""; 0]);
 }
 
-/// O5: certificates are renewed while the cluster is paused, and a lost authority is detected.
+/// O5: certificates are renewed while the cluster is paused, and a lost CA is detected.
 #[tokio::test]
 async fn o5_certificates_are_kept_while_paused() {
     let cluster = Cluster::new(json!({ "replicas": 3, "paused": true }));
     cluster.settle().await;
-    assert!(cluster.with(|s| s.server.get(AUTHORITY).is_some()));
+    assert!(cluster.with(|s| s.server.get(CA).is_some()));
     assert!(cluster.with(|s| s.server.get(PAIRS).is_some()));
     assert!(cluster.with(|s| s.server.get(SET).is_none()), "and nothing else");
     let reason = cluster.condition("Reconciling").1;
@@ -363,14 +363,14 @@ async fn o16_a_cluster_at_rest_costs_no_request() {
     // `budgets` tests the same with a budget, for which the leader is polled.
     let cluster = Cluster::formed(json!({ "disruption": { "budget": "None" } })).await;
     cluster.watch();
-    cluster.look().await.unwrap();
+    cluster.reconcile().await.unwrap();
     let reads = cluster.with(|s| s.server.reads);
     for _ in 0..20 {
-        cluster.look().await.unwrap();
+        cluster.reconcile().await.unwrap();
     }
     assert_eq!(cluster.with(|s| s.server.reads), reads);
     cluster.lose_disk(2);
-    cluster.look().await.unwrap();
+    cluster.reconcile().await.unwrap();
     assert_eq!(cluster.with(|s| s.server.writes.clone()), [""; 0], "not by reads of before");
     cluster.tell();
     cluster.settle().await;
@@ -395,14 +395,14 @@ async fn a_node_younger_than_the_list_is_not_gone() {
     let cluster = Cluster::formed(json!({})).await;
     cluster.with(|s| s.down.insert("demo-2".into()));
     // The nodes are read because a member does not answer.
-    cluster.look().await.unwrap();
+    cluster.reconcile().await.unwrap();
     let pods = cluster.pods();
     cluster.with(|s| {
         s.server.make("/api/v1/nodes/young", json!({ "metadata": { "name": "young" } }));
         s.server.edit(&format!("{PODS}/demo-2"), &json!({ "spec": { "nodeName": "young" } }));
     });
     for _ in 0..5 {
-        cluster.look().await.unwrap();
+        cluster.reconcile().await.unwrap();
     }
     assert_eq!(cluster.pods(), pods, "{}", cluster.status());
     cluster.with(|s| s.server.remove("/api/v1/nodes/young"));
@@ -417,25 +417,25 @@ async fn a_node_younger_than_the_list_is_not_gone() {
 async fn o26_a_resource_that_does_not_parse_says_so() {
     let cluster = Cluster::formed(json!({})).await;
     cluster.edit(json!({ "storage": { "replaceLost": "Sometimes" } }));
-    cluster.look().await.unwrap();
+    cluster.reconcile().await.unwrap();
     assert_eq!(cluster.condition("Stalled"), ("True".into(), "InvalidSpec".into()));
     assert!(cluster.told("Stalled").contains("cannot be read"), "{}", cluster.told("Stalled"));
     assert_eq!(cluster.condition("Available").0, "True", "what was known stays");
     let before = cluster.with(|s| s.server.writes.len());
-    cluster.look().await.unwrap();
+    cluster.reconcile().await.unwrap();
     assert_eq!(cluster.with(|s| s.server.writes.len()), before, "once");
 }
 
-/// O5: an authority that was deleted, or should be changed, is replaced while the kubelets update the files
-/// of one pod after the other. At no time does a member refuse another one, no pod restarts, and in the end
-/// the old authority is gone. The operator may restart in the middle.
+/// O5: a CA that was deleted, or should be changed, is replaced while the kubelets update the files
+/// of one pod after the other. At no time does a member reject another one, no pod restarts, and in the end
+/// the old CA is gone. The operator may restart in the middle.
 #[tokio::test]
-async fn o5_an_authority_changes_and_no_member_refuses_another() {
+async fn o5_a_ca_changes_and_no_member_rejects_another() {
     for (what, restarts) in [("deleted", false), ("deleted", true), ("asked", false), ("asked", true)] {
         let mut cluster = Cluster::formed(json!({ "tls": { "mode": "Managed" } })).await;
-        let (pods, old) = (cluster.pods(), cluster.with(|s| s.server.get(AUTHORITY).cloned().unwrap()));
+        let (pods, old) = (cluster.pods(), cluster.with(|s| s.server.get(CA).cloned().unwrap()));
         match what {
-            "deleted" => cluster.with(|s| s.server.remove(AUTHORITY)),
+            "deleted" => cluster.with(|s| s.server.remove(CA)),
             _ => cluster.with(|s| {
                 let annotations = json!({ "synod.dev/rotate-ca": "1" });
                 s.server.edit(CLUSTER, &json!({ "metadata": { "annotations": annotations } }));
@@ -455,7 +455,7 @@ async fn o5_an_authority_changes_and_no_member_refuses_another() {
                 known.push(trust);
             }
         }
-        let new = cluster.with(|s| s.server.get(AUTHORITY).cloned().unwrap());
+        let new = cluster.with(|s| s.server.get(CA).cloned().unwrap());
         assert_ne!(old["data"]["ca.crt"], new["data"]["ca.crt"], "{what}");
         assert_eq!(known.first(), Some(&[1].into()), "{known:?}");
         assert!(known.contains(&[2].into()), "all of them knew both: {known:?}");

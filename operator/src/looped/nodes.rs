@@ -2,16 +2,16 @@
 
 use serde_json::json;
 
-use super::cluster::{CLAIMS, Cluster, PODS};
-use super::refuse;
+use super::cluster::{Cluster, PODS, PVCS};
+use super::reject;
 
 const NODE: &str = "/api/v1/nodes/node1";
 
 async fn formed(may_read_nodes: bool) -> Cluster {
     let cluster = Cluster::formed(json!({})).await;
     if !may_read_nodes {
-        let forbid = |path| refuse("GET", path, 403, "forbidden");
-        cluster.with(|s| s.server.refuse.extend(["/nodes", "/persistentvolumes"].map(forbid)));
+        let forbid = |path| reject("GET", path, 403, "forbidden");
+        cluster.with(|s| s.server.reject.extend(["/nodes", "/persistentvolumes"].map(forbid)));
     }
     cluster
 }
@@ -47,7 +47,7 @@ async fn a_roll_skips_only_pods_that_are_known_not_to_come_back() {
             .then(|| json!({ "required": { "nodeSelectorTerms": [{ "matchExpressions": [host] }] } }));
         cluster.with(|s| {
             s.server.make("/api/v1/persistentvolumes/pv", json!({ "spec": { "nodeAffinity": affinity } }));
-            s.server.edit(&format!("{CLAIMS}/data-demo-1"), &json!({ "spec": { "volumeName": "pv" } }));
+            s.server.edit(&format!("{PVCS}/data-demo-1"), &json!({ "spec": { "volumeName": "pv" } }));
             s.server.edit(NODE, &json!({ "spec": { "unschedulable": true } }));
         });
         let before = cluster.pods();

@@ -2,10 +2,10 @@
 
 use serde_json::{Value, json};
 
-use super::cluster::{CLAIMS, CLUSTER, Cluster, SET};
+use super::cluster::{CLUSTER, Cluster, PVCS, SET};
 
 fn pvc(ordinal: u32) -> String {
-    format!("{CLAIMS}/data-demo-{ordinal}")
+    format!("{PVCS}/data-demo-{ordinal}")
 }
 
 fn with_unlabelled_pvcs(ordinals: &[u32]) -> Cluster {
@@ -33,7 +33,7 @@ async fn unlabelled_pvcs_follow_the_retention_policies_once_they_are_used() {
     let why = crate::plugin::explain_status(&cluster.object(CLUSTER), cluster.ctx.now());
     assert!(why.contains("`kubectl delete pvc data-demo-6`"), "{why}");
     cluster.with(|s| s.server.delete(CLUSTER, &Value::Null).unwrap());
-    cluster.look().await.unwrap();
+    cluster.reconcile().await.unwrap();
     assert_eq!(cluster.object(&pvc(0))["metadata"]["ownerReferences"][0]["kind"], "PaxosCluster");
     assert_eq!(cluster.object(&pvc(6)), unused, "it may be another application's");
 }
@@ -44,7 +44,7 @@ async fn the_pvcs_of_another_stateful_set_of_the_same_name_are_left_alone() {
     cluster.with(|s| s.server.make(SET, json!({ "metadata": { "name": "demo" } })));
     let before = cluster.object(&pvc(0));
     for _ in 0..3 {
-        cluster.look().await.unwrap();
+        cluster.reconcile().await.unwrap();
     }
     assert_eq!((cluster.condition("Stalled").1.as_str(), cluster.object(&pvc(0))), ("NameConflict", before));
     assert_eq!(cluster.object(CLUSTER)["status"]["leftoverPVCs"], Value::Null);

@@ -3,16 +3,16 @@
 use serde_json::{Value, json};
 
 use super::api::{Race, Server};
-use super::cluster::{CLAIMS, CLUSTER, Cluster, PODS, SET};
-use crate::apply::moved_on;
+use super::cluster::{CLUSTER, Cluster, PODS, PVCS, SET};
+use crate::apply::is_stale_plan;
 use crate::names::ANNOTATION_MEMBER;
 
 /// Reconciles until the operator writes to `path`, and lets `write` come first. Stops after that reconcile.
 async fn race(cluster: &Cluster, path: &'static str, write: impl FnOnce(&mut Server) + Send + 'static) {
     cluster.with(|s| s.server.race = Some(Race { path, write: Box::new(write) }));
     for _ in 0..50 {
-        if let Err(error) = cluster.look().await {
-            assert!(moved_on(&error), "{error}");
+        if let Err(error) = cluster.reconcile().await {
+            assert!(is_stale_plan(&error), "{error}");
         }
         if cluster.with(|s| s.server.race.is_none()) {
             return;
@@ -37,7 +37,7 @@ async fn a_newer_status_is_not_overwritten() {
 async fn a_pvc_that_changed_since_the_plan_is_not_deleted() {
     let cluster = Cluster::formed(json!({ "storage": { "whenScaled": "Delete" } })).await;
     cluster.edit(json!({ "replicas": 2 }));
-    let pvc = format!("{CLAIMS}/data-demo-2");
+    let pvc = format!("{PVCS}/data-demo-2");
     let member = crate::names::MemberId(777).to_string();
     let (path, patch) =
         (pvc.clone(), json!({ "metadata": { "annotations": { ANNOTATION_MEMBER: member } } }));
@@ -61,16 +61,16 @@ async fn status_is_not_written_from_cached_reads() {
     // With a budget, a poll of the leader would drop the cached reads first.
     let cluster = Cluster::formed(json!({ "disruption": { "budget": "None" } })).await;
     cluster.watch();
-    cluster.look().await.unwrap();
+    cluster.reconcile().await.unwrap();
     let successor = cluster.voters()[1];
     let unready = json!({ "status": { "conditions": [{ "type": "Ready", "status": "False" }] } });
     cluster.with(|s| {
         s.log.leader = Some(successor);
         s.server.edit(&format!("{PODS}/demo-2"), &unready);
     });
-    cluster.look().await.unwrap();
+    cluster.reconcile().await.unwrap();
     assert_eq!(cluster.with(|s| s.server.writes.clone()), [""; 0]);
-    cluster.look().await.unwrap();
+    cluster.reconcile().await.unwrap();
     assert_eq!(cluster.object(CLUSTER)["status"]["leader"], "demo-1");
     assert_eq!(cluster.condition("Ready").0, "False");
 }

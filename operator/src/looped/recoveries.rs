@@ -15,15 +15,15 @@ const DIGEST: &str = "00c0ffee00c0ffee";
 impl State {
     /// The member on a pod's disk.
     fn member_in(&self, pod: &str) -> MemberId {
-        self.disks[&self.claim_uid(pod)].member
+        self.disks[&self.pvc_uid(pod)].member
     }
 
     /// Puts another disk under a pod.
     fn put_disk(&mut self, pod: &str, disk: Disk) {
-        self.disks.insert(self.claim_uid(pod), disk);
+        self.disks.insert(self.pvc_uid(pod), disk);
     }
 
-    /// The answer of the survivor whose disk belongs to the claim `uid`.
+    /// The answer of the survivor whose disk belongs to the PVC `uid`.
     pub(super) fn recovers(&mut self, pod: &str, uid: &str, ask: &Ask) -> Result<Answer, MemberError> {
         let member = self.disks[uid].member;
         match ask {
@@ -48,8 +48,8 @@ impl State {
                 let member = MemberId(self.next_member);
                 let disk = Disk { member, state: MemberState::Active, cluster: Some(*new) };
                 self.disks.insert(uid.to_owned(), disk);
-                let founder = ConfigMember { member, name: pod.to_owned(), voter: true };
-                let config = Config { version: self.log.config.version + 1, members: vec![founder] };
+                let bootstrap_member = ConfigMember { member, name: pod.to_owned(), voter: true };
+                let config = Config { version: self.log.config.version + 1, members: vec![bootstrap_member] };
                 let settings = self.log.settings;
                 self.log = Log::default();
                 (self.log.config, self.log.settings) = (config, settings);
@@ -69,7 +69,7 @@ impl Cluster {
     async fn recover(&mut self) -> Value {
         for _ in 0..20 {
             self.restart_operator();
-            let pause = recovery::look(&self.ctx, "ns", "back").await.unwrap();
+            let pause = recovery::reconcile(&self.ctx, "ns", "back").await.unwrap();
             if pause.is_none_or(|pause| !pause.is_zero()) {
                 return self.recovery()["status"].clone();
             }

@@ -2,12 +2,12 @@
 
 use serde_json::json;
 
-use super::cluster::{AUTHORITY, CLUSTER, Cluster, PODS, SET};
+use super::cluster::{CA, CLUSTER, Cluster, PODS, SET};
 use crate::names::ANNOTATION_NAMESPACE;
 
 #[tokio::test]
 async fn restored_objects_stop_the_reconcile_and_are_reported() {
-    for path in [SET.to_owned(), format!("{PODS}/demo-1"), AUTHORITY.to_owned()] {
+    for path in [SET.to_owned(), format!("{PODS}/demo-1"), CA.to_owned()] {
         let mut cluster = Cluster::formed(json!({ "tls": { "mode": "Managed" } })).await;
         let restored =
             json!({ "metadata": { "ownerReferences": [], "annotations": { ANNOTATION_NAMESPACE: "prod" } } });
@@ -16,7 +16,7 @@ async fn restored_objects_stop_the_reconcile_and_are_reported() {
         cluster.edit(json!({ "replicas": 5 }));
         cluster.with(|s| s.server.writes.clear());
         for _ in 0..3 {
-            cluster.look().await.unwrap();
+            cluster.reconcile().await.unwrap();
         }
         assert_eq!(cluster.with(|s| s.server.writes.clone()), [format!("PUT {CLUSTER}/status")], "{path}");
         for (kind, status) in [("Available", "False"), ("Stalled", "True"), ("Degraded", "True")] {

@@ -3,11 +3,11 @@
 use serde_json::json;
 
 use super::cluster::{Cluster, PODS};
-use super::refuse;
+use super::reject;
 
 /// O25: the storage class does not exist. The scheduler's message has no word about it.
 #[tokio::test]
-async fn o25_a_claim_without_a_volume_says_why() {
+async fn o25_a_pvc_without_a_volume_says_why() {
     let cluster = Cluster::formed(json!({})).await;
     let pod = format!("{PODS}/demo-2");
     let event = "/api/v1/namespaces/ns/events/first";
@@ -26,11 +26,11 @@ async fn o25_a_claim_without_a_volume_says_why() {
         s.server.make(event, told);
     });
     waits("pod has unbound immediate PersistentVolumeClaims");
-    cluster.look().await.unwrap();
+    cluster.reconcile().await.unwrap();
     let told = cluster.told("Ready");
     assert!(told.contains("data-demo-2: ProvisioningFailed") && told.contains(words), "{told}");
     waits("Insufficient cpu");
-    cluster.look().await.unwrap();
+    cluster.reconcile().await.unwrap();
     assert!(!cluster.told("Ready").contains(words), "{}", cluster.told("Ready"));
 }
 
@@ -60,19 +60,19 @@ async fn a_pod_is_cut_off_after_a_minute_without_a_break() {
     assert_eq!(cluster.cut_off(1, &["a", "b"]), ["a", "b"]);
 }
 
-/// Somebody takes a right from the operator, and then members may die unseen: the status must not go on saying that all is
+/// Somebody takes a right from the operator, and then members may die unseen: the status must not continue saying that all is
 /// well.
 #[tokio::test]
 async fn what_the_operator_may_not_read_is_unknown() {
     let cluster = Cluster::formed(json!({})).await;
     assert_eq!(cluster.condition("Available").0, "True");
-    cluster.with(|s| s.server.refuse.push(refuse("GET", "/pods", 403, "pods is forbidden")));
+    cluster.with(|s| s.server.reject.push(reject("GET", "/pods", 403, "pods is forbidden")));
     cluster.edit(json!({ "service": {} }));
-    assert!(cluster.look().await.is_err());
+    assert!(cluster.reconcile().await.is_err());
     assert_eq!(cluster.condition("Available").0, "Unknown");
     assert_eq!(cluster.condition("Ready").0, "False");
     assert!(cluster.told("Available").contains("listing the pods"), "{}", cluster.told("Available"));
-    cluster.with(|s| s.server.refuse.clear());
+    cluster.with(|s| s.server.reject.clear());
     cluster.settle().await;
     assert_eq!(cluster.condition("Available").0, "True");
 }

@@ -4,7 +4,9 @@
 use synod_proto::v1 as wire;
 
 use crate::names::{ClusterId, MemberId};
-use crate::observation::{Ballot, Config, ConfigMember, MemberState, Peer, Removed, Report, Room, Trust};
+use crate::observation::{
+    Ballot, Config, ConfigMember, DiskSpace, MemberState, Peer, Removed, Report, Trust,
+};
 use crate::settings::{InForce, Retention, Settings};
 
 use super::MemberError;
@@ -66,11 +68,11 @@ pub(super) fn report(answer: wire::StatusResponse) -> Result<Report, MemberError
     })
 }
 
-fn room(disk: &wire::Disk) -> Room {
+fn room(disk: &wire::Disk) -> DiskSpace {
     match disk.room() {
-        wire::Room::Unspecified | wire::Room::Plenty => Room::Plenty,
-        wire::Room::Low => Room::Low,
-        wire::Room::Full | wire::Room::Spent => Room::Full,
+        wire::Room::Unspecified | wire::Room::Plenty => DiskSpace::Plenty,
+        wire::Room::Low => DiskSpace::Low,
+        wire::Room::Full | wire::Room::Spent => DiskSpace::Full,
     }
 }
 

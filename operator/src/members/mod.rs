@@ -50,7 +50,7 @@ pub enum MemberError {
         /// The reason, with its causes.
         why: String,
     },
-    /// The member refused the request.
+    /// The member rejected the request.
     #[error("{call} was refused ({code:?}): {message}")]
     Refused {
         /// Name of the request.
@@ -71,8 +71,8 @@ pub enum MemberError {
 /// The operator's credentials for a cluster's members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Credentials {
-    /// The authority's certificate.
-    pub authority: String,
+    /// The CA's certificate.
+    pub ca: String,
     /// The operator's own pair.
     pub pair: Pair,
 }
@@ -95,7 +95,7 @@ pub struct Target {
 pub enum Ask {
     /// Asks for its status.
     Status,
-    /// Forms the cluster. Every founder gets the same list.
+    /// Forms the cluster. Every bootstrap member gets the same list.
     Initialize {
         /// The cluster's id.
         cluster: ClusterId,
@@ -181,17 +181,17 @@ pub trait Members: Send + Sync {
     /// Sends a request to one member.
     ///
     /// # Errors
-    /// If the member cannot be reached, refuses, or sends an invalid answer.
+    /// If the member cannot be reached, rejects the request, or sends an invalid answer.
     fn ask<'a>(&'a self, target: &'a Target, ask: Ask) -> BoxFuture<'a, Result<Answer, MemberError>>;
 }
 
 /// Connects to members, and keeps the connections that work.
 #[derive(Default)]
-pub struct Dialled {
+pub struct GrpcMembers {
     open: Mutex<BTreeMap<String, (Target, AdminClient)>>,
 }
 
-impl Members for Dialled {
+impl Members for GrpcMembers {
     fn ask<'a>(&'a self, target: &'a Target, ask: Ask) -> BoxFuture<'a, Result<Answer, MemberError>> {
         Box::pin(async move {
             if ask.is_long() {
@@ -223,7 +223,7 @@ impl Members for Dialled {
     }
 }
 
-impl Dialled {
+impl GrpcMembers {
     fn with<T>(&self, act: impl FnOnce(&mut BTreeMap<String, (Target, AdminClient)>) -> T) -> T {
         act(&mut lock(&self.open))
     }
@@ -249,8 +249,8 @@ impl MemberError {
 }
 
 /// Connects to the pod's address, and checks that the certificate belongs to that pod. No request on the
-/// connection may take longer than `patience`.
-async fn connect(target: &Target, patience: Duration) -> Result<AdminClient, MemberError> {
+/// connection may take longer than `timeout`.
+async fn connect(target: &Target, timeout: Duration) -> Result<AdminClient, MemberError> {
     let host = if target.ip.contains(':') { format!("[{}]", target.ip) } else { target.ip.clone() };
     let scheme = if target.credentials.is_some() { "https" } else { "http" };
     let address = format!("{scheme}://{host}:{PORT_ADMIN}");
@@ -261,10 +261,10 @@ async fn connect(target: &Target, patience: Duration) -> Result<AdminClient, Mem
         // A recovery may take an hour; a node that has lost its power must not take as long.
         .http2_keep_alive_interval(ALIVE)
         .keep_alive_timeout(ALIVE)
-        .timeout(patience);
+        .timeout(timeout);
     if let Some(credentials) = &target.credentials {
         let tls = ClientTlsConfig::new()
-            .ca_certificate(Certificate::from_pem(&credentials.authority))
+            .ca_certificate(Certificate::from_pem(&credentials.ca))
             .identity(Identity::from_pem(&credentials.pair.certificate, &credentials.pair.key))
             .domain_name(&target.host)
             .timeout(CONNECT);
@@ -292,23 +292,23 @@ async fn answer(mut client: AdminClient, target: &Target, ask: Ask) -> Result<An
             let settings = Some(convert::settings(&settings));
             let cluster_id = bytes(cluster).into();
             let request = InitializeRequest { cluster_id, members, alpha: 0, settings };
-            client.initialize(asked(request, CHANGE)).await.map(drop).map_err(refused("Initialize"))?;
+            client.initialize(asked(request, CHANGE)).await.map(drop).map_err(rejected("Initialize"))?;
         }
         Ask::Join { cluster, digest } => {
             let request = JoinRequest { cluster_id: bytes(cluster).into(), genesis_digest: digest.into() };
-            client.join(asked(request, ASK)).await.map(drop).map_err(refused("Join"))?;
+            client.join(asked(request, ASK)).await.map(drop).map_err(rejected("Join"))?;
         }
         Ask::AddLearner(change, pod) => {
             let request = asked(change_request(&change, pod), CHANGE);
-            client.add_learner(request).await.map(drop).map_err(refused("AddLearner"))?;
+            client.add_learner(request).await.map(drop).map_err(rejected("AddLearner"))?;
         }
         Ask::Promote(change) => {
             let request = asked(change_request(&change, String::new()), CHANGE);
-            client.promote(request).await.map(drop).map_err(refused("Promote"))?;
+            client.promote(request).await.map(drop).map_err(rejected("Promote"))?;
         }
         Ask::Remove(change) => {
             let request = asked(change_request(&change, String::new()), CHANGE);
-            client.remove_member(request).await.map(drop).map_err(refused("RemoveMember"))?;
+            client.remove_member(request).await.map(drop).map_err(rejected("RemoveMember"))?;
         }
         Ask::ChangeSettings { cluster, version, settings } => {
             let settings = Some(convert::settings(&settings));
@@ -318,23 +318,23 @@ async fn answer(mut client: AdminClient, target: &Target, ask: Ask) -> Result<An
                 .change_settings(asked(request, CHANGE))
                 .await
                 .map(drop)
-                .map_err(refused("ChangeSettings"))?;
+                .map_err(rejected("ChangeSettings"))?;
         }
         Ask::Transfer { cluster, to } => {
             let request = TransferLeaderRequest { cluster_id: bytes(cluster).into(), to: Some(to.0) };
             let request = asked(request, HAND_OVER);
-            client.transfer_leader(request).await.map(drop).map_err(refused("TransferLeader"))?;
+            client.transfer_leader(request).await.map(drop).map_err(rejected("TransferLeader"))?;
         }
         Ask::Renew(member, left) => {
             let left_cluster_id = left.map(bytes).unwrap_or_default().into();
             let request = asked(RenewRequest { member: member.0, left_cluster_id }, CHANGE);
-            client.renew(request).await.map(drop).map_err(refused("Renew"))?;
+            client.renew(request).await.map(drop).map_err(rejected("Renew"))?;
         }
         Ask::PlanRecovery { cluster, survivors } => {
             let survivors = survivors.iter().map(|member| member.0).collect();
             let request = PlanRecoveryRequest { cluster_id: bytes(cluster).into(), survivors };
             let planned = client.plan_recovery(asked(request, WHOLE_LOG)).await;
-            return Ok(Answer::Recovery(Box::new(planned.map_err(refused("PlanRecovery"))?.into_inner())));
+            return Ok(Answer::Recovery(Box::new(planned.map_err(rejected("PlanRecovery"))?.into_inner())));
         }
         Ask::Recover { cluster, survivors, digest, destroyed, new } => {
             let request = RecoverRequest {
@@ -344,7 +344,7 @@ async fn answer(mut client: AdminClient, target: &Target, ask: Ask) -> Result<An
                 destroyed: destroyed.iter().map(|member| member.0).collect(),
                 new_cluster_id: bytes(new).into(),
             };
-            client.recover(asked(request, WHOLE_LOG)).await.map(drop).map_err(refused("Recover"))?;
+            client.recover(asked(request, WHOLE_LOG)).await.map(drop).map_err(rejected("Recover"))?;
         }
     }
     Ok(Answer::Done)
@@ -360,13 +360,13 @@ fn change_request(change: &Change, name: String) -> ChangeRequest {
     }
 }
 
-fn asked<T>(message: T, patience: Duration) -> tonic::Request<T> {
+fn asked<T>(message: T, timeout: Duration) -> tonic::Request<T> {
     let mut request = tonic::Request::new(message);
-    request.set_timeout(patience);
+    request.set_timeout(timeout);
     request
 }
 
-fn refused(call: &'static str) -> impl Fn(tonic::Status) -> MemberError {
+fn rejected(call: &'static str) -> impl Fn(tonic::Status) -> MemberError {
     move |status| MemberError::Refused { call, code: status.code(), message: status.message().to_owned() }
 }
 
@@ -374,7 +374,7 @@ fn refused(call: &'static str) -> impl Fn(tonic::Status) -> MemberError {
 fn no_status(status: tonic::Status) -> MemberError {
     match Failure::from_status(&status) {
         Some(failure) if failure.reason() == Reason::DiskFull => MemberError::DiskFull,
-        _ => refused("Status")(status),
+        _ => rejected("Status")(status),
     }
 }
 

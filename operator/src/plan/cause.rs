@@ -97,13 +97,13 @@ impl View<'_> {
         let bootstrap = self.observed.status.bootstrap.as_ref();
         let is_forming = self.cluster.is_none() || bootstrap.is_some_and(|bootstrap| !bootstrap.done);
         let is_known = !self.members_at(ordinal).is_empty()
-            || self.observed.claims.get(&ordinal).is_some_and(|claim| claim.member.is_some());
+            || self.observed.pvcs.get(&ordinal).is_some_and(|pvc| pvc.member.is_some());
         match self.leader {
             Some(_) if is_known => {
                 Some(format!("`kubectl synod replace {} {}`", name.name, name.pod(ordinal)))
             }
             None if !is_forming => None,
-            _ => Some(format!("`kubectl delete pvc {}`", name.claim(ordinal))),
+            _ => Some(format!("`kubectl delete pvc {}`", name.pvc(ordinal))),
         }
     }
 
@@ -125,7 +125,7 @@ impl View<'_> {
         };
         let warning = pod.warning.as_ref().filter(is_about_volumes).filter(|_| !mutant!(MountCauseHidden))?;
         // A new member does not help against a missing Secret of the application.
-        let volume = self.observed.claims.get(&ordinal).and_then(|claim| claim.volume.as_ref());
+        let volume = self.observed.pvcs.get(&ordinal).and_then(|pvc| pvc.volume.as_ref());
         let replace = volume
             .filter(|v| warning.contains(&format!("\"{v}\"")))
             .and_then(|_| self.replace_command(ordinal));
@@ -156,7 +156,7 @@ impl View<'_> {
 
     /// Explains the scheduler's `message`, which counts nodes and names none.
     fn scheduling_cause(&self, ordinal: u32, pod: &PodFacts, message: String) -> Cause {
-        let claim = self.observed.claims.get(&ordinal);
+        let pvc = self.observed.pvcs.get(&ordinal);
         let if_lost = || {
             self.replace_command(ordinal)
                 .map(|command| format!("if that node is permanently lost, run {command}"))
@@ -166,7 +166,7 @@ impl View<'_> {
                 format!("no node takes the pod: {obstacle}, and no other can use its volume"),
                 Some(obstacle.advice()),
             )
-        } else if claim.is_some_and(|claim| claim.stranded) {
+        } else if pvc.is_some_and(|pvc| pvc.stranded) {
             let lost = &self.desired.spec.storage.replace_lost;
             let advice = match lost.policy {
                 ReplacePolicy::NodeGone if self.leader.is_some() => {

@@ -39,9 +39,9 @@ fn pods(view: &View<'_>) -> Verdict {
     let current = view.size();
     if view.desired.replicas == 0 {
         let running = view.observed.pods.len();
-        let going: Vec<String> = (view.observed.claims.iter())
+        let going: Vec<String> = (view.observed.pvcs.iter())
             .filter(|(ordinal, c)| c.deleting && view.observed.pods.contains_key(ordinal))
-            .map(|(ordinal, _)| view.desired.name.claim(*ordinal))
+            .map(|(ordinal, _)| view.desired.name.pvc(*ordinal))
             .collect();
         if current > 0 && !going.is_empty() && !mutant!(GoingDiskHibernated) {
             let why = format!(
@@ -110,7 +110,7 @@ fn sought(view: &View<'_>) -> u32 {
     if !answer || enough || mutant!(KeptDisksNotSearched) {
         return 0;
     }
-    let kept = o.claims.iter().filter(|(ordinal, c)| **ordinal >= size && c.volume.is_some() && !c.deleting);
+    let kept = o.pvcs.iter().filter(|(ordinal, c)| **ordinal >= size && c.volume.is_some() && !c.deleting);
     kept.map(|(ordinal, _)| ordinal + 1).min().unwrap_or(0)
 }
 
@@ -119,19 +119,18 @@ fn sought(view: &View<'_>) -> u32 {
 fn recreated_size(view: &View<'_>) -> u32 {
     let o = view.observed;
     let pods = o.pods.keys().map(|ordinal| ordinal + 1);
-    let claims =
-        o.claims.iter().filter(|(o, c)| c.retired.is_none() && !c.deleting && view.is_own_claim(**o, c));
-    let claims = claims.map(|(o, _)| o + 1);
+    let pvcs = o.pvcs.iter().filter(|(o, c)| c.retired.is_none() && !c.deleting && view.is_own_pvc(**o, c));
+    let pvcs = pvcs.map(|(o, _)| o + 1);
     let listed = o.status.bootstrap.iter().flat_map(|b| &b.members);
     let listed = listed.filter_map(|m| view.desired.name.ordinal_of_pod(&m.pod)).map(|o| o + 1);
     // An unconfirmed list is binding; a confirmed one may name members that were removed long ago.
     let open = o.status.bootstrap.as_ref().is_some_and(|b| !b.done);
     let listed = listed.filter(|_| open);
-    let life = pods.chain(claims).chain(listed).max();
+    let life = pods.chain(pvcs).chain(listed).max();
     let fresh = view.desired.voters();
     match life {
         None => fresh,
-        Some(n) if view.cluster.is_none() && o.claims.values().all(|c| c.cluster.is_none()) => n.max(fresh),
+        Some(n) if view.cluster.is_none() && o.pvcs.values().all(|c| c.cluster.is_none()) => n.max(fresh),
         Some(n) => n,
     }
     .min(crate::names::MAX_MEMBERS)
@@ -143,9 +142,9 @@ fn unformed(view: &View<'_>) -> Verdict {
     // The disks of a PaxosCluster of the same name that has just been deleted still go: their log is no longer there to
     // be adopted.
     let stays = |ordinal: &u32| !goes(view, *ordinal) || mutant!(GoingLogAdopted);
-    let claims = o.claims.iter().filter(|(ordinal, c)| c.retired.is_none() && stays(ordinal));
+    let pvcs = o.pvcs.iter().filter(|(ordinal, c)| c.retired.is_none() && stays(ordinal));
     let reports = o.reports.iter().filter(|(ordinal, _)| stays(ordinal));
-    let named: BTreeSet<ClusterId> = (claims.filter_map(|(_, c)| c.cluster))
+    let named: BTreeSet<ClusterId> = (pvcs.filter_map(|(_, c)| c.cluster))
         .chain(reports.filter_map(|(_, r)| r.cluster))
         .filter(|_| !mutant!(KeptDisksIgnored))
         .collect();
@@ -168,9 +167,9 @@ fn unformed(view: &View<'_>) -> Verdict {
         }
         (None, _) => {}
     }
-    // A new pod may have got an old claim before Kubernetes deleted that one: it goes only with the pod.
+    // A new pod may have got an old PVC before Kubernetes deleted that one: it goes only with the pod.
     let stuck = o.pods.iter().find(|(ordinal, pod)| {
-        !pod.deleting && o.claims.get(ordinal).is_some_and(|c| c.inherited && c.deleting)
+        !pod.deleting && o.pvcs.get(ordinal).is_some_and(|c| c.inherited && c.deleting)
     });
     if let Some((ordinal, pod)) = stuck {
         let step = Step::DeletePod { ordinal: *ordinal, uid: pod.uid.clone(), force: false };
@@ -199,7 +198,7 @@ fn unformed(view: &View<'_>) -> Verdict {
 /// Whether the disk of an ordinal, and the pod on it, are about to be removed, whatever the operator does.
 fn goes(view: &View<'_>, ordinal: u32) -> bool {
     let stops = || view.observed.pods.get(&ordinal).is_none_or(|pod| pod.deleting);
-    view.observed.claims.get(&ordinal).is_some_and(|c| c.inherited || (c.deleting && stops()))
+    view.observed.pvcs.get(&ordinal).is_some_and(|c| c.inherited || (c.deleting && stops()))
 }
 
 /// Restarts a first member of an earlier template where another one already runs the newest: sidecars of two versions may begin
@@ -229,8 +228,8 @@ fn first_members(view: &View<'_>, n: u32) -> Result<Vec<(u32, MemberId)>, String
         match view.observed.reports.get(&ordinal) {
             Some(r) if r.state == MemberState::Uninitialized => members.push((ordinal, r.member)),
             _ if goes(view, ordinal) => {
-                let (pod, claim) = (view.desired.name.pod(ordinal), view.desired.name.claim(ordinal));
-                missing.push(format!("{pod} waits until the old claim {claim} is deleted"));
+                let (pod, pvc) = (view.desired.name.pod(ordinal), view.desired.name.pvc(ordinal));
+                missing.push(format!("{pod} waits until the old claim {pvc} is deleted"));
             }
             Some(r) => missing.push(format!("{} is {:?}", view.desired.name.pod(ordinal), r.state)),
             None => missing.push(absence(view, ordinal)),
@@ -265,7 +264,7 @@ fn formed(view: &View<'_>, cluster: ClusterId) -> Verdict {
         .iter()
         .filter_map(|m| Some((view.desired.name.ordinal_of_pod(&m.pod)?, m.member_id.parse().ok()?)))
         .collect();
-    // A leader had to be confirmed by all founders. One that is lost by now is replaced
+    // A leader had to be confirmed by all bootstrap members. One that is lost by now is replaced
     // like any other member.
     if view.leader.is_some() {
         return Verdict::step(Step::ConfirmBootstrap, OperationType::Bootstrap, None);
@@ -279,7 +278,7 @@ fn formed(view: &View<'_>, cluster: ClusterId) -> Verdict {
     }
     let report = |id: MemberId| o.reports.iter().find(|(_, r)| r.member == id);
     let waiting: Vec<u32> = members.iter().filter(|(_, id)| report(*id).is_none()).map(|(o, _)| *o).collect();
-    // Founders that do not answer cannot be initialized. The others are initialized at once, so that one late
+    // Bootstrap members that do not answer cannot be initialized. The others are initialized at once, so that one late
     // pod does not cost a round.
     let targets: Vec<u32> = members
         .iter()
@@ -287,7 +286,7 @@ fn formed(view: &View<'_>, cluster: ClusterId) -> Verdict {
         .filter(|(_, r)| r.state == MemberState::Uninitialized)
         .map(|(ordinal, _)| *ordinal)
         .collect();
-    let marked = |ordinal: &u32| o.claims.get(ordinal).is_none_or(|c| c.cluster == Some(cluster));
+    let marked = |ordinal: &u32| o.pvcs.get(ordinal).is_none_or(|c| c.cluster == Some(cluster));
     if !targets.is_empty() && targets.iter().all(marked) {
         return Verdict::step(Step::Initialize { cluster, members, targets }, OperationType::Bootstrap, None);
     }
@@ -316,9 +315,9 @@ fn formed(view: &View<'_>, cluster: ClusterId) -> Verdict {
     )
 }
 
-/// Handles a founder that is lost before all founders agreed: a new disk is there instead of its own, so the list can
-/// never be confirmed. If no listed member has confirmed it, nothing can have been chosen (a member promises
-/// nothing before), so the list is given up: first an empty list is recorded, then the founders start over. A
+/// Handles a bootstrap member that is lost before all bootstrap members agreed: a new disk is there instead of its own, so the
+/// list can never be confirmed. If no listed member has confirmed it, nothing can have been chosen (a member promises
+/// nothing before), so the list is given up: first an empty list is recorded, then the bootstrap members start over. A
 /// lost majority may have chosen entries among themselves, and no one is left to report it, so a person has
 /// to decide. docs: operator-rules.md, rule 5.
 fn start_over(view: &View<'_>, members: &[(u32, MemberId)]) -> Verdict {
@@ -378,8 +377,8 @@ fn anew(view: &View<'_>) -> Verdict {
 }
 
 /// The status names a log but contains no list, because the log was adopted from its disks. Members of a formed
-/// log need nothing. If the formation was interrupted, the founders that were initialized have the list. If none
-/// was, all disks are still empty, and each is the one for which its claim was marked, the marks are the list.
+/// log need nothing. If the formation was interrupted, the bootstrap members that were initialized have the list. If none
+/// was, all disks are still empty, and each is the one for which its PVC was marked, the marks are the list.
 /// docs: operator-rules.md, rules 5 and 14.
 fn adopted(view: &View<'_>, cluster: ClusterId) -> Verdict {
     let o = view.observed;
@@ -396,7 +395,7 @@ fn adopted(view: &View<'_>, cluster: ClusterId) -> Verdict {
         return Verdict::Idle;
     }
     let marked: Vec<(u32, MemberId)> = o
-        .claims
+        .pvcs
         .iter()
         .filter(|(_, c)| c.cluster == Some(cluster))
         .filter_map(|(o, c)| Some((*o, c.member?)))
@@ -414,8 +413,8 @@ fn adopted(view: &View<'_>, cluster: ClusterId) -> Verdict {
     Verdict::Idle
 }
 
-/// Records the list and the settings with which a founder was initialized, if every member of the log that answers
-/// still waits for the others. Without the list, a founder that is lost would be awaited for ever.
+/// Records the list and the settings with which a bootstrap member was initialized, if every member of the log that answers
+/// still waits for the others. Without the list, a bootstrap member that is lost would be awaited forever.
 fn told(view: &View<'_>, cluster: ClusterId) -> Option<Step> {
     let mut own = view.observed.reports.values().filter(|r| r.cluster == Some(cluster));
     if own.clone().any(|r| r.state != MemberState::Joining) {

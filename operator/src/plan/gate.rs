@@ -40,11 +40,11 @@ pub enum GateKind {
     QuorumAtRisk,
     /// No member is able to take over leadership.
     NoSuccessor,
-    /// A claim is still being deleted.
+    /// A PVC is still being deleted.
     ClaimTerminating,
     /// The StatefulSet controller has not processed the last write.
     RevisionUnknown,
-    /// The API server refuses a write that the step needs.
+    /// The API server rejects a write that the step needs.
     Refused,
     /// No node would accept a pod after its restart.
     RestartBlocked,

@@ -13,9 +13,9 @@ use super::{Change, GateKind, Step, Verdict, View, operation_id};
 pub(super) fn verdict(view: &View<'_>) -> Verdict {
     let mut starting = None;
     for ordinal in 0..view.size().min(view.desired.replicas) {
-        match view.unless_refused(admit(view, ordinal)) {
+        match view.unless_rejected(admit(view, ordinal)) {
             Verdict::Idle => {}
-            // The pod does not start or its claim is refused, so its member cannot be admitted. That must not
+            // The pod does not start or its PVC is rejected, so its member cannot be admitted. That must not
             // block the members of other pods.
             Verdict::Wait(gate, operation)
                 if matches!(gate.kind, GateKind::PodsStarting | GateKind::Refused) =>
@@ -33,8 +33,8 @@ pub(super) fn verdict(view: &View<'_>) -> Verdict {
         return Verdict::Idle;
     }
     let kind = view.grow_kind(from);
-    if view.observed.claims.get(&from).is_some_and(|c| c.deleting) {
-        let why = format!("the old claim {} is deleted first", view.desired.name.claim(from));
+    if view.observed.pvcs.get(&from).is_some_and(|c| c.deleting) {
+        let why = format!("the old claim {} is deleted first", view.desired.name.pvc(from));
         return Verdict::wait(GateKind::ClaimTerminating, why, kind, from);
     }
     if view.observed.pods.contains_key(&from) {
@@ -97,7 +97,7 @@ pub(super) fn admit(view: &View<'_>, ordinal: u32) -> Verdict {
         let why = format!(
             "the disk of {} belongs to another cluster: delete its claim {} if it may go",
             view.desired.name.pod(ordinal),
-            view.desired.name.claim(ordinal)
+            view.desired.name.pvc(ordinal)
         );
         return Verdict::wait(GateKind::ForeignDisks, why, kind, ordinal);
     }
@@ -136,10 +136,10 @@ pub(super) fn admit(view: &View<'_>, ordinal: u32) -> Verdict {
     }
 }
 
-/// Whether the claim is marked as belonging to a removed member, whose disk must not be added
+/// Whether the PVC is marked as belonging to a removed member, whose disk must not be added
 /// again under that id.
 fn retired(view: &View<'_>, ordinal: u32) -> bool {
-    view.observed.claims.get(&ordinal).is_some_and(|c| c.retired.is_some())
+    view.observed.pvcs.get(&ordinal).is_some_and(|c| c.retired.is_some())
 }
 
 fn was_removed(leader: &Report, member: MemberId) -> bool {

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 
 use crate::crd::OperationType;
 use crate::names::MemberId;
-use crate::observation::{MemberState, Room};
+use crate::observation::{DiskSpace, MemberState};
 
 use super::{Gate, GateKind, Operation, Step, Verdict, View};
 
@@ -38,7 +38,7 @@ pub(super) fn verdict(view: &View<'_>) -> Verdict {
 }
 
 /// What to do where no member that answers leads. All changes go through the leader, so one that answers its
-/// followers but not the operator would hold them up for ever: for instance on a node that was given up and still
+/// followers but not the operator would hold them up forever: for instance on a node that was given up and still
 /// runs. Then a follower that answers asks for the leadership.
 pub(super) fn without_a_leader(view: &View<'_>, gate: Gate) -> Verdict {
     let Some(leader) = view.hidden_leader.filter(|_| gate.kind == GateKind::NoLeader) else {
@@ -63,7 +63,7 @@ fn heir(view: &View<'_>, leader: MemberId) -> Option<(u32, MemberId)> {
     let voters = view.voters();
     let fit = view.observed.reports.iter().filter(|(_, r)| {
         let follows = r.leader == Some(leader) && r.state == MemberState::Active && r.ready;
-        follows && voters.contains(&r.member) && view.live.contains(&r.member) && r.room != Room::Full
+        follows && voters.contains(&r.member) && view.live.contains(&r.member) && r.room != DiskSpace::Full
     });
     let best = fit.min_by_key(|(o, r)| (view.is_passing(**o), Reverse(r.chosen_through), **o));
     best.map(|(o, r)| (*o, r.member))

@@ -72,28 +72,28 @@ pub struct Plan {
     pub gate: Option<Gate>,
     /// The operation that this belongs to; if a class is stuck past its deadline, the stuck one.
     pub operation: Option<Operation>,
-    /// Patches of claims, which are independent of the step and of each other.
-    pub claims: Vec<ClaimPatch>,
-    /// Whether the PaxosCluster's finalizer must be added, or removed once the claims are patched; `None` if it is as it
+    /// Patches of PVCs, which are independent of the step and of each other.
+    pub pvcs: Vec<PvcPatch>,
+    /// Whether the PaxosCluster's finalizer must be added, or removed once the PVCs are patched; `None` if it is as it
     /// should be.
     pub finalizer: Option<bool>,
 }
 
-/// A change of one claim.
+/// A change of one PVC.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ClaimPatch {
-    /// The claim's ordinal.
+pub struct PvcPatch {
+    /// The PVC's ordinal.
     pub ordinal: u32,
     /// Its UID.
     pub uid: String,
     /// The change.
-    pub change: ClaimChange,
+    pub change: PvcChange,
 }
 
-/// Kinds of changes of a claim.
+/// Kinds of changes of a PVC.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ClaimChange {
-    /// Whether the claim is deleted with its PaxosCluster.
+pub enum PvcChange {
+    /// Whether the PVC is deleted with its PaxosCluster.
     Own(bool),
     /// The requested size, as a quantity.
     Resize(String),
@@ -163,12 +163,12 @@ pub enum Step {
     },
     /// Records that the cluster is formed.
     ConfirmBootstrap,
-    /// Updates labels, the budget and the marks on claims.
+    /// Updates labels, the budget and the marks on PVCs.
     Tighten {
         /// Pods whose role labels must change.
         labels: Vec<RoleLabel>,
-        /// Claims whose marks must change.
-        marks: Vec<ClaimMark>,
+        /// PVCs whose marks must change.
+        marks: Vec<PvcMark>,
         /// Whether the budget must be written ([`Plan::budget`]).
         budget: bool,
     },
@@ -245,7 +245,7 @@ pub enum Step {
         /// Its UID.
         uid: String,
     },
-    /// Deletes the claim of a removed member.
+    /// Deletes the PVC of a removed member.
     DeleteClaim {
         /// Its ordinal.
         ordinal: u32,
@@ -254,7 +254,7 @@ pub enum Step {
         /// Its resourceVersion.
         version: String,
     },
-    /// Keeps the claim of a removed member and labels it.
+    /// Keeps the PVC of a removed member and labels it.
     RetireClaim {
         /// Its ordinal.
         ordinal: u32,
@@ -280,10 +280,10 @@ pub struct RoleLabel {
     pub counted: bool,
 }
 
-/// The ids that a claim must name.
+/// The ids that a PVC must name.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ClaimMark {
-    /// The claim's ordinal.
+pub struct PvcMark {
+    /// The PVC's ordinal.
     pub ordinal: u32,
     /// Its UID.
     pub uid: String,
@@ -344,13 +344,13 @@ pub fn plan(desired: &Desired, observed: &Observed) -> Plan {
     let rolling = matches!(&verdict, Verdict::Do(Step::Evict { .. }, _));
     let budget = tighten::budget(&view, leaving, rolling);
     let rests = matches!(&verdict, Verdict::Wait(gate, _) if gate.forbids_writes());
-    let claims = match &verdict {
+    let pvcs = match &verdict {
         Verdict::Do(..) | Verdict::Wait(..) if mutant!(RetainLate) => Vec::new(),
         _ => pvcs::patches(&view, rests),
     };
     let size = held_size(&view, &verdict);
     let finalizer = pvcs::finalizer(&view);
-    let plan = |step, gate, operation| Plan { size, budget, step, gate, operation, claims, finalizer };
+    let plan = |step, gate, operation| Plan { size, budget, step, gate, operation, pvcs, finalizer };
     // Class 5: before a membership change or a restart, labels and budget must match the
     // state that it leaves.
     let tightened = if rests { None } else { tighten::due(&view, leaving, budget) };
@@ -386,7 +386,7 @@ fn held_size(view: &View<'_>, verdict: &Verdict) -> u32 {
 /// Evaluates the classes in their order; the first one that has something to do or to wait for decides.
 fn decide(view: &View<'_>) -> Verdict {
     let mended = repair::verdict(view);
-    match view.unless_refused(form::verdict(view)) {
+    match view.unless_rejected(form::verdict(view)) {
         Verdict::Idle => {}
         // Otherwise, a first pod with a bad image would block the formation forever.
         Verdict::Wait(gate, _) if gate.kind.is_about_members() && mended != Verdict::Idle => return mended,
@@ -413,7 +413,7 @@ fn decide(view: &View<'_>) -> Verdict {
     ];
     let mut stuck: Option<(Gate, Option<Operation>)> = None;
     for class in classes {
-        match view.unless_refused(class(view)) {
+        match view.unless_rejected(class(view)) {
             Verdict::Idle => {}
             Verdict::Wait(gate, operation)
                 if stuck.is_none() && gate.yields(view.overdue(operation.as_ref())) =>

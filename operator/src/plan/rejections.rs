@@ -1,4 +1,4 @@
-//! Steps that wait because the API server refuses a write to one pod or claim, or a size. All other steps go on.
+//! Steps that wait because the API server rejects a write to one pod or PVC, or a size. All other steps continue.
 //! docs: decisions/0100.
 
 use crate::observation::Write;
@@ -6,12 +6,12 @@ use crate::observation::Write;
 use super::{Gate, GateKind, Step, Verdict, View};
 
 impl Step {
-    /// The write to a pod or a claim that this step consists of, if it is one.
+    /// The write to a pod or a PVC that this step consists of, if it is one.
     pub(crate) fn write(&self) -> Option<Write> {
         match self {
             Step::DeletePod { ordinal, .. } | Step::Evict { ordinal, .. } => Some(Write::Stop(*ordinal)),
             Step::DeleteClaim { ordinal, .. } | Step::RetireClaim { ordinal, .. } => {
-                Some(Write::Claim(*ordinal))
+                Some(Write::Pvc(*ordinal))
             }
             _ => None,
         }
@@ -19,23 +19,23 @@ impl Step {
 }
 
 impl View<'_> {
-    /// Whether the API server has refused this write lately.
-    pub(super) fn is_refused(&self, write: Write) -> bool {
-        self.observed.refused.contains_key(&write) && !mutant!(RefusedStepRepeated)
+    /// Whether the API server has rejected this write lately.
+    pub(super) fn is_rejected(&self, write: Write) -> bool {
+        self.observed.rejected.contains_key(&write) && !mutant!(RefusedStepRepeated)
     }
 
-    /// Turns a step into a wait if it needs a write that is refused.
-    pub(super) fn unless_refused(&self, verdict: Verdict) -> Verdict {
+    /// Turns a step into a wait if it needs a write that is rejected.
+    pub(super) fn unless_rejected(&self, verdict: Verdict) -> Verdict {
         let Verdict::Do(step, operation) = &verdict else { return verdict };
         let needs = |write: Write| match write {
-            Write::Claim(ordinal) => self.relies_on_claim(step, ordinal),
+            Write::Pvc(ordinal) => self.relies_on_pvc(step, ordinal),
             // The disk goes with its pod, and must not get another member meanwhile.
-            Write::Stop(ordinal) if self.claim_goes(ordinal) => self.relies_on_claim(step, ordinal),
+            Write::Stop(ordinal) if self.pvc_goes(ordinal) => self.relies_on_pvc(step, ordinal),
             Write::Stop(_) => step.write() == Some(write),
             Write::Label(ordinal) => self.relies_on_label(step, ordinal),
             Write::Size => matches!(step, Step::Scale { .. }),
         };
-        match self.observed.refused.iter().find(|(write, _)| self.is_refused(**write) && needs(**write)) {
+        match self.observed.rejected.iter().find(|(write, _)| self.is_rejected(**write) && needs(**write)) {
             Some((_, why)) => Verdict::Wait(Gate::new(GateKind::Refused, why), Some(operation.clone())),
             None => verdict,
         }
@@ -45,26 +45,26 @@ impl View<'_> {
     fn relies_on_label(&self, step: &Step, ordinal: u32) -> bool {
         let o = self.observed;
         let counts = o.budget.is_some() && o.pods.get(&ordinal).is_some_and(|pod| pod.counted && pod.ready);
-        counts && o.budget_refused && matches!(step, Step::RemoveMember(change) if change.ordinal == ordinal)
+        counts && o.budget_rejected && matches!(step, Step::RemoveMember(change) if change.ordinal == ordinal)
     }
 
-    /// Whether a step is safe only once the claim of an ordinal is as planned. While a pod is silent, the mark on its claim
+    /// Whether a step is safe only once the PVC of an ordinal is as planned. While a pod is silent, the mark on its PVC
     /// says whose disk it is: with an old mark, the disk of a voter could be deleted as that of a removed member.
-    fn relies_on_claim(&self, step: &Step, claim: u32) -> bool {
+    fn relies_on_pvc(&self, step: &Step, pvc: u32) -> bool {
         match step {
             Step::RecordBootstrap { .. } | Step::Initialize { .. } => true,
             // Hibernation keeps every disk.
-            Step::Scale { from, to } => *to > 0 && (*to..*from).contains(&claim),
+            Step::Scale { from, to } => *to > 0 && (*to..*from).contains(&pvc),
             Step::AddLearner(change) | Step::Promote(change) | Step::RemoveMember(change) => {
-                let marked = self.observed.claims.get(&claim).and_then(|c| c.member);
-                change.ordinal == claim || marked == Some(change.member)
+                let marked = self.observed.pvcs.get(&pvc).and_then(|c| c.member);
+                change.ordinal == pvc || marked == Some(change.member)
             }
             Step::Join { ordinal, .. }
             | Step::Renew { ordinal, .. }
             | Step::DeletePod { ordinal, .. }
             | Step::Evict { ordinal, .. }
             | Step::DeleteClaim { ordinal, .. }
-            | Step::RetireClaim { ordinal, .. } => *ordinal == claim,
+            | Step::RetireClaim { ordinal, .. } => *ordinal == pvc,
             Step::Adopt { .. }
             | Step::ConfirmBootstrap
             | Step::Tighten { .. }
@@ -74,19 +74,19 @@ impl View<'_> {
         }
     }
 
-    /// The first verdict that has something to do or to wait for. Refused steps come last, so that one pod or claim does not
+    /// The first verdict that has something to do or to wait for. Refused steps come last, so that one pod or PVC does not
     /// hold up the others.
     pub(super) fn first_of(&self, verdicts: impl IntoIterator<Item = Verdict>) -> Verdict {
         let due = verdicts.into_iter().filter(|verdict| *verdict != Verdict::Idle);
-        due.map(|verdict| self.unless_refused(verdict))
-            .min_by_key(Verdict::is_refused)
+        due.map(|verdict| self.unless_rejected(verdict))
+            .min_by_key(Verdict::is_rejected)
             .unwrap_or(Verdict::Idle)
     }
 }
 
 impl Verdict {
-    /// Whether it waits for a write that is refused.
-    pub(super) fn is_refused(&self) -> bool {
+    /// Whether it waits for a write that is rejected.
+    pub(super) fn is_rejected(&self) -> bool {
         matches!(self, Verdict::Wait(gate, _) if gate.kind == GateKind::Refused)
     }
 }

@@ -17,7 +17,7 @@ const STARTS: i64 = 60;
 pub(super) fn verdict(view: &View<'_>) -> Verdict {
     for (ordinal, pod) in &view.observed.pods {
         // The disk is deleted with the pod: the member is replaced, or a person has to act.
-        if view.claim_goes(*ordinal) {
+        if view.pvc_goes(*ordinal) {
             continue;
         }
         let part = takes_part(view, *ordinal) && !mutant!(BrokenThoughVoting);
@@ -33,8 +33,8 @@ pub(super) fn verdict(view: &View<'_>) -> Verdict {
         let abandoned = abandoned(view, *ordinal, pod);
         if due || abandoned {
             let step = Step::DeletePod { ordinal: *ordinal, uid: pod.uid.clone(), force: abandoned };
-            let verdict = view.unless_refused(Verdict::step(step, OperationType::Repair, *ordinal));
-            if !verdict.is_refused() {
+            let verdict = view.unless_rejected(Verdict::step(step, OperationType::Repair, *ordinal));
+            if !verdict.is_rejected() {
                 return verdict;
             }
         }
@@ -79,6 +79,6 @@ fn abandoned(view: &View<'_>, ordinal: u32, pod: &PodFacts) -> bool {
         nodes.get(node).is_none_or(|n| n.out_of_service && pod.deleting) || mutant!(ForcedWhereNodesLive);
     let heard = view.observed.reports.contains_key(&ordinal)
         || view.members_at(ordinal).iter().any(|m| view.live.contains(m));
-    let usable = view.observed.claims.get(&ordinal).is_some_and(|c| !c.stranded);
+    let usable = view.observed.pvcs.get(&ordinal).is_some_and(|c| !c.stranded);
     gone && !heard && usable
 }

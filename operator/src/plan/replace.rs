@@ -1,5 +1,5 @@
 //! Class 8: members whose disks are lost, empty or rolled back are removed from the configuration, and their
-//! ordinals start again with new ids. The removal acts as the fence: a claim or a pod is deleted only
+//! ordinals start again with new ids. The removal acts as the fence: a PVC or a pod is deleted only
 //! afterwards. docs: operator-rules.md, rule 8.
 
 use std::collections::BTreeSet;
@@ -8,7 +8,7 @@ use k8s_openapi::jiff::Timestamp;
 
 use crate::crd::{OperationType, ReplacePolicy};
 use crate::names::MemberId;
-use crate::observation::{ClaimFacts, MemberState, Report, TroubleKind};
+use crate::observation::{MemberState, PvcFacts, Report, TroubleKind};
 
 use super::{GateKind, Step, Verdict, View, grow, shrink};
 
@@ -20,7 +20,7 @@ pub(super) fn restore_voters(view: &View<'_>) -> Verdict {
     if has_all_voters(view) || mutant!(SpareLearnerIgnored) {
         return Verdict::Idle;
     }
-    let mut promotions = spare_learners(view).map(|ordinal| view.unless_refused(grow::admit(view, ordinal)));
+    let mut promotions = spare_learners(view).map(|ordinal| view.unless_rejected(grow::admit(view, ordinal)));
     match promotions.find(|verdict| matches!(verdict, Verdict::Do(..))) {
         // An operation in progress keeps its record, and so its deadline.
         Some(Verdict::Do(step, own)) => Verdict::Do(step, view.running_operation().unwrap_or(own)),
@@ -38,7 +38,7 @@ fn spare_learners(view: &View<'_>) -> impl Iterator<Item = u32> {
         view.observed.reports.get(ordinal).is_some_and(|report| {
             let is_learner =
                 view.config.and_then(|config| config.get(report.member)).is_some_and(|m| !m.voter);
-            let leaves = view.observed.replace.contains(&report.member) || view.claim_goes(*ordinal);
+            let leaves = view.observed.replace.contains(&report.member) || view.pvc_goes(*ordinal);
             is_learner && !leaves && view.serves(report.member)
         })
     })
@@ -55,7 +55,7 @@ pub(super) fn under_way(view: &View<'_>) -> Verdict {
 fn admit_new_disk(view: &View<'_>) -> Verdict {
     let ordinal = view.running_operation().filter(|op| op.kind == KIND).and_then(|op| op.ordinal);
     // There is no new disk to wait for while the old one may not go.
-    match ordinal.filter(|ordinal| !view.unless_refused(leftover(view, *ordinal)).is_refused()) {
+    match ordinal.filter(|ordinal| !view.unless_rejected(leftover(view, *ordinal)).is_rejected()) {
         // Wait until the old member is removed: two members at one ordinal would be one too many for its pod.
         Some(ordinal)
             if ordinal < view.size().min(view.desired.replicas) && !awaits_removal(view, ordinal) =>
@@ -133,9 +133,9 @@ fn remove(view: &View<'_>, cause: Cause, member: MemberId, ordinal: u32) -> Verd
 /// its disk works, the disk is used again instead (`grow`).
 fn leftover(view: &View<'_>, ordinal: u32) -> Verdict {
     let o = view.observed;
-    let Some(claim) = o.claims.get(&ordinal) else { return Verdict::Idle };
+    let Some(pvc) = o.pvcs.get(&ordinal) else { return Verdict::Idle };
     let report = o.reports.get(&ordinal);
-    let member = report.map(|r| r.member).or(claim.member);
+    let member = report.map(|r| r.member).or(pvc.member);
     // A disk of the log before a recovery is kept beside the one that its pod gets.
     if member.is_some_and(|m| view.configured(m)) || view.former_log(ordinal).is_some() {
         return Verdict::Idle;
@@ -143,34 +143,34 @@ fn leftover(view: &View<'_>, ordinal: u32) -> Verdict {
     let declared = member.is_some_and(|member| o.replace.contains(&member));
     let fenced = report.is_some_and(|r| matches!(r.state, MemberState::Fenced(_)));
     // A retained disk that no node can use any more would keep its ordinal from ever having a member again.
-    let kept = claim.retired.is_some() && !declared && !given_up(view, ordinal, member);
+    let kept = pvc.retired.is_some() && !declared && !given_up(view, ordinal, member);
     let silent = report.is_none() && view.may_hold(ordinal).is_none();
-    // A person has deleted the claim of a disk that belongs to another log. It goes once no pod uses it.
-    let foreign = claim.deleting && report.is_some_and(|r| r.cluster.is_some() && r.cluster != view.cluster);
+    // A person has deleted the PVC of a disk that belongs to another log. It goes once no pod uses it.
+    let foreign = pvc.deleting && report.is_some_and(|r| r.cluster.is_some() && r.cluster != view.cluster);
     let goes = match member.filter(|m| view.was_removed(*m)) {
         Some(member) => {
-            view.retired(member) && (fenced || silent || (report.is_some() && (declared || claim.deleting)))
+            view.retired(member) && (fenced || silent || (report.is_some() && (declared || pvc.deleting)))
         }
         // The disk never belonged to a member. It is deleted only if no member can use it.
         None if mutant!(StillbornKept) => false,
-        None => fenced || (silent && (declared || claim.deleting || given_up(view, ordinal, member))),
+        None => fenced || (silent && (declared || pvc.deleting || given_up(view, ordinal, member))),
     };
     if !foreign && (kept || !goes) {
         return Verdict::Idle;
     }
-    if !claim.deleting {
-        let (uid, version) = (claim.uid.clone(), claim.version.clone());
+    if !pvc.deleting {
+        let (uid, version) = (pvc.uid.clone(), pvc.version.clone());
         return Verdict::step(Step::DeleteClaim { ordinal, uid, version }, KIND, ordinal);
     }
     match o.pods.get(&ordinal) {
-        // A pod that is not scheduled to a node does not use its claim.
+        // A pod that is not scheduled to a node does not use its PVC.
         Some(pod) if pod.node.is_some() && (!pod.deleting || report.is_none()) => {
             // Force the deletion only if its end could not be observed: its member is already removed.
             let force = report.is_none();
             Verdict::step(Step::DeletePod { ordinal, uid: pod.uid.clone(), force }, KIND, ordinal)
         }
         _ => {
-            let why = format!("the old claim {} goes", view.desired.name.claim(ordinal));
+            let why = format!("the old claim {} goes", view.desired.name.pvc(ordinal));
             Verdict::wait(GateKind::ClaimTerminating, why, KIND, ordinal)
         }
     }
@@ -183,7 +183,7 @@ enum Cause {
     Gone,
     /// A person declared it lost.
     Declared,
-    /// Its claim is being deleted, so that the disk is lost with the pod.
+    /// Its PVC is being deleted, so that the disk is lost with the pod.
     Going,
 }
 
@@ -214,9 +214,9 @@ fn cause(view: &View<'_>, member: MemberId, ordinal: u32) -> Option<Cause> {
     let emptied = !answers && report.is_some_and(other) && is_nowhere(view, member);
     // The PVC is gone, and its successor may never get a volume. Removing a voter helps only if a learner takes its vote.
     let has_no_volume = ordinal < view.size()
-        && o.claims.get(&ordinal).is_none_or(|c| c.volume.is_none() && c.member.is_none());
+        && o.pvcs.get(&ordinal).is_none_or(|c| c.volume.is_none() && c.member.is_none());
     let is_replaceable = || {
-        let is_elsewhere = o.claims.keys().any(|other| view.may_be_at(member, *other));
+        let is_elsewhere = o.pvcs.keys().any(|other| view.may_be_at(member, *other));
         view.voters().contains(&member)
             && view.silent(member)
             && !is_elsewhere
@@ -230,10 +230,10 @@ fn cause(view: &View<'_>, member: MemberId, ordinal: u32) -> Option<Cause> {
     }
     // A member that is about to leave needs no new disk; until it does, it may hold the last complete copy.
     let stays = ordinal < view.desired.replicas;
-    // The claim may be that of the previous member, or its volume may belong to another ordinal.
-    let own = |c: &&ClaimFacts| c.member == Some(member) && !c.has_old_marks || mutant!(GoingTakenByItsPod);
-    let claim = o.claims.get(&ordinal).filter(own)?;
-    (stays && claim.deleting && claim.retired.is_none()).then_some(Cause::Going)
+    // The PVC may be that of the previous member, or its volume may belong to another ordinal.
+    let own = |c: &&PvcFacts| c.member == Some(member) && !c.has_old_marks || mutant!(GoingTakenByItsPod);
+    let pvc = o.pvcs.get(&ordinal).filter(own)?;
+    (stays && pvc.deleting && pvc.retired.is_none()).then_some(Cause::Going)
 }
 
 /// Whether no pod can run the member: none reports its id, and no silent pod can have its disk.

@@ -17,8 +17,8 @@ pub(super) fn verdict(view: &View<'_>) -> Verdict {
     let kind = OperationType::Roll;
     // The operator cannot write the template now, and someone else may have changed the
     // current one. docs: decisions/0045.
-    let refused = view.observed.template_refused;
-    let stands = view.observed.waits_turn || refused || view.desired.is_at_fault(Part::Template);
+    let rejected = view.observed.template_rejected;
+    let stands = view.observed.awaits_rollout_slot || rejected || view.desired.is_at_fault(Part::Template);
     if stands && !mutant!(HandTemplateRolled) {
         return Verdict::Idle;
     }
@@ -44,10 +44,10 @@ pub(super) fn verdict(view: &View<'_>) -> Verdict {
     // One or two voters take no appends while one restarts. If more are on their way, they come first.
     let voters = view.voters().len();
     if voters < 3 && usize::try_from(view.desired.voters()).is_ok_and(|wanted| wanted > voters) {
-        match view.unless_refused(grow::verdict(view)) {
+        match view.unless_rejected(grow::verdict(view)) {
             Verdict::Idle => {}
-            Verdict::Wait(..) if view.is_refused(Write::Size) => {}
-            // They cannot start. Once a roll has begun for this, it goes on.
+            Verdict::Wait(..) if view.is_rejected(Write::Size) => {}
+            // They cannot start. Once a roll has begun for this, it continues.
             Verdict::Wait(_, operation) if view.overdue(operation.as_ref()) || has_begun(view) => {}
             other => return other,
         }
@@ -101,9 +101,9 @@ fn restart(view: &View<'_>, ordinal: u32, pod: &PodFacts) -> Verdict {
     let voters = view.voters().len();
     // Only the disk of a configured member is needed.
     let needed = !view.members_at(ordinal).is_empty() || view.may_hold(ordinal).is_some();
-    if view.claim_goes(ordinal) && needed && !mutant!(GoingDiskRestarted) {
-        let claim = view.desired.name.claim(ordinal);
-        let why = format!("claim {claim} is being deleted: its disk would go with the pod");
+    if view.pvc_goes(ordinal) && needed && !mutant!(GoingDiskRestarted) {
+        let pvc = view.desired.name.pvc(ordinal);
+        let why = format!("claim {pvc} is being deleted: its disk would go with the pod");
         return Verdict::wait(GateKind::ClaimTerminating, why, kind, ordinal);
     }
     let member = view.observed.reports.get(&ordinal).map(|r| r.member);
@@ -133,14 +133,14 @@ fn restart(view: &View<'_>, ordinal: u32, pod: &PodFacts) -> Verdict {
     let uid = pod.uid.clone();
     if !pod.ready {
         // The member takes part, but its application does not run. If every pod has the same problem, the
-        // budget would refuse each eviction, and a corrected template could never be rolled out. The budget
+        // budget would reject each eviction, and a corrected template could never be rolled out. The budget
         // already counts this pod as down, and the quorum was checked above.
         return Verdict::step(Step::DeletePod { ordinal, uid, force: false }, kind, ordinal);
     }
     // A budget may never allow the eviction. docs: operator-rules.md, rule 12.
     let operation = Operation { kind, ordinal: Some(ordinal) };
     if view.overdue(Some(&operation))
-        && let Verdict::Do(step, _) = view.unless_refused(grow::verdict(view))
+        && let Verdict::Do(step, _) = view.unless_rejected(grow::verdict(view))
     {
         return Verdict::Do(step, operation);
     }

@@ -6,7 +6,7 @@ use crate::validate::Part;
 use super::{Step, Verdict, View};
 
 /// Changes the settings if the leader reports others than the spec asks for. The leader has
-/// applied the newest settings. If another change comes first, this one is refused because of its
+/// applied the newest settings. If another change comes first, this one is rejected because of its
 /// version, and planned again.
 pub(super) fn verdict(view: &View<'_>) -> Verdict {
     let Some(((via, leader), cluster)) = view.leader.zip(view.cluster) else { return Verdict::Idle };

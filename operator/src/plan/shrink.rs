@@ -1,6 +1,6 @@
 //! Class 9: removes members beyond the desired number, highest ordinal first, then their pods and disks.
 //!
-//! Leadership away (confirmed) -> RemoveMember -> retired -> StatefulSet - 1 -> the pod gone -> its claim
+//! Leadership away (confirmed) -> RemoveMember -> retired -> StatefulSet - 1 -> the pod gone -> its PVC
 //! deleted by UID, or labelled under `whenScaled: Retain`. docs: operator-rules.md, rule 7.
 
 use crate::crd::{OperationType, WhenScaled};
@@ -80,10 +80,10 @@ pub(super) fn remove(view: &View<'_>, member: MemberId, ordinal: u32, kind: Oper
     Verdict::step(Step::RemoveMember(change), kind, ordinal)
 }
 
-/// Cleans up claims beyond the set whose pods are gone and whose members are removed.
+/// Cleans up PVCs beyond the set whose pods are gone and whose members are removed.
 fn leftovers(view: &View<'_>) -> Verdict {
     let Some(config) = view.config.filter(|_| !mutant!(ClaimsLeft)) else { return Verdict::Idle };
-    for (ordinal, claim) in view.observed.claims.iter().filter(|(o, _)| **o >= view.size()) {
+    for (ordinal, pvc) in view.observed.pvcs.iter().filter(|(o, _)| **o >= view.size()) {
         if let Some(pod) = view.observed.pods.get(ordinal) {
             // Kubernetes keeps the pod of a silent node until that returns or is given up. Its member is removed already,
             // so that nothing else has to wait for it.
@@ -99,17 +99,17 @@ fn leftovers(view: &View<'_>) -> Verdict {
                 *ordinal,
             );
         }
-        // A claim without a mark never had a pod that answered. Its owner is unknown, so it stays.
-        let Some(member) = claim.member else { continue };
-        if claim.deleting || claim.retired.is_some() || config.get(member).is_some() {
+        // A PVC without a mark never had a pod that answered. Its owner is unknown, so it stays.
+        let Some(member) = pvc.member else { continue };
+        if pvc.deleting || pvc.retired.is_some() || config.get(member).is_some() {
             continue;
         }
-        if view.may_hold(*ordinal).is_some() || view.is_refused(Write::Claim(*ordinal)) {
+        if view.may_hold(*ordinal).is_some() || view.is_rejected(Write::Pvc(*ordinal)) {
             continue;
         }
-        let (ordinal, uid, version) = (*ordinal, claim.uid.clone(), claim.version.clone());
+        let (ordinal, uid, version) = (*ordinal, pvc.uid.clone(), pvc.version.clone());
         // After a recovery, the survivors' volumes have what the old log had: the new one may be in one copy yet.
-        let is_former = claim.cluster.is_some_and(|cluster| Some(cluster) != view.cluster);
+        let is_former = pvc.cluster.is_some_and(|cluster| Some(cluster) != view.cluster);
         let retains = view.desired.spec.storage.when_scaled == WhenScaled::Retain && !mutant!(RetainIgnored);
         let keeps = is_former || retains;
         let step = match keeps {

@@ -1,4 +1,4 @@
-//! Class 5: updates role labels, the disruption budget and the marks on claims before the step that relies on
+//! Class 5: updates role labels, the disruption budget and the marks on PVCs before the step that relies on
 //! them. docs: operator-rules.md, "Budget".
 
 use crate::crd::Budget;
@@ -6,7 +6,7 @@ use crate::names::MemberId;
 use crate::observation::{MemberState, Report, Write};
 
 use super::view::majority;
-use super::{ClaimMark, RoleLabel, Step, View};
+use super::{PvcMark, RoleLabel, Step, View};
 
 /// `minAvailable`: a quorum of max(voters, target), not counting the member that leaves. While a pod
 /// is being restarted on purpose, it is a quorum of the current voters, since a target that is not
@@ -53,23 +53,26 @@ fn is_locked(view: &View<'_>) -> bool {
         && !mutant!(BudgetOpenWithoutQuorum)
 }
 
-/// The number of pods that the budget counts only because their new labels are refused. It asks for one more for each.
+/// The number of pods that the budget counts only because their new labels are rejected. It asks for one more for each.
 fn miscounted(view: &View<'_>, leaving: Option<MemberId>) -> usize {
     let counts = |label: &&RoleLabel| {
         let counted = view.observed.pods.get(&label.ordinal).is_some_and(|pod| pod.counted);
-        counted && !label.counted && view.is_refused(Write::Label(label.ordinal)) && !mutant!(MiscountIgnored)
+        counted
+            && !label.counted
+            && view.is_rejected(Write::Label(label.ordinal))
+            && !mutant!(MiscountIgnored)
     };
     labels(view, leaving).iter().filter(counts).count()
 }
 
-/// The labels, marks and budget that must be written before the plan's step; `None` if all are up to date or refused.
+/// The labels, marks and budget that must be written before the plan's step; `None` if all are up to date or rejected.
 pub(super) fn due(view: &View<'_>, leaving: Option<MemberId>, budget: Option<u32>) -> Option<Step> {
     let (mut labels, mut marks) = (labels(view, leaving), marks(view));
-    labels.retain(|label| !view.is_refused(Write::Label(label.ordinal)));
-    marks.retain(|mark| !view.is_refused(Write::Claim(mark.ordinal)));
+    labels.retain(|label| !view.is_rejected(Write::Label(label.ordinal)));
+    marks.retain(|mark| !view.is_rejected(Write::Pvc(mark.ordinal)));
     let standing = view.observed.budget.and_then(|b| u32::try_from(b).ok());
     let differs = standing != budget || view.observed.budget_outdated;
-    let budget_due = view.observed.set.is_some() && differs && !view.observed.budget_refused;
+    let budget_due = view.observed.set.is_some() && differs && !view.observed.budget_rejected;
     if labels.is_empty() && marks.is_empty() && !budget_due {
         return None;
     }
@@ -118,38 +121,33 @@ fn role(view: &View<'_>, ordinal: u32, leaving: Option<MemberId>) -> Option<&'st
     })
 }
 
-/// Claims whose marks differ from what is on the disk. A disk is marked before its member learns of a
-/// cluster, so that a claim that outlives every pod still shows whose it is.
-fn marks(view: &View<'_>) -> Vec<ClaimMark> {
+/// PVCs whose marks differ from what is on the disk. A disk is marked before its member learns of a
+/// cluster, so that a PVC that outlives every pod still shows whose it is.
+fn marks(view: &View<'_>) -> Vec<PvcMark> {
     let mut marks = Vec::new();
     for (ordinal, report) in &view.observed.reports {
-        let Some(claim) = view.observed.claims.get(ordinal) else { continue };
+        let Some(pvc) = view.observed.pvcs.get(ordinal) else { continue };
         // A removed member keeps its mark, which names the same member as the label `retired`. Without any mark,
-        // its claim would be left behind.
+        // its PVC would be left behind.
         let out = matches!(report.state, MemberState::Removed | MemberState::Fenced(_));
-        if out && (claim.member.is_some() || mutant!(FencedUnmarked)) {
+        if out && (pvc.member.is_some() || mutant!(FencedUnmarked)) {
             continue;
         }
         // A mark that names the log stays as long as the disk is the same: it may be the only trace
         // of an interrupted formation.
-        let kept = claim.cluster.filter(|_| claim.member == Some(report.member));
+        let kept = pvc.cluster.filter(|_| pvc.member == Some(report.member));
         let listed = view.cluster.filter(|_| belongs(view, report.member));
         let cluster = report.cluster.or(listed).or(kept);
         let stays = *ordinal < view.desired.replicas;
-        let returns = claim.retired.is_some() && stays && never_had_a_part(view, report);
-        if claim.member != Some(report.member) || claim.cluster != cluster || claim.has_old_marks || returns {
-            marks.push(ClaimMark {
-                ordinal: *ordinal,
-                uid: claim.uid.clone(),
-                member: report.member,
-                cluster,
-            });
+        let returns = pvc.retired.is_some() && stays && never_had_a_part(view, report);
+        if pvc.member != Some(report.member) || pvc.cluster != cluster || pvc.has_old_marks || returns {
+            marks.push(PvcMark { ordinal: *ordinal, uid: pvc.uid.clone(), member: report.member, cluster });
         }
     }
     marks
 }
 
-/// Whether the member follows the log, but neither is nor was in any configuration. Its claim can have been kept when
+/// Whether the member follows the log, but neither is nor was in any configuration. Its PVC can have been kept when
 /// the log was made smaller, before the member was added; it is not that of a removed member.
 fn never_had_a_part(view: &View<'_>, report: &Report) -> bool {
     let member = report.member;

@@ -1,6 +1,6 @@
 //! Combines the observations: where each member runs, which ones are alive, and which one leads.
 //!
-//! A member is at the ordinal where it answers. A member that does not answer is where its claim says, or
+//! A member is at the ordinal where it answers. A member that does not answer is where its PVC says, or
 //! else where the configuration says that it was added. Addresses and ordinals are never identities.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,7 +10,7 @@ use k8s_openapi::jiff::Timestamp;
 
 use crate::crd::OperationType;
 use crate::names::{ClusterId, MemberId};
-use crate::observation::{ClaimFacts, Config, MemberState, Observed, Peer, Removed, Report, Room};
+use crate::observation::{Config, DiskSpace, MemberState, Observed, Peer, PvcFacts, Removed, Report};
 use crate::validate::Desired;
 
 use super::form::absence;
@@ -169,9 +169,9 @@ impl<'a> View<'a> {
         self.observed.status.former_cluster_ids.contains(&found.to_string()).then_some(found)
     }
 
-    /// Whether the disk of an ordinal is deleted with its pod, because its claim is being deleted.
-    pub fn claim_goes(&self, ordinal: u32) -> bool {
-        self.observed.claims.get(&ordinal).is_some_and(|c| c.deleting)
+    /// Whether the disk of an ordinal is deleted with its pod, because its PVC is being deleted.
+    pub fn pvc_goes(&self, ordinal: u32) -> bool {
+        self.observed.pvcs.get(&ordinal).is_some_and(|c| c.deleting)
     }
 
     /// Whether neither the operator nor the leader can reach a member.
@@ -180,20 +180,20 @@ impl<'a> View<'a> {
     }
 
     /// Whether the silent pod at `ordinal` may have the disk of `member`, which does not answer the operator
-    /// either. The leader may still hear that member. Only a mark on the claim names the disk's member: without
+    /// either. The leader may still hear that member. Only a mark on the PVC names the disk's member: without
     /// one it can be any member's, since volumes can be swapped.
     pub fn may_be_at(&self, member: MemberId, ordinal: u32) -> bool {
         let o = self.observed;
         if o.reports.contains_key(&ordinal) || o.reports.values().any(|r| r.member == member) {
             return false;
         }
-        let Some(claim) = o.claims.get(&ordinal) else { return o.pods.contains_key(&ordinal) };
-        let marked = |c: &ClaimFacts| c.member.filter(|_| !c.has_old_marks);
-        match marked(claim) {
-            _ if claim.volume.is_none() => false,
+        let Some(pvc) = o.pvcs.get(&ordinal) else { return o.pods.contains_key(&ordinal) };
+        let marked = |c: &PvcFacts| c.member.filter(|_| !c.has_old_marks);
+        match marked(pvc) {
+            _ if pvc.volume.is_none() => false,
             Some(marked) => marked == member,
             None => {
-                !o.claims.iter().any(|(other, c)| !o.reports.contains_key(other) && marked(c) == Some(member))
+                !o.pvcs.iter().any(|(other, c)| !o.reports.contains_key(other) && marked(c) == Some(member))
             }
         }
     }
@@ -201,12 +201,12 @@ impl<'a> View<'a> {
     /// A configured member whose disk may be that of a silent pod.
     pub fn may_hold(&self, ordinal: u32) -> Option<MemberId> {
         let o = self.observed;
-        if o.claims.get(&ordinal).is_none_or(|c| c.stranded) {
+        if o.pvcs.get(&ordinal).is_none_or(|c| c.stranded) {
             return None;
         }
         let at_home = |m: MemberId| {
             let home = self.homes.get(&m).filter(|home| **home != ordinal);
-            home.and_then(|home| o.claims.get(home)).is_some_and(|c| c.stranded)
+            home.and_then(|home| o.pvcs.get(home)).is_some_and(|c| c.stranded)
         };
         let mut members = self.config?.members.iter().map(|m| m.member);
         members.find(|m| self.may_be_at(*m, ordinal) && !at_home(*m))
@@ -215,7 +215,7 @@ impl<'a> View<'a> {
     /// Whether a volume is bound to nodes that do not exist, and its member, if known, is silent.
     pub fn stranded(&self, ordinal: u32, member: Option<MemberId>) -> bool {
         member.is_none_or(|m| self.silent(m))
-            && self.observed.claims.get(&ordinal).is_some_and(|c| c.stranded && !c.deleting)
+            && self.observed.pvcs.get(&ordinal).is_some_and(|c| c.stranded && !c.deleting)
     }
 
     /// Time since which this is so, as recorded in the status.
@@ -317,13 +317,13 @@ impl<'a> View<'a> {
 
     /// Whether to wait for a removed member that is not retired: the newest change removed it, or it has a
     /// disk that must not be deleted yet. In all other cases nothing is left to wait for. The label on a kept
-    /// claim shows that its member was retired once, which does not change.
+    /// PVC shows that its member was retired once, which does not change.
     fn matters(&self, removed: &Removed) -> bool {
         let o = self.observed;
-        let kept = |ordinal: &u32| o.claims.get(ordinal).is_some_and(|c| c.retired.is_some());
+        let kept = |ordinal: &u32| o.pvcs.get(ordinal).is_some_and(|c| c.retired.is_some());
         self.config.is_some_and(|c| c.version == removed.version)
             || o.reports.iter().any(|(ordinal, r)| r.member == removed.member && !kept(ordinal))
-            || o.claims.values().any(|c| c.member == Some(removed.member) && c.retired.is_none())
+            || o.pvcs.values().any(|c| c.member == Some(removed.member) && c.retired.is_none())
     }
 
     /// Whether the log records this member as removed.
@@ -379,7 +379,7 @@ impl<'a> View<'a> {
     pub fn successor(&self, from: u32) -> Option<(u32, MemberId)> {
         let fit = self.voters().into_iter().filter(|m| self.can_lead(*m));
         let placed = fit.filter_map(|m| self.homes.get(&m).map(|o| (*o, m))).filter(|(o, _)| *o != from);
-        let is_full = |o| self.observed.reports.get(&o).is_some_and(|r| r.room == Room::Full);
+        let is_full = |o| self.observed.reports.get(&o).is_some_and(|r| r.room == DiskSpace::Full);
         placed.min_by_key(|(o, m)| (is_full(*o), self.is_passing(*o), *o, *m))
     }
 
@@ -452,7 +452,7 @@ fn followed(observed: &Observed, cluster: Option<ClusterId>, config: Option<&Con
     (count >= majority(voters.len())).then_some(leader)
 }
 
-/// The ordinals of members: from the reports first, then from the marks on claims, then from the
+/// The ordinals of members: from the reports first, then from the marks on PVCs, then from the
 /// names in the configuration.
 fn homes(desired: &Desired, observed: &Observed, config: Option<&Config>) -> BTreeMap<MemberId, u32> {
     let mut homes = BTreeMap::new();
@@ -461,8 +461,8 @@ fn homes(desired: &Desired, observed: &Observed, config: Option<&Config>) -> BTr
             homes.insert(member.member, ordinal);
         }
     }
-    for (ordinal, claim) in &observed.claims {
-        if let Some(member) = claim.member.filter(|_| claim.retired.is_none()) {
+    for (ordinal, pvc) in &observed.pvcs {
+        if let Some(member) = pvc.member.filter(|_| pvc.retired.is_none()) {
             homes.insert(member, *ordinal);
         }
     }

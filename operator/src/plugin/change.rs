@@ -3,7 +3,7 @@
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::{Asked, Cluster, PATIENCE, PluginError, awaited};
+use super::{Asked, Cluster, PluginError, WAIT_TIMEOUT, awaited};
 use crate::names::{ANNOTATION_REPLACE, ANNOTATION_ROTATE, ANNOTATION_TRANSFER};
 
 #[derive(Debug, Args)]
@@ -51,7 +51,7 @@ impl Transfer {
             (Some(next), _) => leads(&next),
             (None, _) => Err(PluginError::Refused(format!(
                 "{leader} still leads after {} s; the operator hands over when it can: {}",
-                PATIENCE.as_secs(),
+                WAIT_TIMEOUT.as_secs(),
                 cluster.command("why")
             ))),
         }

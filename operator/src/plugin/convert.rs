@@ -73,7 +73,7 @@ fn reserved_names(name: &str) -> [(&'static str, Vec<String>); 6] {
         ("service", vec![names.peer_service()]),
         ("configmap", vec![names.config_map()]),
         ("secret", vec![names.tls_secret(), names.ca_secret()]),
-        ("pvc", (0..MAX_MEMBERS).map(|ordinal| names.claim(ordinal)).collect()),
+        ("pvc", (0..MAX_MEMBERS).map(|ordinal| names.pvc(ordinal)).collect()),
     ]
 }
 
@@ -97,8 +97,8 @@ fn converted(deployment: &Value, name: &str, size: &str) -> Result<(Value, Vec<S
         notes.push(format!("{replicas} members survive no more losses than {} would.", replicas - 1));
     }
     let volumes = template["spec"]["volumes"].as_array().into_iter().flatten();
-    for claim in volumes.filter_map(|v| v["persistentVolumeClaim"]["claimName"].as_str()) {
-        notes.push(format!("All pods share the volume claim {claim}, as they do in the Deployment."));
+    for pvc in volumes.filter_map(|v| v["persistentVolumeClaim"]["claimName"].as_str()) {
+        notes.push(format!("All pods share the volume claim {pvc}, as they do in the Deployment."));
     }
     drop_defaults(&mut template);
     let object = json!({
@@ -179,9 +179,9 @@ mod tests {
     }
 
     #[test]
-    fn what_the_operator_would_refuse_is_refused_here() {
-        let refused = converted(&deployment("synod"), "web", "1Gi").unwrap_err();
-        assert!(refused.contains("synod"), "{refused}");
+    fn what_the_operator_would_reject_is_rejected_here() {
+        let rejected = converted(&deployment("synod"), "web", "1Gi").unwrap_err();
+        assert!(rejected.contains("synod"), "{rejected}");
         assert!(converted(&deployment("web"), "web", "much").is_err());
     }
 }

@@ -12,7 +12,7 @@ use serde_json::Value;
 use super::PluginError;
 
 /// Time limit for one run of kubectl.
-const PATIENCE: Duration = Duration::from_secs(30);
+const KUBECTL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The signal that ends a program whose output is no longer read. Source: signal(7).
 const SIGPIPE: i32 = 13;
 
@@ -68,7 +68,7 @@ impl Kubectl {
             // Without its input kubectl fails, and says so.
             let _ = stdin.write_all(input.as_bytes());
         }
-        let output = within(child, PATIENCE)?;
+        let output = within(child, KUBECTL_TIMEOUT)?;
         if output.status.success() {
             return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
         }
@@ -147,7 +147,7 @@ fn ended_with(line: &str) -> Option<u8> {
 }
 
 /// Returns the output of a program, which is killed when its time limit has passed.
-fn within(mut child: Child, patience: Duration) -> Result<Output, PluginError> {
+fn within(mut child: Child, timeout: Duration) -> Result<Output, PluginError> {
     fn reader(stream: Option<impl Read + Send + 'static>) -> JoinHandle<Vec<u8>> {
         std::thread::spawn(move || {
             let mut text = Vec::new();
@@ -162,11 +162,10 @@ fn within(mut child: Child, patience: Duration) -> Result<Output, PluginError> {
         if let Some(status) = child.try_wait().map_err(PluginError::NoKubectl)? {
             break status;
         }
-        if begun.elapsed() > patience {
+        if begun.elapsed() > timeout {
             let _ = child.kill();
             let _ = child.wait();
-            let said =
-                format!("kubectl did not answer within {} s: its node may be down", patience.as_secs());
+            let said = format!("kubectl did not answer within {} s: its node may be down", timeout.as_secs());
             return Err(PluginError::Kubectl(said));
         }
         std::thread::sleep(Duration::from_millis(20));

@@ -27,7 +27,7 @@ use crate::names::{CONTAINER, LABEL_CLUSTER};
 /// The resource, so that kubectl finds it whatever else is called so.
 const RESOURCE: &str = "paxosclusters.synod.dev";
 /// Time that the operator gets to do what a command asks for.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Exit code of a command whose outcome is unknown.
 const OUTCOME_UNKNOWN: u8 = 3;
 /// Time between two looks.
@@ -278,18 +278,18 @@ fn by_pod(answers: &[show::Answer]) -> BTreeMap<&String, Value> {
 }
 
 /// Looks until there is something; `None` if the operator has not done it in time.
-fn awaited<T>(look: impl FnMut() -> Result<Option<T>, PluginError>) -> Result<Option<T>, PluginError> {
-    awaited_for(PATIENCE, look)
+fn awaited<T>(poll: impl FnMut() -> Result<Option<T>, PluginError>) -> Result<Option<T>, PluginError> {
+    awaited_for(WAIT_TIMEOUT, poll)
 }
 
 /// The same with another time limit.
 fn awaited_for<T>(
-    patience: Duration,
-    mut look: impl FnMut() -> Result<Option<T>, PluginError>,
+    timeout: Duration,
+    mut poll: impl FnMut() -> Result<Option<T>, PluginError>,
 ) -> Result<Option<T>, PluginError> {
     let began = Instant::now();
-    while began.elapsed() < patience {
-        if let Some(found) = look()? {
+    while began.elapsed() < timeout {
+        if let Some(found) = poll()? {
             return Ok(Some(found));
         }
         std::thread::sleep(PERIOD);

@@ -42,7 +42,7 @@ impl Recover {
         let cluster = &self.asked.cluster;
         let object = cluster.object()?;
         let Some(log) = object["status"]["clusterId"].as_str() else {
-            return refused(format!("{} has no log yet: there is nothing to recover", cluster.name));
+            return rejected(format!("{} has no log yet: there is nothing to recover", cluster.name));
         };
         match &self.approve {
             Some(digest) => self.approve(log, digest),
@@ -61,7 +61,7 @@ impl Recover {
             return self.watch(&name);
         }
         let answers = cluster.ask_all(&cluster.pods()?, "status");
-        let survivors = survivors(&cluster.name, log, &answers).or_else(refused)?;
+        let survivors = survivors(&cluster.name, log, &answers).or_else(rejected)?;
         let survivors = json!(survivors);
         let known = cluster.known(&name)?;
         // With other survivors than the approved ones it cannot go on, and needs another report.
@@ -88,13 +88,13 @@ impl Recover {
         })?;
         let message = status["message"].as_str().unwrap_or_default();
         match (told, status["phase"].as_str()) {
-            (None, None) => refused(format!(
+            (None, None) => rejected(format!(
                 "there is no report after {} s: {UNANSWERED}. To go on waiting: {}",
                 WATCHED.as_secs(),
                 cluster.command("recover")
             )),
-            (None, _) => refused(format!("there is no report yet: {message}")),
-            (_, Some("Refused" | "GivenUp")) => refused(message.to_owned()),
+            (None, _) => rejected(format!("there is no report yet: {message}")),
+            (_, Some("Refused" | "GivenUp")) => rejected(message.to_owned()),
             (_, Some("Reported")) => {
                 Ok(self.asked.output.of(|| text::report(cluster, &status["report"], &answers), &status))
             }
@@ -107,7 +107,7 @@ impl Recover {
         let cluster = &self.asked.cluster;
         let all = cluster.kubectl.json(&["get", RESOURCE])?;
         let destroyed: BTreeSet<&str> = self.destroyed.iter().map(String::as_str).collect();
-        let found = approved(&all, cluster, log, digest, &destroyed).or_else(refused)?;
+        let found = approved(&all, cluster, log, digest, &destroyed).or_else(rejected)?;
         if found["status"]["phase"] == "Recovered" {
             let text = || text::done(cluster, &found["status"]) + &text::done_before(cluster);
             return Ok(self.asked.output.of(text, &found["status"]));
@@ -142,9 +142,11 @@ impl Recover {
             }
             Some(status) => {
                 let why = status["message"].as_str().unwrap_or_default();
-                refused(format!("nothing was recovered: {why}\nBegin again with: {again}"))
+                rejected(format!("nothing was recovered: {why}\nBegin again with: {again}"))
             }
-            None => refused(format!("it goes on, and takes longer than usual. Watch it again with: {again}")),
+            None => {
+                rejected(format!("it goes on, and takes longer than usual. Watch it again with: {again}"))
+            }
         }
     }
 }
@@ -187,7 +189,7 @@ impl Cluster {
     }
 }
 
-fn refused<T>(why: String) -> Result<T, PluginError> {
+fn rejected<T>(why: String) -> Result<T, PluginError> {
     Err(PluginError::Refused(why))
 }
 

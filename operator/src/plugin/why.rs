@@ -24,16 +24,16 @@ const UNSEEN: &str = "if that lasts: does one run, and does it watch this namesp
 
 /// Runs the command.
 pub(super) fn run(asked: &Asked) -> Result<String, PluginError> {
-    let found = look(&asked.cluster)?;
+    let found = fetch(&asked.cluster)?;
     Ok(asked.output.of(|| text(&asked.cluster.name, &found, Timestamp::now()), &found))
 }
 
 /// The same as text.
 pub(super) fn explain(cluster: &Cluster) -> Result<String, PluginError> {
-    Ok(text(&cluster.name, &look(cluster)?, Timestamp::now()))
+    Ok(text(&cluster.name, &fetch(cluster)?, Timestamp::now()))
 }
 
-fn look(cluster: &Cluster) -> Result<Value, PluginError> {
+fn fetch(cluster: &Cluster) -> Result<Value, PluginError> {
     let object = cluster.object()?;
     Ok(find(&object, &cluster.ask_all(&cluster.pods()?, "status")))
 }

@@ -1,4 +1,4 @@
-//! Recoveries from a quorum that is lost for good: the controller of [`PaxosRecovery`]. Only a person starts
+//! Recoveries from a quorum that is lost permanently: the controller of [`PaxosRecovery`]. Only a person starts
 //! one, and only the report that this person has approved is carried out. docs: operator-rules.md, rule 13.
 
 pub mod plan;
@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use tracing::{Instrument, debug, info, info_span, warn};
 
 use crate::context::{Context, status_of};
-use crate::controller::{guarded, scoped};
+use crate::controller::{catch_panic, scoped};
 use crate::crd::{
     PaxosCluster, PaxosRecovery, PaxosRecoveryStatus, Phase, RecoveryOrder, RecoveryReport, SurvivorStatus,
 };
@@ -34,14 +34,14 @@ use crate::validate::{Desired, validate};
 
 use plan::{Cluster, Facts, Plan, Step};
 
-/// Time until the next look while pods or a person are awaited.
-const LOOK: Duration = Duration::from_secs(10);
-/// The same for a refused recovery: whether its reason is gone. A change of the spec is seen at once.
-const LOOK_REFUSED: Duration = Duration::from_secs(30);
-/// Time until the next look after a failure.
+/// Time until the next reconcile while pods or a person are awaited.
+const REQUEUE_INTERVAL: Duration = Duration::from_secs(10);
+/// The same for a rejected recovery: whether its reason is gone. A change of the spec is seen at once.
+const REQUEUE_AFTER_FAILURE: Duration = Duration::from_secs(30);
+/// Time until the next reconcile after a failure.
 const AFTER_FAILURE: Duration = Duration::from_secs(5);
 /// Time limit of requests to the API server.
-const PATIENCE: Duration = Duration::from_secs(60);
+const RECONCILE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs the controller of one namespace, or of all, until `stop` becomes true.
 pub async fn run(ctx: Arc<Context>, namespace: Option<String>, mut stop: watch::Receiver<bool>) {
@@ -58,7 +58,7 @@ pub async fn run(ctx: Arc<Context>, namespace: Option<String>, mut stop: watch::
     };
     Controller::for_stream(wanted, reader)
         .graceful_shutdown_on(stopped)
-        .run(reconcile, on_error, ctx)
+        .run(reconcile_and_requeue, on_error, ctx)
         .for_each(|result| async move {
             if let Err(error) = result {
                 debug!(%error, "the controller of recoveries reports");
@@ -67,14 +67,14 @@ pub async fn run(ctx: Arc<Context>, namespace: Option<String>, mut stop: watch::
         .await;
 }
 
-async fn reconcile(
+async fn reconcile_and_requeue(
     recovery: Arc<PartialObjectMeta<PaxosRecovery>>,
     ctx: Arc<Context>,
 ) -> Result<Action, Infallible> {
     let (ns, name) = (recovery.namespace().unwrap_or_default(), recovery.name_any());
     let span = info_span!("reconcile", object = format!("paxosrecovery/{ns}/{name}"));
-    let looked = guarded(look(&ctx, &ns, &name)).instrument(span.clone()).await;
-    Ok(match looked {
+    let result = catch_panic(reconcile(&ctx, &ns, &name)).instrument(span.clone()).await;
+    Ok(match result {
         Ok(Some(pause)) => Action::requeue(pause),
         Ok(None) => Action::await_change(),
         Err(error) => {
@@ -90,11 +90,11 @@ fn on_error(_: Arc<PartialObjectMeta<PaxosRecovery>>, error: &Infallible, _: Arc
 }
 
 /// Reconciles a recovery once, from fresh reads to the status, and takes at most one step. Returns the time
-/// until the next look; `None` if only a change of the object matters.
+/// until the next reconcile; `None` if only a change of the object matters.
 ///
 /// # Errors
 /// If the API server does not answer.
-pub async fn look(ctx: &Context, ns: &str, name: &str) -> Result<Option<Duration>, Error> {
+pub async fn reconcile(ctx: &Context, ns: &str, name: &str) -> Result<Option<Duration>, Error> {
     let api: Api<PaxosRecovery> = Api::namespaced(ctx.client.clone(), ns);
     let read = in_time(async { api.get_opt(name).await.map_err(Error::api("reading the PaxosRecovery")) });
     let read = read.await?;
@@ -103,12 +103,12 @@ pub async fn look(ctx: &Context, ns: &str, name: &str) -> Result<Option<Duration
     if matches!(status.phase, Some(Phase::Recovered | Phase::GivenUp)) {
         return Ok(None);
     }
-    let place = in_time(Place::of(ctx, ns, &recovery)).await?;
+    let place = in_time(TargetCluster::of(ctx, ns, &recovery)).await?;
     let facts = Facts {
         spec: recovery.spec.clone(),
         generation: recovery.metadata.generation.unwrap_or(0),
         status: status.clone(),
-        cluster: place.as_ref().map(Place::facts).map_err(Clone::clone),
+        cluster: place.as_ref().map(TargetCluster::facts).map_err(Clone::clone),
         fresh_id: ctx.outside.fresh_id(),
     };
     let plan = plan::plan(&facts);
@@ -130,15 +130,15 @@ pub async fn look(ctx: &Context, ns: &str, name: &str) -> Result<Option<Duration
     Ok(match (&outcome, plan.phase) {
         (Outcome::Done | Outcome::Surveyed(_), _) => Some(Duration::ZERO),
         (_, Phase::Recovered | Phase::GivenUp) => None,
-        (_, Phase::Refused) => Some(LOOK_REFUSED),
-        _ => Some(LOOK),
+        (_, Phase::Refused) => Some(REQUEUE_AFTER_FAILURE),
+        _ => Some(REQUEUE_INTERVAL),
     })
 }
 
 /// Gives requests to the API server a limit: a dead connection must not block a recovery. What a member is asked has
 /// limits of its own.
 async fn in_time<T>(work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-    tokio::time::timeout(PATIENCE, work).await.unwrap_or(Err(Error::TooLong))
+    tokio::time::timeout(RECONCILE_TIMEOUT, work).await.unwrap_or(Err(Error::TooLong))
 }
 
 /// The result of a step.
@@ -150,7 +150,7 @@ enum Outcome {
     Done,
     /// A survivor has reported.
     Surveyed(Box<RecoveryReport>),
-    /// The member refuses, and nothing has changed: a person has to look at it.
+    /// The member rejects the request, and nothing has changed: a person has to look at it.
     Refused(String),
     /// The member does not answer, or is not ready for it.
     Later(String),
@@ -202,15 +202,19 @@ async fn tell(ctx: &Context, recovery: &PaxosRecovery, new: &PaxosRecoveryStatus
 }
 
 /// The PaxosCluster of a recovery, and how to reach its members.
-struct Place {
+struct TargetCluster {
     cluster: PaxosCluster,
     desired: Desired,
     read: Dereferenced,
 }
 
-impl Place {
+impl TargetCluster {
     /// Reads the cluster; the inner error says why it cannot be recovered.
-    async fn of(ctx: &Context, ns: &str, recovery: &PaxosRecovery) -> Result<Result<Place, String>, Error> {
+    async fn of(
+        ctx: &Context,
+        ns: &str,
+        recovery: &PaxosRecovery,
+    ) -> Result<Result<TargetCluster, String>, Error> {
         let name = &recovery.spec.cluster_ref.name;
         let api: Api<PaxosCluster> = Api::namespaced(ctx.client.clone(), ns);
         let cluster = api.get_opt(name).await.map_err(Error::api("reading the PaxosCluster"))?;
@@ -233,7 +237,7 @@ impl Place {
         let raw = read(ctx, &desired, false).await?;
         let desired = raw.resolve(desired);
         let read = dereference(ctx, &cluster, &desired, raw).await;
-        Ok(Ok(Place { cluster, desired, read }))
+        Ok(Ok(TargetCluster { cluster, desired, read }))
     }
 
     fn facts(&self) -> Cluster {
@@ -366,7 +370,7 @@ fn order_for(cluster: ClusterId, order: &RecoveryOrder) -> Option<Ask> {
     })
 }
 
-/// A refusal needs a person, and nothing has changed; everything else is tried again.
+/// A rejection needs a person, and nothing has changed; everything else is tried again.
 fn not_done(error: &MemberError) -> Outcome {
     match error {
         MemberError::Refused { code: tonic::Code::FailedPrecondition, message, .. } => {

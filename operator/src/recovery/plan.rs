@@ -58,7 +58,7 @@ pub enum Step {
     Begin(RecoveryOrder),
     /// Has a survivor carry out the recorded recovery.
     Recover(RecoveryOrder),
-    /// Takes the approved recovery out of the PaxosCluster: the old log goes on.
+    /// Takes the approved recovery out of the PaxosCluster: the old log continues.
     GiveUp,
     /// Makes the new log that of the PaxosCluster.
     HandOver {
@@ -120,8 +120,8 @@ pub fn plan(facts: &Facts) -> Plan {
         // The operator was killed before it could say so, or a person has done it.
         return Plan::rest(Phase::GivenUp, "this recovery was given up after its approval".to_owned() + ANEW);
     }
-    if let Some(refused) = refusal(spec, cluster) {
-        return refused;
+    if let Some(rejected) = rejection(spec, cluster) {
+        return rejected;
     }
     match &status.report {
         Some(report)
@@ -147,7 +147,7 @@ fn give_up(spec: &PaxosRecoverySpec) -> String {
 }
 
 /// The approved plan is being carried out: each step is repeated until its effect is seen. Until the new log is that of
-/// the PaxosCluster, the old one may come back. Then the approval is void, since the old log goes on.
+/// the PaxosCluster, the old one may come back. Then the approval is void, since the old log continues.
 fn carry_on(spec: &PaxosRecoverySpec, cluster: &Cluster, order: &RecoveryOrder) -> Plan {
     let pod = &order.pod;
     let old = match named(spec, cluster) {
@@ -224,27 +224,27 @@ fn quorum(cluster: &Cluster, id: ClusterId) -> Option<String> {
 }
 
 /// Why these survivors cannot be recovered from now; `None` if they can.
-fn refusal(spec: &PaxosRecoverySpec, cluster: &Cluster) -> Option<Plan> {
-    let refuse = |message: String| Some(Plan::rest(Phase::Refused, message));
+fn rejection(spec: &PaxosRecoverySpec, cluster: &Cluster) -> Option<Plan> {
+    let reject = |message: String| Some(Plan::rest(Phase::Refused, message));
     let id = match named(spec, cluster) {
         Ok(id) => id,
-        Err(why) => return refuse(why),
+        Err(why) => return reject(why),
     };
     if let Some(back) = quorum(cluster, id) {
         return match &spec.approve {
             Some(_) => Some(Plan::rest(Phase::GivenUp, back + ANEW)),
-            None => refuse(back),
+            None => reject(back),
         };
     }
     if let Some(pod) = cluster.serving.first() {
-        return refuse(format!(
+        return reject(format!(
             "{pod} does not answer the operator ({}), but its node reports that its member takes part: the log may go on \
              without you. Let the operator reach it, for instance through a NetworkPolicy",
             absence(cluster, pod)
         ));
     }
     if let Some(pod) = cluster.without_space.first() {
-        return refuse(format!(
+        return reject(format!(
             "{pod} only waits for space on its volume, which may have entries that no survivor has: raise \
              spec.storage.size, or free space there"
         ));
@@ -253,7 +253,7 @@ fn refusal(spec: &PaxosRecoverySpec, cluster: &Cluster) -> Option<Plan> {
     // Learners, too: one of them may have what no voter that is left has.
     let unnamed = members(cluster, id).find(|(_, r)| takes_part(r) && !named.contains(&r.member));
     if let Some((pod, r)) = unnamed {
-        return refuse(format!(
+        return reject(format!(
             "member {} in {pod} is left, too: add it to spec.survivors, or what only it has would be lost",
             r.member
         ));

@@ -16,7 +16,7 @@ use crate::names::MemberId;
 use crate::observation::MemberState;
 use crate::plan::{Cause, GateKind, Plan, Step, View, majority};
 
-use super::{Refusal, whole_seconds};
+use super::{Rejection, whole_seconds};
 
 pub use unplanned::{contested, invalid, restored, unseen};
 
@@ -24,14 +24,14 @@ pub use unplanned::{contested, invalid, restored, unseen};
 const CONTESTED_SECONDS: i64 = 1_800;
 
 /// The content of one condition.
-struct Says {
+struct ConditionValue {
     holds: Option<bool>,
     reason: Reason,
     message: String,
 }
 
-fn says(holds: impl Into<Option<bool>>, reason: Reason, message: impl Into<String>) -> Says {
-    Says { holds: holds.into(), reason, message: message.into() }
+fn says(holds: impl Into<Option<bool>>, reason: Reason, message: impl Into<String>) -> ConditionValue {
+    ConditionValue { holds: holds.into(), reason, message: message.into() }
 }
 
 /// Sets all conditions.
@@ -40,9 +40,9 @@ pub(super) fn set(
     view: &View<'_>,
     plan: &Plan,
     outcome: &Outcome,
-    refused: &Option<Refusal>,
+    rejected: &Option<Rejection>,
 ) {
-    let stalled = stalled(view, plan, refused.as_ref());
+    let stalled = stalled(view, plan, rejected.as_ref());
     let available = available(status, view);
     let unready = unready(view, plan, outcome);
     let reconciling = match (&unready, plan.gate.as_ref().map(|g| g.kind)) {
@@ -50,12 +50,12 @@ pub(super) fn set(
         (_, Some(GateKind::Hibernated)) => {
             says(false, Reason::Hibernated, "replicas is 0: every disk is kept")
         }
-        // If only a person can make the work continue, it is not under way.
-        (Some(_), _) if plan.step.is_none() && refused.is_some() => {
+        // If only a person can make the work continue, it is not in progress.
+        (Some(_), _) if plan.step.is_none() && rejected.is_some() => {
             says(false, stalled.reason, stalled.message.clone())
         }
         (Some((reason, message)), _) => says(true, *reason, message.clone()),
-        (None, _) if view.observed.waits_turn => says(
+        (None, _) if view.observed.awaits_rollout_slot => says(
             true,
             Reason::UpgradeWaits,
             "this version of the operator makes the pods otherwise: other clusters are rolled first",
@@ -104,7 +104,7 @@ fn recently_contested(status: &PaxosClusterStatus, now: Timestamp) -> Option<Con
 fn condition(
     status: &PaxosClusterStatus,
     kind: ConditionType,
-    says: Says,
+    says: ConditionValue,
     generation: i64,
     now: Timestamp,
 ) -> Condition {
@@ -200,20 +200,20 @@ fn unready(view: &View<'_>, plan: &Plan, outcome: &Outcome) -> Option<(Reason, S
 /// Volumes that do not have their desired size yet. A volume counts as grown when its capacity shows it.
 fn too_small(view: &View<'_>) -> Option<String> {
     let wanted = view.volume_bytes();
-    let claims = view.observed.claims.iter().filter(|(ordinal, _)| **ordinal < view.desired.replicas);
-    let small: Vec<String> = claims
+    let pvcs = view.observed.pvcs.iter().filter(|(ordinal, _)| **ordinal < view.desired.replicas);
+    let small: Vec<String> = pvcs
         .filter(|(_, c)| {
             !c.deleting
                 && (c.requested < wanted
                     || (!mutant!(ReadyBeforeCapacity) && (1..c.requested).contains(&c.capacity)))
         })
         .map(|(ordinal, c)| {
-            let (claim, mib) = (view.desired.name.claim(*ordinal), |bytes: u64| bytes >> 20);
+            let (pvc, mib) = (view.desired.name.pvc(*ordinal), |bytes: u64| bytes >> 20);
             let hint = match view.fails_to_grow(*ordinal) {
                 true => format!(" (see the Events of pod {})", view.desired.name.pod(*ordinal)),
                 false => String::new(),
             };
-            format!("{claim} has {} MiB of {} MiB{hint}", mib(c.capacity), mib(wanted.max(c.requested)))
+            format!("{pvc} has {} MiB of {} MiB{hint}", mib(c.capacity), mib(wanted.max(c.requested)))
         })
         .collect();
     (!small.is_empty()).then(|| format!("volumes grow: {}", small.join(", ")))
@@ -242,7 +242,7 @@ fn is_up(view: &View<'_>, member: MemberId) -> bool {
     view.works(member) && (view.answers(member) || view.caught_up(member))
 }
 
-fn available(status: &PaxosClusterStatus, view: &View<'_>) -> Says {
+fn available(status: &PaxosClusterStatus, view: &View<'_>) -> ConditionValue {
     let voters = view.voters();
     let live = voters.intersection(&view.heard).count();
     if view.observed.status.cluster_id.is_none() {
@@ -294,11 +294,11 @@ fn available(status: &PaxosClusterStatus, view: &View<'_>) -> Says {
     }
 }
 
-/// Whether only a person can solve the problem: a refusal, foreign disks, or an obstacle that has lasted
+/// Whether only a person can solve the problem: a rejection, foreign disks, or an obstacle that has lasted
 /// longer than the deadline. The first seconds of an image pull, a crash or a Pending pod do not count.
-fn stalled(view: &View<'_>, plan: &Plan, refused: Option<&Refusal>) -> Says {
-    if let Some(refusal) = refused {
-        return says(true, refusal.reason, refusal.message.clone());
+fn stalled(view: &View<'_>, plan: &Plan, rejected: Option<&Rejection>) -> ConditionValue {
+    if let Some(rejection) = rejected {
+        return says(true, rejection.reason, rejection.message.clone());
     }
     if let Some(gate) = plan.gate.as_ref().filter(|g| g.kind == GateKind::ForeignDisks) {
         return says(true, Reason::ForeignDisks, gate.message.clone());
@@ -322,7 +322,7 @@ fn stalled(view: &View<'_>, plan: &Plan, refused: Option<&Refusal>) -> Says {
 fn trouble(view: &View<'_>) -> Option<(Reason, String)> {
     let o = view.observed;
     if let Some(message) = o.failed_creates.first() {
-        let advice = claim_template_advice(view, message).unwrap_or_default();
+        let advice = pvc_template_advice(view, message).unwrap_or_default();
         return Some((Reason::FailedCreate, format!("a pod cannot be made: {message}{advice}")));
     }
     if !o.without_space.is_empty()
@@ -334,10 +334,10 @@ fn trouble(view: &View<'_>) -> Option<(Reason, String)> {
     Some((cause.reason, format!("{}: {cause}", view.desired.name.pod(ordinal))))
 }
 
-/// What to do if a PVC was rejected that lacked metadata from the spec: the claim template of a StatefulSet is immutable.
-fn claim_template_advice(view: &View<'_>, failure: &str) -> Option<String> {
-    let template = view.observed.set.as_ref()?.claim_template.as_ref()?;
-    let is_outdated = template.metadata != build::claim_template_metadata(view.desired);
+/// What to do if a PVC was rejected that lacked metadata from the spec: the volumeClaimTemplate of a StatefulSet is immutable.
+fn pvc_template_advice(view: &View<'_>, failure: &str) -> Option<String> {
+    let template = view.observed.set.as_ref()?.pvc_template.as_ref()?;
+    let is_outdated = template.metadata != build::pvc_template_metadata(view.desired);
     (is_outdated && failure.contains("create Claim")).then(|| {
         format!(
             "; the StatefulSet creates PVCs with the metadata that the spec had earlier: run `kubectl delete statefulset {} \
@@ -365,7 +365,7 @@ fn unavailable_for_long(view: &View<'_>) -> bool {
 }
 
 /// What works but is less well protected than requested, most serious first.
-fn degraded(view: &View<'_>) -> Says {
+fn degraded(view: &View<'_>) -> ConditionValue {
     let o = view.observed;
     let voters = view.voters();
     let at = |m| view.homes.get(m).map_or_else(|| "?".to_owned(), |o| view.desired.name.pod(*o));
@@ -378,9 +378,9 @@ fn degraded(view: &View<'_>) -> Says {
     if !fenced.is_empty() {
         return says(true, Reason::MemberFenced, format!("fenced: {}", fenced.join(", ")));
     }
-    let going: Vec<String> = (o.claims.iter())
+    let going: Vec<String> = (o.pvcs.iter())
         .filter(|(ordinal, c)| c.deleting && !view.members_at(**ordinal).is_empty())
-        .map(|(ordinal, _)| view.desired.name.claim(*ordinal))
+        .map(|(ordinal, _)| view.desired.name.pvc(*ordinal))
         .collect();
     if !going.is_empty() {
         let message = format!(
@@ -451,7 +451,7 @@ fn with_undecided(view: &View<'_>, message: String) -> String {
     })
 }
 
-fn bootstrapped(status: &PaxosClusterStatus) -> Says {
+fn bootstrapped(status: &PaxosClusterStatus) -> ConditionValue {
     match (&status.cluster_id, &status.bootstrap) {
         (Some(id), Some(b)) if b.done && b.members.is_empty() => {
             says(true, Reason::Adopted, format!("the disks' log {id} was adopted"))

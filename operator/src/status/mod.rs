@@ -18,7 +18,7 @@ use crate::crd::{
     PaxosClusterStatus, Reason,
 };
 use crate::names::MemberId;
-use crate::observation::{ClaimFacts, MemberState, Observed};
+use crate::observation::{MemberState, Observed, PvcFacts};
 use crate::plan::{Operation, Plan, Step, View};
 use crate::validate::{Desired, Part};
 
@@ -27,9 +27,9 @@ pub use conditions::{contested, invalid, restored, unseen};
 /// Shortest time between two writes that change only positions, in seconds.
 const POSITIONS_SECONDS: i64 = 30;
 
-/// Something that the API server refused, or that the spec asks for but is impossible: a person has to act.
+/// Something that the API server rejected, or that the spec asks for but is impossible: a person has to act.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
+pub struct Rejection {
     /// The reason in the condition.
     pub reason: Reason,
     /// The server's message, and what to do.
@@ -42,7 +42,7 @@ pub fn compose(
     observed: &Observed,
     plan: &Plan,
     outcome: &Outcome,
-    refusals: &[Refusal],
+    rejections: &[Rejection],
 ) -> PaxosClusterStatus {
     let view = View::new(desired, observed);
     let mut status = observed.status.clone();
@@ -73,25 +73,25 @@ pub fn compose(
     status.updated_replicas = count(updated);
     status.selector = desired.name.selector();
     status.observed_generation = Some(observed.generation);
-    conditions::set(&mut status, &view, plan, outcome, &refused(desired, refusals));
+    conditions::set(&mut status, &view, plan, outcome, &rejected(desired, rejections));
     status
 }
 
-/// Combines the invalid parts of the spec and the refusals into one message, most serious first.
-fn refused(desired: &Desired, refusals: &[Refusal]) -> Option<Refusal> {
+/// Combines the invalid parts of the spec and the rejections into one message, most serious first.
+fn rejected(desired: &Desired, rejections: &[Rejection]) -> Option<Rejection> {
     let faults = desired.faults.iter().map(|fault| {
         let reason = match fault.part {
             Part::Template => Reason::InvalidTemplate,
             Part::Settings | Part::Storage | Part::Tls => Reason::InvalidSpec,
         };
-        Refusal { reason, message: fault.why.to_string() }
+        Rejection { reason, message: fault.why.to_string() }
     });
-    let mut all: Vec<Refusal> = faults.chain(refusals.iter().cloned()).collect();
+    let mut all: Vec<Rejection> = faults.chain(rejections.iter().cloned()).collect();
     let mut told = BTreeSet::new();
     all.retain(|r| told.insert(r.message.clone()));
     let reason = all.first()?.reason;
     let messages: Vec<String> = all.into_iter().map(|r| r.message).collect();
-    Some(Refusal { reason, message: messages.join("; ") })
+    Some(Rejection { reason, message: messages.join("; ") })
 }
 
 /// Records a step in the status, before its result is used. docs: operator-rules.md, rules 1 and 5.
@@ -115,14 +115,14 @@ fn record(status: &mut PaxosClusterStatus, desired: &Desired, plan: &Plan) {
     }
 }
 
-/// The operation under way; its start time stays as long as it is the same operation.
+/// The operation in progress; its start time stays as long as it is the same operation.
 fn operation(
     desired: &Desired,
     observed: &Observed,
     plan: &Plan,
     outcome: &Outcome,
 ) -> Option<OperationStatus> {
-    // A refused step is tried again and again. The operation that goes on in between keeps its record and its deadline.
+    // A rejected step is tried again and again. The operation that continues in between keeps its record and its deadline.
     if *outcome == Outcome::Deferred {
         return observed.status.operation.clone();
     }
@@ -150,23 +150,20 @@ fn whole_seconds(at: Timestamp) -> Timestamp {
 
 /// The PVCs beyond the last pod. Hibernation keeps the members' PVCs, which are not left over.
 fn leftover_pvcs(view: &View<'_>) -> Vec<LeftoverPvc> {
-    let beyond = view.observed.claims.range(view.size().max(view.desired.replicas)..);
-    let leftover = |(ordinal, claim): (&u32, &ClaimFacts)| {
+    let beyond = view.observed.pvcs.range(view.size().max(view.desired.replicas)..);
+    let leftover = |(ordinal, pvc): (&u32, &PvcFacts)| {
         let may_be_needed = view.config.is_none()
             || !view.members_at(*ordinal).is_empty()
             || view.may_hold(*ordinal).is_some();
-        let reason = match (&claim.retired, claim.member) {
+        let reason = match (&pvc.retired, pvc.member) {
             (Some(_), _) => LeftoverReason::Retained,
             _ if may_be_needed => return None,
             (None, None) => LeftoverReason::Unidentified,
             (None, Some(_)) => LeftoverReason::Pending,
         };
-        Some(LeftoverPvc { name: view.desired.name.claim(*ordinal), reason })
+        Some(LeftoverPvc { name: view.desired.name.pvc(*ordinal), reason })
     };
-    beyond
-        .filter(|(_, claim)| !claim.deleting && !mutant!(LeftoversUnreported))
-        .filter_map(leftover)
-        .collect()
+    beyond.filter(|(_, pvc)| !pvc.deleting && !mutant!(LeftoversUnreported)).filter_map(leftover).collect()
 }
 
 /// The status of every pod, and of every configured member without one.
@@ -184,7 +181,7 @@ fn member(view: &View<'_>, ordinal: u32) -> MemberStatus {
     let report = o.reports.get(&ordinal);
     let id = report.map(|r| r.member).or_else(|| view.members_at(ordinal).first().copied());
     // A disk that never became a member has an id all the same.
-    let marked = o.claims.get(&ordinal).and_then(|c| c.member);
+    let marked = o.pvcs.get(&ordinal).and_then(|c| c.member);
     let id = id.or(marked);
     let role = match id.and_then(|id| view.config?.get(id)) {
         Some(m) if m.voter => MemberRole::Voter,
@@ -203,7 +200,7 @@ fn member(view: &View<'_>, ordinal: u32) -> MemberStatus {
         pod: view.desired.name.pod(ordinal),
         member_id: id.map(|id| id.to_string()),
         incarnation: report.map(|r| number(r.incarnation)),
-        pvc_uid: o.claims.get(&ordinal).map(|c| c.uid.clone()),
+        pvc_uid: o.pvcs.get(&ordinal).map(|c| c.uid.clone()),
         role,
         leader: view.leader.is_some_and(|(leader, _)| leader == ordinal),
         zone: o.pods.get(&ordinal).and_then(|pod| pod.zone.clone()),

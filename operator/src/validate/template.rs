@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value};
 
 use super::{objects, text};
-use crate::names::{CLAIM, CONTAINER, ClusterName};
+use crate::names::{CONTAINER, ClusterName, PVC};
 
 /// Refuses reserved names and fields. `secrets` are the Secrets that contain the members' keys.
 pub(super) fn check(
@@ -76,15 +76,15 @@ fn check_volume(volume: &Map<String, Value>, name: &ClusterName, secrets: &[Stri
             "the volume '{called}' mounts the Secret {secret}, which holds the members' keys: remove it"
         ));
     }
-    let claim = part("persistentVolumeClaim").map(|c| text(c, "claimName")).unwrap_or_default();
-    if name.ordinal_of_claim(claim).is_some() {
-        return Err(format!("the volume '{called}' mounts {claim}, a member's own disk: remove it"));
+    let pvc = part("persistentVolumeClaim").map(|c| text(c, "claimName")).unwrap_or_default();
+    if name.ordinal_of_pvc(pvc).is_some() {
+        return Err(format!("the volume '{called}' mounts {pvc}, a member's own disk: remove it"));
     }
     Ok(())
 }
 
 fn is_reserved(volume: &str) -> bool {
-    volume == CLAIM || volume.starts_with("synod-")
+    volume == PVC || volume.starts_with("synod-")
 }
 
 fn check_container(
@@ -103,7 +103,7 @@ fn check_container(
         let secret = reference.and_then(Value::as_object).map(|r| text(r, "name")).unwrap_or_default();
         secrets.iter().any(|own| own == secret)
     };
-    // Kubernetes takes this when it creates a StatefulSet, and refuses every later change.
+    // Kubernetes takes this when it creates a StatefulSet, and rejects every later change.
     let mut ports = BTreeSet::new();
     for port in objects(container, "ports") {
         let number = port.get("containerPort").and_then(Value::as_i64).unwrap_or_default();
@@ -149,7 +149,7 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    fn refusal(template: &Value) -> Option<String> {
+    fn rejection(template: &Value) -> Option<String> {
         let name = ClusterName::new("ns", "demo", "u", "d");
         let secrets = [name.tls_secret(), name.ca_secret(), "provided".into()];
         check(template.as_object().unwrap(), &name, &secrets).err()
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_reserved_is_refused_by_name() {
+    fn what_is_reserved_is_rejected_by_name() {
         let plain = json!({ "name": "app", "image": "a" });
         let cases = [
             (json!({}), "no spec"),
@@ -201,12 +201,12 @@ mod tests {
             ),
         ];
         for (template, word) in cases {
-            let why = refusal(&template).unwrap();
+            let why = rejection(&template).unwrap();
             assert!(why.contains(word), "{template}: {why}");
         }
-        assert_eq!(refusal(&app(json!({}))), None);
+        assert_eq!(rejection(&app(json!({}))), None);
         let ports = json!([{ "containerPort": 53, "protocol": "UDP" }, { "containerPort": 53 }]);
-        assert_eq!(refusal(&app(json!({ "ports": ports }))), None);
+        assert_eq!(rejection(&app(json!({ "ports": ports }))), None);
     }
 
     /// O20: the application cannot access the keys and the log, whatever name it gives the volume.
@@ -232,12 +232,12 @@ mod tests {
                 "'K'",
             ),
         ] {
-            let why = refusal(&template).unwrap_or_else(|| panic!("admitted: {template}"));
+            let why = rejection(&template).unwrap_or_else(|| panic!("admitted: {template}"));
             assert!(why.contains(word), "{template}: {why}");
         }
-        assert_eq!(refusal(&volume(json!({ "secret": { "secretName": "mine" } }))), None);
+        assert_eq!(rejection(&volume(json!({ "secret": { "secretName": "mine" } }))), None);
         assert_eq!(
-            refusal(&volume(json!({ "persistentVolumeClaim": { "claimName": "data-other-1" } }))),
+            rejection(&volume(json!({ "persistentVolumeClaim": { "claimName": "data-other-1" } }))),
             None
         );
     }
@@ -247,6 +247,6 @@ mod tests {
     fn o24_a_template_without_containers_says_where_the_members_run() {
         let template =
             json!({ "spec": { "imagePullSecrets": [{ "name": "s" }], "nodeSelector": { "a": "b" } } });
-        assert_eq!(refusal(&template), None);
+        assert_eq!(rejection(&template), None);
     }
 }

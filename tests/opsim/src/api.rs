@@ -24,7 +24,7 @@ pub const BUDGET: &str = "/apis/policy/v1/namespaces/ns/poddisruptionbudgets/dem
 /// Pods.
 pub const PODS: &str = "/api/v1/namespaces/ns/pods";
 /// Volume claims.
-pub const CLAIMS: &str = "/api/v1/namespaces/ns/persistentvolumeclaims";
+pub const PVCS: &str = "/api/v1/namespaces/ns/persistentvolumeclaims";
 /// Its ConfigMap.
 pub const CONFIG_MAP: &str = "/api/v1/namespaces/ns/configmaps/demo-synod-config";
 /// Events of controllers and kubelets.
@@ -260,7 +260,7 @@ impl Server {
             return no(409, "another resourceVersion");
         }
         let graceful = path.starts_with(PODS) && options["gracePeriodSeconds"] != 0;
-        if graceful || path.starts_with(CLAIMS) || is_held(&live) {
+        if graceful || path.starts_with(PVCS) || is_held(&live) {
             if live["metadata"]["deletionTimestamp"].is_null() {
                 let mut next = (**live).clone();
                 next["metadata"]["deletionTimestamp"] = stamp(self.now).into();

@@ -24,7 +24,7 @@ type Kind = fn(&mut Director, &mut World, &mut Rules) -> Option<String>;
 
 /// A kind of request that is refused for a while.
 #[derive(Clone, Debug)]
-pub struct Refusal {
+pub struct Rejection {
     /// The method.
     pub method: &'static str,
     /// A part of the path.
@@ -43,7 +43,7 @@ pub struct Director {
     /// The characteristics of the seed.
     pub profile: Profile,
     /// The requests that are refused.
-    pub refusals: Vec<Refusal>,
+    pub rejections: Vec<Rejection>,
     /// Nodes that will return, and when.
     back: Vec<(i64, String)>,
     /// Nodes that will be uncordoned, and when.
@@ -59,8 +59,8 @@ impl Director {
     pub fn new(profile: Profile) -> Director {
         Director {
             profile,
-            refusals: match profile.stubborn {
-                true => vec![Refusal {
+            rejections: match profile.stubborn {
+                true => vec![Rejection {
                     method: "PATCH",
                     path: "/services/demo",
                     code: 422,
@@ -105,8 +105,8 @@ impl Director {
         if p.drains {
             kinds.push(Self::begin_drain);
         }
-        if p.refusals {
-            kinds.push(Self::refuse);
+        if p.rejections {
+            kinds.push(Self::reject);
         }
         if let Some(kind) = world.random.pick(&kinds).copied() {
             said.extend(kind(self, world, rules));
@@ -144,7 +144,7 @@ impl Director {
                 disk.full = false;
             }
         }
-        self.refusals.retain(|r| (!all && r.until > now) || r.until == i64::MAX);
+        self.rejections.retain(|r| (!all && r.until > now) || r.until == i64::MAX);
         said
     }
 
@@ -352,7 +352,7 @@ impl Director {
         })
     }
 
-    fn refuse(&mut self, world: &mut World, _: &mut Rules) -> Option<String> {
+    fn reject(&mut self, world: &mut World, _: &mut Rules) -> Option<String> {
         let paths = [
             ("PATCH", "/services/"),
             ("PATCH", "/configmaps/"),
@@ -370,7 +370,7 @@ impl Director {
         let (method, path) = *world.random.pick(&paths)?;
         let code = *world.random.pick(&[403, 422, 500, 409, 429, 503])?;
         let until = Self::for_a_while(world, 90);
-        self.refusals.push(Refusal { method, path, code, until, fault: Fault::RequestRejected });
+        self.rejections.push(Rejection { method, path, code, until, fault: Fault::RequestRejected });
         Some(format!("{method} {path} is refused with {code}"))
     }
 
@@ -402,9 +402,9 @@ impl Director {
         for node in world.drains.clone() {
             let pods = world.server.under(PODS);
             for (path, pod) in pods.into_iter().filter(|(_, p)| p["spec"]["nodeName"] == node.as_str()) {
-                let claim = path.replace("pods/", "persistentvolumeclaims/data-");
+                let pvc = path.replace("pods/", "persistentvolumeclaims/data-");
                 let goes =
-                    world.server.get(&claim).is_some_and(|c| !c["metadata"]["deletionTimestamp"].is_null());
+                    world.server.get(&pvc).is_some_and(|c| !c["metadata"]["deletionTimestamp"].is_null());
                 if goes || !pod["metadata"]["deletionTimestamp"].is_null() {
                     continue;
                 }

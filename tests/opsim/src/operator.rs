@@ -16,8 +16,8 @@ use kube::client::Body;
 use kube::runtime::watcher::Event;
 use serde_json::Value;
 use synod_operator::build::Kind;
-use synod_operator::context::{Context, Outside, Settings};
-use synod_operator::controller::look;
+use synod_operator::context::{Context, Environment, Settings};
+use synod_operator::controller::reconcile;
 use synod_operator::error::Error;
 use synod_operator::members::{Answer, Ask, MemberError, Members, Target};
 use synod_operator::metrics::Metrics;
@@ -69,7 +69,7 @@ fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-impl Outside for Given {
+impl Environment for Given {
     fn now(&self) -> Timestamp {
         Timestamp::from_millisecond(lock(&self.clock).now).unwrap_or_default()
     }
@@ -117,7 +117,7 @@ fn client(queue: &Queue) -> Client {
     Client::new(service, crate::api::NAMESPACE)
 }
 
-type Look = Pin<Box<dyn Future<Output = Result<Option<Duration>, Error>>>>;
+type ReconcileFuture = Pin<Box<dyn Future<Output = Result<Option<Duration>, Error>>>>;
 
 /// The state that a running reconcile has read.
 #[derive(Clone, Debug)]
@@ -152,7 +152,7 @@ pub struct Operator {
     /// Delay of its watches in seconds.
     pub lag: i64,
     queue: Queue,
-    look: Option<Look>,
+    reconcile: Option<ReconcileFuture>,
     again: bool,
     told: usize,
     spoken: u64,
@@ -181,7 +181,7 @@ impl Operator {
             deaf_until: None,
             lag: 0,
             queue,
-            look: None,
+            reconcile: None,
             again: false,
             told: 0,
             spoken: 0,
@@ -193,25 +193,26 @@ impl Operator {
 
     /// Whether a reconcile is under way.
     pub fn is_busy(&self) -> bool {
-        self.look.is_some()
+        self.reconcile.is_some()
     }
 
     /// Starts a reconcile.
     pub fn begin(&mut self, seen: Seen) {
         let context = Arc::clone(&self.context);
-        self.look = Some(Box::pin(async move { look(&context, crate::api::NAMESPACE, "demo").await }));
+        self.reconcile =
+            Some(Box::pin(async move { reconcile(&context, crate::api::NAMESPACE, "demo").await }));
         (self.seen, self.due, self.again) = (Some(seen), None, false);
     }
 
     /// Continues the reconcile until its next call or its end.
     pub async fn go_on(&mut self) -> Turn {
         for _ in 0..TURNS {
-            let Some(look) = self.look.as_mut() else { return Turn::Ends(None, None) };
+            let Some(reconcile) = self.reconcile.as_mut() else { return Turn::Ends(None, None) };
             let call = lock(&self.queue).pop_front();
             if let Some(call) = call {
                 return Turn::Calls(call);
             }
-            if let Poll::Ready(result) = futures::poll!(look.as_mut()) {
+            if let Poll::Ready(result) = futures::poll!(reconcile.as_mut()) {
                 return self.end(result);
             }
             tokio::task::yield_now().await;
@@ -225,9 +226,9 @@ impl Operator {
     }
 
     fn end(&mut self, result: Result<Option<Duration>, Error>) -> Turn {
-        (self.look, self.seen) = (None, None);
+        (self.reconcile, self.seen) = (None, None);
         let why = result.as_ref().err().map(ToString::to_string);
-        let pause = synod_operator::controller::next_look(
+        let pause = synod_operator::controller::requeue_after(
             &self.context,
             crate::api::NAMESPACE,
             "demo",
@@ -281,7 +282,7 @@ impl Operator {
             self.hear(kind, &if *gone { Event::Delete(news) } else { Event::Apply(news) });
             if self.wake(path, object) {
                 self.due = Some(self.due.map_or(now, |due| due.min(now)));
-                self.again |= self.look.is_some();
+                self.again |= self.reconcile.is_some();
             }
         }
     }
@@ -303,7 +304,7 @@ impl Operator {
             return object["metadata"]["labels"][LABEL_CLUSTER] == "demo";
         }
         self.uid = crate::world::uid(object);
-        let spoken = synod_operator::watch_cache::said(&metadata(object));
+        let spoken = synod_operator::watch_cache::spec_hash(&metadata(object));
         let news = spoken != self.spoken;
         self.spoken = spoken;
         news
@@ -314,7 +315,7 @@ impl Operator {
             self.context.watched.note(kind, "", event);
         }
         if kind.counted == Some("paxosclusters") {
-            self.context.watched.count_said("", event);
+            self.context.watched.count_spec_change("", event);
         } else if let Some(plural) = kind.counted {
             let own = |object: &DynamicObject| {
                 let name = object.metadata.labels.as_ref()?.get(LABEL_CLUSTER)?.clone();

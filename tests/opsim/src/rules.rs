@@ -13,7 +13,7 @@ use serde_json::Value;
 use synod_operator::members::Ask;
 use synod_operator::names::{ClusterId, MemberId};
 
-use crate::api::{CLAIMS, CLUSTER, Objects, PODS, Request, SET};
+use crate::api::{CLUSTER, Objects, PODS, PVCS, Request, SET};
 use crate::members::majority;
 use crate::operator::Seen;
 use crate::world::{Node, World, has_crashing_application, ordinal};
@@ -137,8 +137,8 @@ impl Rules {
             return;
         }
         // Disks that were deleted with their PaxosCluster may take a while to go.
-        let claims = world.server.under(CLAIMS);
-        let former = claims.iter().filter(|(_, claim)| is_former(world, claim));
+        let pvcs = world.server.under(PVCS);
+        let former = pvcs.iter().filter(|(_, pvc)| is_former(world, pvc));
         let former: BTreeSet<&str> = former.filter_map(|(_, c)| c["spec"]["volumeName"].as_str()).collect();
         let alive = |id: &ClusterId| {
             let log = &world.members.logs[id];
@@ -221,21 +221,21 @@ impl Rules {
         let body = &request.body;
         let options = if evicts { &body["deleteOptions"] } else { body };
         let exact = options["preconditions"]["uid"].is_string();
-        if (evicts || deletes) && (path.starts_with(PODS) || path.starts_with(CLAIMS)) && !exact {
+        if (evicts || deletes) && (path.starts_with(PODS) || path.starts_with(PVCS)) && !exact {
             self.fail("deletes and evictions carry the UID", format!("{} {path}", request.method));
         }
         if path == SET && !deletes {
             self.set_written(world, seen, before, body);
         }
-        if deletes && object.starts_with(CLAIMS) {
-            self.claim_deleted(world, seen, before, object);
+        if deletes && object.starts_with(PVCS) {
+            self.pvc_deleted(world, seen, before, object);
         }
         if (deletes || evicts) && object.starts_with(PODS) {
             let force = options["gracePeriodSeconds"] == 0;
             self.pod_deleted(world, seen, before, object, evicts, force);
         }
-        let claim = object.replace("pods/", "persistentvolumeclaims/data-");
-        if !before.objects.get(claim.as_str()).is_some_and(|claim| is_former(world, claim)) {
+        let pvc = object.replace("pods/", "persistentvolumeclaims/data-");
+        if !before.objects.get(pvc.as_str()).is_some_and(|pvc| is_former(world, pvc)) {
             self.quorum(world, seen, before, &format!("{} {path}", request.method));
         }
     }
@@ -285,7 +285,7 @@ impl Rules {
         let hibernates = self.specs_since(seen.since).any(|s| s["replicas"] == 0);
         let going = before.configured.iter().find(|m| {
             let home = world.members.process_of(**m).filter(|(_, p)| ordinal(&p.pod) >= size);
-            home.is_some_and(|(_, p)| goes(&before.objects, &format!("{CLAIMS}/data-{}", p.pod), seen))
+            home.is_some_and(|(_, p)| goes(&before.objects, &format!("{PVCS}/data-{}", p.pod), seen))
         });
         if let Some(member) = going {
             self.fail(
@@ -305,9 +305,9 @@ impl Rules {
         }
     }
 
-    fn claim_deleted(&mut self, world: &World, seen: &Seen, before: &Before, path: &str) {
-        let Some(claim) = before.objects.get(path) else { return };
-        let Some(disk) = claim["spec"]["volumeName"].as_str().and_then(|v| world.members.disks.get(v)) else {
+    fn pvc_deleted(&mut self, world: &World, seen: &Seen, before: &Before, path: &str) {
+        let Some(pvc) = before.objects.get(path) else { return };
+        let Some(disk) = pvc["spec"]["volumeName"].as_str().and_then(|v| world.members.disks.get(v)) else {
             return;
         };
         let member = disk.member;
@@ -336,12 +336,12 @@ impl Rules {
         force: bool,
     ) {
         let Some(pod) = before.objects.get(path) else { return };
-        let claim = path.replace("pods/", "persistentvolumeclaims/data-");
+        let pvc = path.replace("pods/", "persistentvolumeclaims/data-");
         // Kubernetes deletes it, too, and everything on it.
-        if before.objects.get(claim.as_str()).is_some_and(|claim| is_former(world, claim)) {
+        if before.objects.get(pvc.as_str()).is_some_and(|pvc| is_former(world, pvc)) {
             return;
         }
-        let volume = before.objects.get(claim.as_str()).and_then(|c| c["spec"]["volumeName"].as_str());
+        let volume = before.objects.get(pvc.as_str()).and_then(|c| c["spec"]["volumeName"].as_str());
         let member = volume.and_then(|v| world.members.disks.get(v)).map(|d| d.member);
         let node = pod["spec"]["nodeName"].as_str().and_then(|n| world.nodes.get(n));
         let configured = member.is_some_and(|m| before.configured.contains(&m));
@@ -350,7 +350,7 @@ impl Rules {
         if force && configured && there {
             self.fail("removal is the fence", format!("{path} is force-deleted, its node is there"));
         }
-        if configured && goes(&before.objects, &claim, seen) {
+        if configured && goes(&before.objects, &pvc, seen) {
             self.fail("no pod goes that would take needed data along", path.to_owned());
         }
         let Some(member) = member.filter(|m| before.healthy.contains(m)) else { return };
@@ -368,7 +368,7 @@ impl Rules {
         let revision = pod["metadata"]["labels"]["controller-revision-hash"].as_str();
         let grows = before
             .objects
-            .get(claim.as_str())
+            .get(pvc.as_str())
             .is_some_and(|c| c["status"]["conditions"][0]["status"] == "True");
         let set = before.objects.get(SET).map(|s| s.revision());
         let own = revision.is_some() && revision == self.revision.as_deref();
@@ -420,15 +420,15 @@ impl Rules {
             .and_then(|id| members.logs.get(&id))
             .and_then(|l| l.configs.iter().rev().find_map(|c| c.config.get(member)))
             .map_or(0, |m| ordinal(&m.name));
-        let claims = before.objects.iter().filter(|(p, _)| p.starts_with(CLAIMS));
-        let claim = claims
+        let pvcs = before.objects.iter().filter(|(p, _)| p.starts_with(PVCS));
+        let pvc = pvcs
             .filter(|(_, c)| volume.is_some() && c["spec"]["volumeName"].as_str() == volume.as_deref())
             .map(|(p, c)| (ordinal(p), !c["metadata"]["deletionTimestamp"].is_null()))
             .next();
-        let home = claim.map_or(name, |(home, _)| home);
+        let home = pvc.map_or(name, |(home, _)| home);
         let leaves = home >= least || name >= least;
         let whole = members.is_whole(member);
-        let going = claim.is_some_and(|(_, going)| going);
+        let going = pvc.is_some_and(|(_, going)| going);
         let node = volume.as_ref().and_then(|volume| world.node_of_volume(volume));
         let after = replace_after(world.spec());
         // It can have come back after the operator's reads.
@@ -477,8 +477,8 @@ impl Rules {
 }
 
 /// Whether a claim was already being deleted when the operator read it.
-fn goes(objects: &Objects, claim: &str, seen: &Seen) -> bool {
-    let at = objects.get(claim).map(|c| c["metadata"]["deletionTimestamp"].clone()).unwrap_or_default();
+fn goes(objects: &Objects, pvc: &str, seen: &Seen) -> bool {
+    let at = objects.get(pvc).map(|c| c["metadata"]["deletionTimestamp"].clone()).unwrap_or_default();
     let at = at.as_str().and_then(|at| at.parse::<k8s_openapi::jiff::Timestamp>().ok());
     at.is_some_and(|at| at.as_millisecond() < seen.since - 1_000)
 }

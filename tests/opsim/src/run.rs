@@ -8,7 +8,7 @@ mod policies;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use synod_operator::fake_api::refusal;
+use synod_operator::fake_api::rejection;
 use synod_operator::members::{Ask, MemberError};
 use synod_sim::random::Random;
 
@@ -176,7 +176,7 @@ impl Run {
                 self.rules.note(&self.world);
                 self.hurt_watches();
             }
-            if self.director.refusals.iter().any(|r| r.until < i64::MAX) {
+            if self.director.rejections.iter().any(|r| r.until < i64::MAX) {
                 self.rules.obstruct(self.world.now);
             }
             let now = self.world.now;
@@ -337,12 +337,12 @@ impl Run {
     fn api(&mut self, i: usize, seen: &Seen, request: &Request) -> (u16, Vec<u8>) {
         let reads = Server::reads(request);
         let now = self.world.now;
-        let refused = self
+        let rejected = self
             .director
-            .refusals
+            .rejections
             .iter()
             .find(|r| r.method == request.method && request.path.contains(r.path) && r.until > now);
-        let answer = match refused {
+        let answer = match rejected {
             Some(r) => {
                 self.world.faults.count(r.fault);
                 Err((r.code, "refused by the simulation".to_owned()))
@@ -380,7 +380,7 @@ impl Run {
         }
         match answer {
             Ok(text) => (200, text),
-            Err((code, message)) => (code, refusal(code, &message).to_string().into_bytes()),
+            Err((code, message)) => (code, rejection(code, &message).to_string().into_bytes()),
         }
     }
 

@@ -280,9 +280,9 @@ impl World {
             if runs || self.now - since < 1_000 || is_bad(&sidecar_image(&pod)) {
                 continue;
             }
-            let claim = path.replace("pods/", "persistentvolumeclaims/data-");
+            let pvc = path.replace("pods/", "persistentvolumeclaims/data-");
             let volume =
-                self.server.get(&claim).and_then(|c| c["spec"]["volumeName"].as_str()).map(str::to_owned);
+                self.server.get(&pvc).and_then(|c| c["spec"]["volumeName"].as_str()).map(str::to_owned);
             if let Some(volume) = volume.as_ref().filter(|volume| self.unmountable.contains(*volume)) {
                 let message = format!("MountVolume.NewMounter initialization failed for volume \"{volume}\"");
                 self.warn(&uid, "FailedMount", &message);
@@ -454,8 +454,8 @@ impl World {
     }
 
     /// The volume of a claim.
-    pub fn volume_of(&self, claim: &str) -> Option<String> {
-        self.server.get(claim)?["spec"]["volumeName"].as_str().map(str::to_owned)
+    pub fn volume_of(&self, pvc: &str) -> Option<String> {
+        self.server.get(pvc)?["spec"]["volumeName"].as_str().map(str::to_owned)
     }
 }
 

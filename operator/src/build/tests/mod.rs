@@ -143,7 +143,7 @@ fn a_variable_is_there_once() {
     assert_eq!(built[..2], [variable("B", "2"), variable("A", "3")]);
 }
 
-/// Kubernetes takes both when it creates a StatefulSet, and refuses every later change.
+/// Kubernetes takes both when it creates a StatefulSet, and rejects every later change.
 #[test]
 fn an_address_or_pull_secret_that_is_listed_twice_is_there_once() {
     let alias = |ip: &str, names: &[&str]| json!({ "ip": ip, "hostnames": names });
@@ -194,9 +194,9 @@ fn the_authoritys_key_is_mounted_nowhere() {
 }
 
 #[test]
-fn the_set_keeps_its_claims_and_restarts_nobody_by_itself() {
+fn the_set_keeps_its_pvcs_and_restarts_nobody_by_itself() {
     let metadata = json!({ "name": "data" });
-    let existing = crate::observation::ClaimTemplate { size: "5Gi".into(), storage_class: None, metadata };
+    let existing = crate::observation::PvcTemplate { size: "5Gi".into(), storage_class: None, metadata };
     let set = stateful_set(&desired(3, |_| {}), 2, Some(&existing)).value;
     let spec = &set["spec"];
     assert_eq!(

@@ -15,12 +15,12 @@ impl State {
     fn running(&self) -> BTreeSet<MemberId> {
         let pods = self.server.under(PODS);
         let names = pods.iter().filter_map(|p| p.rsplit('/').next()).filter(|p| !self.down.contains(*p));
-        names.filter_map(|p| self.disks.get(&self.claim_uid(p))).map(|d| d.member).collect()
+        names.filter_map(|p| self.disks.get(&self.pvc_uid(p))).map(|d| d.member).collect()
     }
 
     pub(super) fn ask(&mut self, pod: &str, ask: Ask) -> Result<Answer, MemberError> {
         let gone = self.server.get(&format!("{PODS}/{pod}")).is_none() || self.down.contains(pod);
-        let uid = self.claim_uid(pod);
+        let uid = self.pvc_uid(pod);
         if gone || !self.disks.contains_key(&uid) {
             return Err(MemberError::Unreachable { address: pod.into(), why: "connection refused".into() });
         }
@@ -41,13 +41,13 @@ impl State {
             }
             Ask::Initialize { cluster, members, settings } => {
                 (disk.state, disk.cluster) = (MemberState::Joining, Some(cluster));
-                log.founders += 1;
-                if log.founders == members.len() {
+                log.bootstrap_members += 1;
+                if log.bootstrap_members == members.len() {
                     let member = |(name, member)| ConfigMember { member, name, voter: true };
                     log.config = Config { version: 1, members: members.into_iter().map(member).collect() };
                     log.settings = Some(InForce { version: 1, values: settings });
-                    let founders = log.config.members.clone();
-                    self.activate(&founders);
+                    let bootstrap_members = log.config.members.clone();
+                    self.activate(&bootstrap_members);
                 }
             }
             Ask::Join { cluster, .. } => (disk.state, disk.cluster) = (MemberState::Joining, Some(cluster)),

@@ -11,7 +11,7 @@ fn rule_5_a_cluster_is_formed_once_by_a_written_list() {
     let end = world.settle();
     assert_eq!(world.course(), ["scale 3", "record", "initialize [0, 1, 2]", "confirm"]);
     assert_eq!((end.size, end.budget, end.gate), (3, Some(2), None));
-    assert!(world.o.claims.values().all(|c| c.cluster.is_some()), "every disk is marked");
+    assert!(world.o.pvcs.values().all(|c| c.cluster.is_some()), "every disk is marked");
     assert!(world.o.pods.values().all(|p| p.role.as_deref() == Some("voter")));
 }
 
@@ -73,12 +73,12 @@ fn a_leadership_ends_once_when_a_person_asks_for_it() {
 fn a_disk_of_a_former_log_is_kept_whatever_the_spec_says() {
     for former in [false, true] {
         let mut world = World::formed(3);
-        let mut claim = world.o.claims[&2].clone();
-        claim.member = Some(synod_types::MemberId(99));
+        let mut pvc = world.o.pvcs[&2].clone();
+        pvc.member = Some(synod_types::MemberId(99));
         if former {
-            claim.cluster = Some(synod_types::ClusterId([9; 16]));
+            pvc.cluster = Some(synod_types::ClusterId([9; 16]));
         }
-        world.o.claims.insert(3, claim);
+        world.o.pvcs.insert(3, pvc);
         let step = world.next().step;
         let kept = matches!(step, Some(Step::RetireClaim { ordinal: 3, .. }));
         assert!(
@@ -95,7 +95,7 @@ fn f3_seven_three_five_with_kept_disks_mints_new_ids() {
     let before: Vec<_> = world.o.reports.values().map(|r| r.member).collect();
     world.want(3);
     world.settle();
-    assert_eq!(world.o.claims.values().filter(|c| c.retired.is_some()).count(), 4);
+    assert_eq!(world.o.pvcs.values().filter(|c| c.retired.is_some()).count(), 4);
     world.taken.clear();
     world.want(5);
     world.settle();
@@ -114,7 +114,7 @@ fn f3_seven_three_five_with_kept_disks_mints_new_ids() {
     assert_eq!(world.course(), course);
     for ordinal in [3, 4] {
         assert!(!before.contains(&world.o.reports[&ordinal].member), "an id came back");
-        assert_eq!(world.o.claims[&ordinal].retired, None);
+        assert_eq!(world.o.pvcs[&ordinal].retired, None);
     }
 }
 
@@ -123,7 +123,7 @@ fn f3_seven_three_five_with_deleted_disks() {
     let mut world = World::formed(7);
     world.want(3);
     world.settle();
-    assert_eq!(world.o.claims.len(), 3);
+    assert_eq!(world.o.pvcs.len(), 3);
     world.want(5);
     world.settle();
     assert_eq!(world.config().voters().count(), 5);
@@ -222,7 +222,7 @@ fn f11_a_bad_image_before_the_bootstrap() {
 }
 
 #[test]
-fn f22_a_mended_application_reaches_pods_whose_budget_refuses_evictions() {
+fn f22_a_mended_application_reaches_pods_whose_budget_rejects_evictions() {
     let mut world = World::formed(3);
     for pod in world.o.pods.values_mut() {
         pod.ready = false;
@@ -239,7 +239,7 @@ fn f12_hibernation_keeps_every_disk_and_wakes_at_the_old_size() {
     world.want(0);
     let end = world.settle();
     assert_eq!(end.gate.map(|g| g.kind), Some(GateKind::Hibernated));
-    assert_eq!((world.course(), world.o.claims.len()), (vec!["scale 0"], 3));
+    assert_eq!((world.course(), world.o.pvcs.len()), (vec!["scale 0"], 3));
     world.o.set = None;
     world.taken.clear();
     world.want(5);
@@ -249,7 +249,7 @@ fn f12_hibernation_keeps_every_disk_and_wakes_at_the_old_size() {
 }
 
 #[test]
-fn f16_kept_claims_are_adopted_and_nobody_is_initialised() {
+fn f16_kept_pvcs_are_adopted_and_nobody_is_initialised() {
     let mut world = World::formed(3);
     world.o.status = Default::default();
     world.o.set = None;
@@ -263,7 +263,7 @@ fn f16_kept_claims_are_adopted_and_nobody_is_initialised() {
 #[test]
 fn f16_a_forming_that_was_cut_short_goes_on_from_the_marks() {
     let mut world = World::new(desired(3, |_| {}));
-    while !world.o.claims.values().any(|c| c.cluster.is_some()) {
+    while !world.o.pvcs.values().any(|c| c.cluster.is_some()) {
         let plan = world.plan();
         world.take(plan.step.as_ref().unwrap(), &plan);
     }
@@ -310,7 +310,7 @@ fn f2_an_empty_disk_on_a_known_ordinal_becomes_a_new_member() {
 fn rule_8_a_fenced_member_leaves_before_its_disk_does() {
     let mut world = World::formed(3);
     world.o.reports.get_mut(&2).unwrap().state = MemberState::Fenced(String::new());
-    // First the removal, never the claim before it.
+    // First the removal, never the PVC before it.
     let plan = world.next();
     assert!(matches!(plan.step, Some(Step::RemoveMember(_))), "{plan:?}");
     world.take(plan.step.as_ref().unwrap(), &plan);

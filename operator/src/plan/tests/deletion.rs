@@ -2,20 +2,20 @@
 
 use super::world::{World, desired};
 use crate::crd::WhenDeleted;
-use crate::plan::{ClaimChange, Plan, Step};
+use crate::plan::{Plan, PvcChange, Step};
 
 fn owning(plan: &Plan) -> Vec<(u32, bool)> {
-    let owned = plan.claims.iter().map(|c| match &c.change {
-        ClaimChange::Own(owned) => (c.ordinal, *owned),
-        ClaimChange::Resize(_) | ClaimChange::Metadata(_) => panic!("{plan:?}"),
+    let owned = plan.pvcs.iter().map(|c| match &c.change {
+        PvcChange::Own(owned) => (c.ordinal, *owned),
+        PvcChange::Resize(_) | PvcChange::Metadata(_) => panic!("{plan:?}"),
     });
     owned.collect()
 }
 
-/// O1: the spec at the moment of the deletion decides about the claims, whatever state the cluster is in. Until then they
+/// O1: the spec at the moment of the deletion decides about the PVCs, whatever state the cluster is in. Until then they
 /// have no owner with which somebody else could delete them.
 #[test]
-fn o1_claims_follow_when_deleted_once_the_cluster_is_being_deleted() {
+fn o1_pvcs_follow_when_deleted_once_the_cluster_is_being_deleted() {
     type State = (&'static str, fn(&mut World));
     let states: [State; 5] = [
         ("hibernated", |w| {
@@ -32,7 +32,7 @@ fn o1_claims_follow_when_deleted_once_the_cluster_is_being_deleted() {
             let mut world = World::new(desired(3, |s| s.storage.when_deleted = WhenDeleted::Delete));
             assert_eq!(world.plan().finalizer, Some(true), "the deletion waits for the operator");
             world.settle();
-            assert!(world.o.held && world.o.claims.values().all(|c| !c.owned));
+            assert!(world.o.held && world.o.pvcs.values().all(|c| !c.owned));
             bring(&mut world);
             world.o.deleting = true;
             world.desired.spec.storage.when_deleted = decided;
@@ -45,7 +45,7 @@ fn o1_claims_follow_when_deleted_once_the_cluster_is_being_deleted() {
 
 /// `kubectl delete --cascade=orphan`: the pods run on, and need their volumes.
 #[test]
-fn o1_claims_stay_with_pods_that_outlive_the_cluster() {
+fn o1_pvcs_stay_with_pods_that_outlive_the_cluster() {
     let mut world = World::new(desired(3, |s| s.storage.when_deleted = WhenDeleted::Delete));
     world.settle();
     (world.o.deleting, world.o.orphans) = (true, true);
@@ -53,17 +53,17 @@ fn o1_claims_stay_with_pods_that_outlive_the_cluster() {
     assert_eq!((owning(&plan), plan.finalizer), (Vec::new(), Some(false)));
 }
 
-/// An earlier version let the claims of a cluster go with it as soon as the spec said so.
+/// An earlier version let the PVCs of a cluster go with it as soon as the spec said so.
 #[test]
-fn o1_claims_that_have_an_owner_lose_it_until_the_deletion() {
+fn o1_pvcs_that_have_an_owner_lose_it_until_the_deletion() {
     let mut world = World::formed(3);
-    world.o.claims.get_mut(&1).unwrap().owned = true;
+    world.o.pvcs.get_mut(&1).unwrap().owned = true;
     let plan = world.plan();
     assert_eq!((owning(&plan), plan.finalizer), (vec![(1, false)], None));
 }
 
 #[test]
-fn o1_retired_claims_follow_when_deleted_too() {
+fn o1_retired_pvcs_follow_when_deleted_too() {
     let mut world = World::formed(3);
     world.desired.spec.storage.when_scaled = crate::crd::WhenScaled::Retain;
     world.want(1);
@@ -79,10 +79,10 @@ fn o1_a_log_whose_disks_are_being_deleted_is_not_adopted() {
     type Change = fn(&mut World);
     let changes: [(Change, bool); 3] = [
         (|_| {}, true),
-        (|w| w.o.claims.values_mut().for_each(|claim| claim.inherited = true), false),
+        (|w| w.o.pvcs.values_mut().for_each(|pvc| pvc.inherited = true), false),
         (
             |w| {
-                w.o.claims.values_mut().for_each(|claim| claim.deleting = true);
+                w.o.pvcs.values_mut().for_each(|pvc| pvc.deleting = true);
                 w.o.pods.values_mut().for_each(|pod| pod.deleting = true);
             },
             false,
@@ -97,7 +97,7 @@ fn o1_a_log_whose_disks_are_being_deleted_is_not_adopted() {
     }
     let mut world = World::formed(3);
     world.o.status = crate::crd::PaxosClusterStatus::default();
-    world.o.claims.values_mut().for_each(|claim| (claim.inherited, claim.deleting) = (true, true));
+    world.o.pvcs.values_mut().for_each(|pvc| (pvc.inherited, pvc.deleting) = (true, true));
     let plan = world.next();
     assert!(
         matches!(plan.step, Some(Step::DeletePod { force: false, .. })),

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::world::{LOG, World, desired, nothing, report};
 use crate::names::{ClusterId, MemberId};
-use crate::observation::{ClaimFacts, Config, ConfigMember, MemberState, Removed, Trouble, TroubleKind};
+use crate::observation::{Config, ConfigMember, MemberState, PvcFacts, Removed, Trouble, TroubleKind};
 use crate::plan::{GateKind, Step, plan};
 use crate::settings::{InForce, Settings};
 
@@ -23,7 +23,7 @@ fn paused_and_deleting_do_nothing() {
     assert_eq!((gate(&mut world), world.next().step), (Some(GateKind::Deleting), None));
 }
 
-/// docs: operator-rules.md, rule 4, as a table: claims (ordinal, cluster, retired), whether the status names
+/// docs: operator-rules.md, rule 4, as a table: PVCs (ordinal, cluster, retired), whether the status names
 /// the log, desired size, resulting size.
 #[test]
 fn rule_4_the_size_of_a_set_that_is_gone() {
@@ -37,17 +37,17 @@ fn rule_4_the_size_of_a_set_that_is_gone() {
         ("retired disks do not count", &[(0, true, false), (1, true, false), (2, true, true)], true, 5, 2),
         ("more disks than wanted", &[(0, true, false), (1, true, false), (2, true, false)], true, 1, 3),
     ];
-    for (what, claims, known, wanted, size) in cases {
+    for (what, pvcs, known, wanted, size) in cases {
         let mut o = nothing();
-        for (ordinal, life, retired) in *claims {
-            let facts = ClaimFacts {
+        for (ordinal, life, retired) in *pvcs {
+            let facts = PvcFacts {
                 uid: "c".into(),
                 member: life.then_some(MemberId(u64::from(*ordinal))),
                 cluster: life.then_some(LOG),
                 retired: retired.then(|| "m".to_owned()),
-                ..ClaimFacts::default()
+                ..PvcFacts::default()
             };
-            o.claims.insert(*ordinal, facts);
+            o.pvcs.insert(*ordinal, facts);
         }
         if *known {
             o.status.cluster_id = Some(LOG.to_string());
@@ -72,8 +72,8 @@ fn rule_4_a_set_scaled_down_by_hand_gets_its_pods_back() {
 #[test]
 fn rule_4_missing_voters_are_looked_for_on_kept_disks() {
     let mut world = World::formed(3);
-    let kept = ClaimFacts { volume: Some("pv".into()), retired: Some("m".into()), ..ClaimFacts::default() };
-    world.o.claims.insert(3, kept);
+    let kept = PvcFacts { volume: Some("pv".into()), retired: Some("m".into()), ..PvcFacts::default() };
+    world.o.pvcs.insert(3, kept);
     let first = world.o.reports.get_mut(&0).unwrap();
     (first.leads, first.leader, first.peers) = (false, None, Vec::new());
     world.o.reports.insert(1, report(MemberId(998), None));
@@ -102,7 +102,7 @@ fn rule_5_disks_of_several_clusters_stall() {
     let mut o = nothing();
     for (ordinal, cluster) in [(0, 1), (1, 2)] {
         let cluster = Some(ClusterId(u128::to_be_bytes(cluster)));
-        o.claims.insert(ordinal, ClaimFacts { member: Some(MemberId(1)), cluster, ..ClaimFacts::default() });
+        o.pvcs.insert(ordinal, PvcFacts { member: Some(MemberId(1)), cluster, ..PvcFacts::default() });
     }
     let mut world = World::new(desired(3, |_| {}));
     world.o = o;
@@ -152,9 +152,9 @@ fn rule_9_nothing_is_rolled_by_a_template_that_cannot_be_written() {
     let mut world = World::formed(3);
     world.new_revision("r2");
     assert!(matches!(world.plan().step, Some(Step::Evict { .. })));
-    world.o.waits_turn = true;
+    world.o.awaits_rollout_slot = true;
     assert_eq!(world.plan().step, None);
-    world.o.waits_turn = false;
+    world.o.awaits_rollout_slot = false;
     world.desired.faults.push(Fault { part: Part::Template, why: Invalid::Template("bad".into()) });
     assert_eq!(world.plan().step, None);
 }
@@ -172,7 +172,7 @@ fn f5_a_low_ordinal_that_does_not_start_holds_nobody_up() {
 /// The PaxosCluster was deleted and made again while its first members agreed, and one of them is lost. The others
 /// know the list and the settings, so that they can start over. Found by the simulator's seed 20182.
 #[test]
-fn rule_5_an_interrupted_formation_goes_on_by_the_list_that_founders_know() {
+fn rule_5_an_interrupted_formation_goes_on_by_the_list_that_bootstrap_members_know() {
     let mut world = World::new(desired(3, |_| {}));
     while world.o.status.bootstrap.is_none() {
         world.steps(1);
@@ -187,9 +187,9 @@ fn rule_5_an_interrupted_formation_goes_on_by_the_list_that_founders_know() {
     };
     let config = Config { version: 1, members: list.iter().map(member).collect() };
     for ordinal in [0, 1] {
-        let founder = world.o.reports.get_mut(&ordinal).unwrap();
-        (founder.state, founder.cluster) = (MemberState::Joining, Some(LOG));
-        (founder.config, founder.settings) =
+        let bootstrap_member = world.o.reports.get_mut(&ordinal).unwrap();
+        (bootstrap_member.state, bootstrap_member.cluster) = (MemberState::Joining, Some(LOG));
+        (bootstrap_member.config, bootstrap_member.settings) =
             (Some(config.clone()), Some(InForce { version: 1, values: told }));
     }
     world.o.reports.insert(2, report(MemberId(999), None));
@@ -208,14 +208,14 @@ fn rule_5_an_interrupted_formation_goes_on_by_the_list_that_founders_know() {
     assert_eq!((gate(&mut world), world.next().step), (Some(GateKind::QuorumLost), None));
 }
 
-/// Its claim gets no mark any more, but the log is formed all the same.
+/// Its PVC gets no mark any more, but the log is formed all the same.
 #[test]
-fn rule_5_a_founder_whose_claim_goes_is_told() {
+fn rule_5_a_bootstrap_member_whose_pvc_goes_is_told() {
     let mut world = World::new(desired(3, |_| {}));
     while world.o.status.bootstrap.is_none() {
         world.steps(1);
     }
-    world.o.claims.get_mut(&1).unwrap().deleting = true;
+    world.o.pvcs.get_mut(&1).unwrap().deleting = true;
     let plan = world.next();
     assert!(matches!(plan.step, Some(Step::Initialize { .. })), "{plan:?}");
 }
@@ -235,7 +235,7 @@ fn rule_3_one_change_at_a_time() {
     // An older change removed it, and its disk is gone: there is nothing left to wait for.
     world.o.reports.get_mut(&0).unwrap().removed[0].version = 0;
     assert_eq!(gate(&mut world), None);
-    world.o.claims.insert(9, ClaimFacts { member: Some(MemberId(9)), ..ClaimFacts::default() });
+    world.o.pvcs.insert(9, PvcFacts { member: Some(MemberId(9)), ..PvcFacts::default() });
     assert_eq!(gate(&mut world), Some(GateKind::Retiring));
 }
 
@@ -278,7 +278,7 @@ fn rule_9_a_pod_whose_member_is_not_admitted_holds_up_no_roll() {
     assert_eq!((gate(&mut world), world.next().step), (Some(GateKind::MembersNotReady), None));
 }
 
-/// The log was made smaller after a new disk had begun to follow it, and before it was added. Its claim was kept as
+/// The log was made smaller after a new disk had begun to follow it, and before it was added. Its PVC was kept as
 /// that of a removed member, but the log never had it.
 #[test]
 fn rule_7_a_kept_disk_that_never_had_a_part_is_added() {
@@ -288,12 +288,12 @@ fn rule_7_a_kept_disk_that_never_had_a_part_is_added() {
     let config = world.config().clone();
     let follower = world.o.reports.get_mut(&3).unwrap();
     (follower.state, follower.cluster, follower.config) = (MemberState::Active, Some(LOG), Some(config));
-    let (member, claim) = (follower.member, world.o.claims.get_mut(&3).unwrap());
-    (claim.member, claim.cluster, claim.retired) = (Some(member), Some(LOG), Some(member.to_string()));
+    let (member, pvc) = (follower.member, world.o.pvcs.get_mut(&3).unwrap());
+    (pvc.member, pvc.cluster, pvc.retired) = (Some(member), Some(LOG), Some(member.to_string()));
     assert!(matches!(world.next().step, Some(Step::AddLearner(change)) if change.member == member));
-    assert_eq!(world.o.claims[&3].retired, None);
+    assert_eq!(world.o.pvcs[&3].retired, None);
     // A removed member knows that it was one, until it learns of its removal.
-    world.o.claims.get_mut(&3).unwrap().retired = Some(member.to_string());
+    world.o.pvcs.get_mut(&3).unwrap().retired = Some(member.to_string());
     let known = ConfigMember { member, name: "demo-3".into(), voter: true };
     world.o.reports.get_mut(&3).unwrap().config.as_mut().unwrap().members.push(known);
     assert_eq!((gate(&mut world), world.next().step), (Some(GateKind::MembersNotReady), None));

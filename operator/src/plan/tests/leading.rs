@@ -80,7 +80,7 @@ fn the_pod_of_a_hidden_leader_is_not_deleted_by_force() {
 fn a_full_or_late_member_does_not_take_over() {
     let mut world = World::formed(5);
     world.hide_leader(0, true);
-    world.o.reports.get_mut(&1).unwrap().room = crate::observation::Room::Full;
+    world.o.reports.get_mut(&1).unwrap().room = crate::observation::DiskSpace::Full;
     world.o.reports.get_mut(&2).unwrap().chosen_through = 7;
     world.o.reports.get_mut(&3).unwrap().chosen_through = 900;
     let plan = world.next();

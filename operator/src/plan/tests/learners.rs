@@ -9,7 +9,7 @@ fn without_a_pvc(learners: i32) -> World {
     world.settle();
     world.silence(1);
     world.o.pods.remove(&1);
-    world.o.claims.remove(&1);
+    world.o.pvcs.remove(&1);
     world
 }
 

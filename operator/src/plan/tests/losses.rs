@@ -46,7 +46,7 @@ fn o2_replacing_by_hand_carries_through_to_a_new_voter_in_every_policy() {
 fn every_member_that_a_person_names_gets_a_new_disk() {
     let mut world = World::formed(3);
     let old: Vec<_> = (0..3).map(|ordinal| world.o.reports[&ordinal].member).collect();
-    let disks: Vec<_> = (0..3).map(|ordinal| world.o.claims[&ordinal].uid.clone()).collect();
+    let disks: Vec<_> = (0..3).map(|ordinal| world.o.pvcs[&ordinal].uid.clone()).collect();
     for member in &old {
         world.o.replace.insert(*member);
         world.steps(1);
@@ -54,7 +54,7 @@ fn every_member_that_a_person_names_gets_a_new_disk() {
     world.settle();
     for ordinal in 0..3 {
         assert!(world.config().get(old[ordinal as usize]).is_none(), "{:?}", world.course());
-        assert_ne!(world.o.claims[&ordinal].uid, disks[ordinal as usize], "a disk stayed");
+        assert_ne!(world.o.pvcs[&ordinal].uid, disks[ordinal as usize], "a disk stayed");
     }
     assert_eq!(world.config().voters().count(), 3);
 }
@@ -77,7 +77,7 @@ fn o2_a_member_that_is_declared_lost_and_answers_is_replaced_too() {
 #[test]
 fn the_member_that_stays_votes_before_the_last_of_the_others_leaves() {
     let mut world = World::formed(2);
-    world.o.claims.get_mut(&0).unwrap().deleting = true;
+    world.o.pvcs.get_mut(&0).unwrap().deleting = true;
     world.want(1);
     world.settle();
     assert_eq!(world.config().voters().count(), 1, "{:?}", world.taken);
@@ -85,29 +85,29 @@ fn the_member_that_stays_votes_before_the_last_of_the_others_leaves() {
     assert_eq!(world.course().last(), Some(&"delete claim 1"));
 }
 
-/// All claims are being deleted while the cluster shrinks to one: first the remaining copy gets a new disk.
+/// All PVCs are being deleted while the cluster shrinks to one: first the remaining copy gets a new disk.
 #[test]
-fn o33_shrinking_to_one_with_every_claim_going_keeps_the_log() {
+fn o33_shrinking_to_one_with_every_pvc_going_keeps_the_log() {
     let mut world = World::formed(3);
     world.want(1);
-    world.o.claims.values_mut().for_each(|c| c.deleting = true);
+    world.o.pvcs.values_mut().for_each(|c| c.deleting = true);
     let end = world.settle();
     assert_eq!(end.gate, None, "{:?}", world.taken);
     assert_eq!(world.config().voters().count(), 1);
     assert!(!world.goes(0), "{:?}", world.taken);
 }
 
-/// The claim was made while the cluster was paused, and its disk was swapped for one that had been rolled back.
+/// The PVC was made while the cluster was paused, and its disk was swapped for one that had been rolled back.
 /// Found by the simulator's seed 41005.
 #[test]
-fn a_disk_that_is_fenced_before_its_claim_is_marked_is_not_left_behind() {
+fn a_disk_that_is_fenced_before_its_pvc_is_marked_is_not_left_behind() {
     let mut world = World::formed(4);
-    let claim = world.o.claims.get_mut(&3).unwrap();
-    (claim.member, claim.cluster) = (None, None);
+    let pvc = world.o.pvcs.get_mut(&3).unwrap();
+    (pvc.member, pvc.cluster) = (None, None);
     world.stick(3, MemberState::Fenced(String::new()));
     world.want(3);
     world.settle();
-    assert_eq!(world.o.claims.len(), 3, "{:?}", world.taken);
+    assert_eq!(world.o.pvcs.len(), 3, "{:?}", world.taken);
 }
 
 /// O4: a vanished Node object alone deletes nothing; it takes time, and a volume that is bound to that node.
@@ -134,10 +134,10 @@ fn o4_a_member_that_answers_again_starts_its_clock_anew() {
     world.with_nodes();
     world.lose_node(2, true);
     pass(&mut world, 400);
-    world.o.claims.get_mut(&2).unwrap().stranded = false;
+    world.o.pvcs.get_mut(&2).unwrap().stranded = false;
     world.restart(2);
     pass(&mut world, 1);
-    world.o.claims.get_mut(&2).unwrap().stranded = true;
+    world.o.pvcs.get_mut(&2).unwrap().stranded = true;
     world.silence(2);
     pass(&mut world, 200);
     assert_eq!(world.next().step, None);
@@ -191,7 +191,7 @@ fn o4_a_volume_that_other_nodes_can_use_is_kept_and_its_pod_comes_back_elsewhere
     }] {
         let mut world = World::formed(3);
         world.with_nodes();
-        let uid = world.o.claims[&2].uid.clone();
+        let uid = world.o.pvcs[&2].uid.clone();
         lose(&mut world);
         let plan = world.next();
         let Some(Step::DeletePod { ordinal: 2, force: true, .. }) = plan.step else { panic!("{plan:?}") };
@@ -200,7 +200,7 @@ fn o4_a_volume_that_other_nodes_can_use_is_kept_and_its_pod_comes_back_elsewhere
         let plan = world.next();
         assert!(matches!(plan.step, Some(Step::DeletePod { ordinal: 2, force: true, .. })), "{plan:?}");
         pass(&mut world, 4000);
-        assert_eq!(world.o.claims[&2].uid, uid);
+        assert_eq!(world.o.pvcs[&2].uid, uid);
         assert!(
             !world.taken.iter().any(|s| s.contains("claim") || s.contains("remove")),
             "{:?}",
@@ -209,32 +209,32 @@ fn o4_a_volume_that_other_nodes_can_use_is_kept_and_its_pod_comes_back_elsewhere
     }
 }
 
-/// O33: claims that someone deleted are kept by their pods, and replaced one at a time
+/// O33: PVCs that someone deleted are kept by their pods, and replaced one at a time
 /// before any pod restarts.
 #[test]
-fn o33_claims_that_are_being_deleted_are_replaced_in_order() {
+fn o33_pvcs_that_are_being_deleted_are_replaced_in_order() {
     let mut world = World::formed(3);
     let before: Vec<MemberId> = world.o.reports.values().map(|r| r.member).collect();
-    for claim in world.o.claims.values_mut() {
-        claim.deleting = true;
+    for pvc in world.o.pvcs.values_mut() {
+        pvc.deleting = true;
     }
     world.new_revision("r2");
     world.settle();
     assert_eq!(world.config().voters().count(), 3);
     assert!(before.iter().all(|old| world.config().get(*old).is_none()));
-    assert!(world.o.claims.values().all(|c| !c.deleting));
+    assert!(world.o.pvcs.values().all(|c| !c.deleting));
     assert_eq!(world.course()[..6], ["remove 1", "delete pod 1", "join 1", "add 1", "promote 1", "remove 2"]);
 }
 
 #[test]
 fn o33_no_pod_is_stopped_whose_disk_would_go_with_it() {
     let mut world = World::formed(3);
-    world.o.claims.get_mut(&1).unwrap().deleting = true;
+    world.o.pvcs.get_mut(&1).unwrap().deleting = true;
     world.want(0);
     assert_eq!((gate(&mut world), world.next().step), (Some(GateKind::ClaimTerminating), None));
     // It is the only copy, so other members must be added first.
     let mut world = World::formed(1);
-    world.o.claims.get_mut(&0).unwrap().deleting = true;
+    world.o.pvcs.get_mut(&0).unwrap().deleting = true;
     world.new_revision("r2");
     assert_eq!((gate(&mut world), world.next().step), (Some(GateKind::QuorumAtRisk), None));
 }
@@ -457,7 +457,7 @@ fn a_roll_does_not_restart_a_voter_whose_pvc_is_being_deleted() {
     world.unmark(2);
     world.new_revision("r2");
     assert!(matches!(world.next().step, Some(Step::Evict { ordinal: 2, .. })), "{:?}", world.next());
-    world.o.claims.get_mut(&2).unwrap().deleting = true;
+    world.o.pvcs.get_mut(&2).unwrap().deleting = true;
     let plan = world.next();
     assert_eq!(plan.step, None);
     assert_eq!(plan.gate.unwrap().kind, GateKind::ClaimTerminating);

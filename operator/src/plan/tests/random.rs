@@ -16,7 +16,7 @@ enum Act {
     Leases(bool),
     /// A disk is lost, and the pod returns with an empty one.
     Empty(u32),
-    /// Someone deletes a claim.
+    /// Someone deletes a PVC.
     DeleteClaim(u32),
     /// A member falls behind.
     Lag(u32),
@@ -53,7 +53,7 @@ fn state() -> impl Strategy<Value = MemberState> {
 proptest! {
     /// Whatever is edited, restarted or re-elected at any moment, the plan arrives at the desired state. On
     /// the way, every configured member has a pod, at most one member is unstarted, no leader is removed, no
-    /// change is based on a stale version, and no eviction exceeds the budget. Lost disks and claims that
+    /// change is based on a stale version, and no eviction exceeds the budget. Lost disks and PVCs that
     /// someone deletes are replaced on the way. While members hang, no voter is removed at the cost of
     /// appends. docs: operator-rules.md, rules 2 to 4, 8 and 9, F20.
     #[test]
@@ -75,7 +75,7 @@ proptest! {
                 Act::Stick(o, state) if world.votes(o) && world.is_whole() && world.spares(o) => world.stick(o, state),
                 Act::KeepUp => world.keep_up(),
                 Act::DeleteClaim(o) if world.votes(o) && world.config().voters().count() > 1 => {
-                    world.o.claims.get_mut(&o).unwrap().deleting = true;
+                    world.o.pvcs.get_mut(&o).unwrap().deleting = true;
                 }
                 Act::Lead(o) if world.can_lead(o) => world.lead(o),
                 Act::Leases(on) => world.desired.settings.leases = on,
@@ -90,8 +90,8 @@ proptest! {
         prop_assert_eq!(world.o.set.as_ref().unwrap().replicas, wanted);
         prop_assert_eq!(u32::try_from(world.config().members.len()).unwrap(), wanted);
         prop_assert_eq!(u32::try_from(world.config().voters().count()).unwrap(), wanted.min(7));
-        prop_assert_eq!(u32::try_from(world.o.claims.len()).unwrap(), wanted);
-        prop_assert!(world.o.claims.values().all(|c| !c.deleting));
+        prop_assert_eq!(u32::try_from(world.o.pvcs.len()).unwrap(), wanted);
+        prop_assert!(world.o.pvcs.values().all(|c| !c.deleting));
         prop_assert_eq!(world.settings.values, world.desired.settings);
         let revision = &world.o.set.as_ref().unwrap().update_revision;
         prop_assert!(world.o.pods.values().all(|p| &p.revision == revision));

@@ -1,4 +1,4 @@
-//! Volumes that were swapped by hand, and claims without marks.
+//! Volumes that were swapped by hand, and PVCs without marks.
 
 use super::world::World;
 use crate::names::MemberId;
@@ -35,7 +35,7 @@ fn a_voter_whose_ordinal_another_member_has_is_taken_out() {
     assert_eq!(world.config().voters().count(), 3);
 }
 
-/// F6: two volumes were swapped, and one of the two pods is not running yet: its disk is intact. Its claim was
+/// F6: two volumes were swapped, and one of the two pods is not running yet: its disk is intact. Its PVC was
 /// recreated, so it has no marks.
 #[test]
 fn a_member_whose_disk_may_be_at_a_silent_pod_is_not_gone() {
@@ -72,13 +72,13 @@ fn an_empty_disk_says_nothing_of_the_member_before_beside_an_unknown_disk() {
     }
 }
 
-/// The claims were read before the pod got a new one, and its member was asked afterwards. Found by the simulator's
+/// The PVCs were read before the pod got a new one, and its member was asked afterwards. Found by the simulator's
 /// seeds 192 and 45162.
 #[test]
-fn a_new_member_is_not_taken_for_that_of_the_claim_before() {
+fn a_new_member_is_not_taken_for_that_of_the_pvc_before() {
     let mut world = World::formed(3);
-    let claim = world.o.claims.get_mut(&2).unwrap();
-    (claim.deleting, claim.member) = (true, Some(MemberId(777)));
+    let pvc = world.o.pvcs.get_mut(&2).unwrap();
+    (pvc.deleting, pvc.member) = (true, Some(MemberId(777)));
     let plan = world.plan();
     assert!(
         matches!(plan.step, Some(Step::Tighten { .. })),
@@ -86,7 +86,7 @@ fn a_new_member_is_not_taken_for_that_of_the_claim_before() {
     );
 }
 
-/// Pods 2 and 4 of five are silent, ordinal 4 is to be removed, and its claim was recreated.
+/// Pods 2 and 4 of five are silent, ordinal 4 is to be removed, and its PVC was recreated.
 #[test]
 fn a_silent_disk_is_not_shrunk_away_while_a_configured_member_is_silent() {
     let mut world = World::formed(5);
@@ -101,7 +101,7 @@ fn a_silent_disk_is_not_shrunk_away_while_a_configured_member_is_silent() {
     }
     assert_eq!(gate(&mut world), Some(GateKind::MembersNotReady));
     // The member is still at its own ordinal.
-    world.o.claims.get_mut(&2).unwrap().member = Some(missing);
+    world.o.pvcs.get_mut(&2).unwrap().member = Some(missing);
     world.restart(2);
     world.settle();
     assert_eq!(world.o.set.as_ref().unwrap().replicas, 4);
@@ -133,13 +133,13 @@ fn a_pod_is_not_shrunk_away_with_a_member_that_only_the_leader_hears() {
     assert_eq!(gate(&mut world), Some(GateKind::MembersNotReady));
 }
 
-/// The claim of 4 is being deleted, and 3 and 4 are silent. If the claims were recreated, the member that was
+/// The PVC of 4 is being deleted, and 3 and 4 are silent. If the PVCs were recreated, the member that was
 /// at 4 may be at 3.
 #[test]
-fn a_silent_member_is_not_taken_for_that_of_a_going_claim_beside_an_unknown_disk() {
+fn a_silent_member_is_not_taken_for_that_of_a_going_pvc_beside_an_unknown_disk() {
     for known in [false, true] {
         let mut world = World::formed(5);
-        world.o.claims.get_mut(&4).unwrap().deleting = true;
+        world.o.pvcs.get_mut(&4).unwrap().deleting = true;
         for ordinal in [3, 4] {
             world.silence(ordinal);
             if !known {

@@ -7,7 +7,7 @@ use k8s_openapi::jiff::SignedDuration;
 use super::gates::gate;
 use super::world::{World, report};
 use crate::names::{ClusterId, MemberId};
-use crate::observation::{MemberState, PodFacts, Room, Trouble, TroubleKind};
+use crate::observation::{DiskSpace, MemberState, PodFacts, Trouble, TroubleKind};
 use crate::plan::{GateKind, Step, View, repair};
 use crate::status;
 
@@ -80,15 +80,15 @@ fn a_pod_that_cannot_end_holds_up_no_other_member() {
     assert!(matches!(world.next().step, Some(Step::Evict { ordinal: 3, .. })), "{:?}", world.next());
 }
 
-/// The member would refuse appends, and hand the leadership back.
+/// The member would reject appends, and hand the leadership back.
 #[test]
 fn leadership_goes_to_a_member_with_space() {
     let mut world = World::formed(3);
-    world.o.reports.get_mut(&1).unwrap().room = Room::Full;
+    world.o.reports.get_mut(&1).unwrap().room = DiskSpace::Full;
     let successor =
         |world: &World| View::new(&world.desired, &world.o).successor(0).map(|(ordinal, _)| ordinal);
     assert_eq!(successor(&world), Some(2));
-    world.o.reports.get_mut(&2).unwrap().room = Room::Full;
+    world.o.reports.get_mut(&2).unwrap().room = DiskSpace::Full;
     assert_eq!(successor(&world), Some(1), "as long as there is one");
 }
 
@@ -110,7 +110,7 @@ fn members_of_pods_that_are_being_deleted_still_take_appends() {
 #[test]
 fn a_member_that_cannot_be_spared_is_replaced_once_there_are_others() {
     let mut world = World::formed(1);
-    world.o.claims.get_mut(&0).unwrap().deleting = true;
+    world.o.pvcs.get_mut(&0).unwrap().deleting = true;
     let plan = world.next();
     assert!(plan.gate.as_ref().is_some_and(|g| g.message.contains("raise spec.replicas")), "{plan:?}");
     world.want(3);
@@ -164,7 +164,7 @@ fn members_that_their_template_cut_off_from_each_other_get_the_corrected_one() {
     assert!(matches!(step, Some(Step::DeletePod { ordinal: 0, force: false, .. })), "{step:?}");
 }
 
-/// Each member has a node of its own. One node is lost for good, and a person makes the log smaller for that reason.
+/// Each member has a node of its own. One node is lost permanently, and a person makes the log smaller for that reason.
 #[test]
 fn a_replacement_without_a_place_does_not_keep_a_log_from_being_made_smaller() {
     let mut world = World::formed(5);
@@ -253,19 +253,19 @@ fn a_member_that_waits_for_a_quorum_is_not_restarted() {
     assert_eq!((plan.step, plan.gate.map(|g| g.kind)), (None, Some(GateKind::QuorumLost)));
 }
 
-/// A kept volume of an earlier log comes back as the log grows. The status says to delete its claim, and that helps.
+/// A kept volume of an earlier log comes back as the log grows. The status says to delete its PVC, and that helps.
 #[test]
-fn a_disk_of_another_log_goes_once_its_claim_is_deleted() {
+fn a_disk_of_another_log_goes_once_its_pvc_is_deleted() {
     for retired in [None, Some("7".to_owned())] {
         let mut world = World::formed(2);
         world.want(3);
         world.steps(1);
         let other = Some(ClusterId(9_u128.to_be_bytes()));
         world.o.reports.insert(2, report(MemberId(7), other));
-        let claim = world.o.claims.get_mut(&2).unwrap();
-        (claim.member, claim.cluster, claim.retired) = (Some(MemberId(7)), other, retired);
+        let pvc = world.o.pvcs.get_mut(&2).unwrap();
+        (pvc.member, pvc.cluster, pvc.retired) = (Some(MemberId(7)), other, retired);
         assert_eq!(gate(&mut world), Some(GateKind::ForeignDisks));
-        world.o.claims.get_mut(&2).unwrap().deleting = true;
+        world.o.pvcs.get_mut(&2).unwrap().deleting = true;
         world.settle();
         assert_eq!(world.config().voters().count(), 3, "{:?}", world.taken);
     }

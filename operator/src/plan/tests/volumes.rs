@@ -8,28 +8,28 @@ use crate::plan::{GateKind, Step};
 
 /// O11: a full disk may be the reason why the quorum is lost.
 #[test]
-fn o11_claims_grow_without_a_quorum_and_not_while_paused() {
+fn o11_pvcs_grow_without_a_quorum_and_not_while_paused() {
     let mut world = World::formed(3);
     world.desired = desired(3, |spec| spec.storage.size = "20Gi".into());
     for ordinal in 0..3 {
         world.silence(ordinal);
     }
-    assert_eq!(world.plan().claims.len(), 3);
+    assert_eq!(world.plan().pvcs.len(), 3);
     world.desired.spec.paused = true;
-    assert_eq!(world.plan().claims, []);
+    assert_eq!(world.plan().pvcs, []);
     world.desired.spec.paused = false;
     world.settle();
-    assert!(world.o.claims.values().all(|c| c.requested == 20 << 30));
+    assert!(world.o.pvcs.values().all(|c| c.requested == 20 << 30));
     assert_eq!(world.next().gate.map(|gate| gate.kind), Some(GateKind::QuorumLost));
 }
 
 /// Kubelets that grow a file system while its pod runs have three minutes for it. A driver that fails at it must
 /// not have the pod restarted without end.
 #[test]
-fn o11_a_claim_that_waits_for_a_restart_gets_one_by_the_rules_of_a_roll() {
+fn o11_a_pvc_that_waits_for_a_restart_gets_one_by_the_rules_of_a_roll() {
     let mut world = World::formed(3);
     let since = world.o.now;
-    world.o.claims.values_mut().for_each(|claim| claim.grows_since = Some(since));
+    world.o.pvcs.values_mut().for_each(|pvc| pvc.grows_since = Some(since));
     world.o.pods.values_mut().for_each(|pod| pod.created = Some(since - SignedDuration::from_hours(1)));
     world.o.now = since + SignedDuration::from_secs(179);
     assert_eq!(world.next().step, None, "its kubelet may still grow it");
@@ -51,17 +51,17 @@ fn o11_a_claim_that_waits_for_a_restart_gets_one_by_the_rules_of_a_roll() {
 
 /// Lets the volume of an ordinal have its size, and fills it.
 fn fill(world: &mut World, ordinal: u32, percent: u64) {
-    let claim = world.o.claims.get_mut(&ordinal).unwrap();
-    claim.capacity = claim.requested;
+    let pvc = world.o.pvcs.get_mut(&ordinal).unwrap();
+    pvc.capacity = pvc.requested;
     let report = world.o.reports.get_mut(&ordinal).unwrap();
     // A file system takes a little of its volume for itself.
-    report.disk_bytes = claim.capacity / 100 * 98;
+    report.disk_bytes = pvc.capacity / 100 * 98;
     report.free_bytes = report.disk_bytes - report.disk_bytes / 100 * percent;
 }
 
 fn requested(world: &mut World) -> Vec<u64> {
     world.settle();
-    world.o.claims.values().map(|claim| claim.requested >> 20).collect()
+    world.o.pvcs.values().map(|pvc| pvc.requested >> 20).collect()
 }
 
 /// `storage.autoGrow`: by a half, all alike, once a volume shows that its size is not enough, up to the limit.
@@ -76,8 +76,8 @@ fn volumes_grow_by_themselves_before_they_are_full() {
     fill(&mut world, 1, 81);
     assert_eq!(requested(&mut world), [15 << 10; 3]);
     assert_eq!(requested(&mut world), [15 << 10; 3], "no volume has its new size yet");
-    // The claim is told of its size before the file system has it: the report is older.
-    world.o.claims.values_mut().for_each(|claim| claim.capacity = claim.requested);
+    // The PVC is told of its size before the file system has it: the report is older.
+    world.o.pvcs.values_mut().for_each(|pvc| pvc.capacity = pvc.requested);
     assert_eq!(requested(&mut world), [15 << 10; 3], "no file system has its new size yet");
     fill(&mut world, 1, 60);
     assert_eq!(requested(&mut world), [15 << 10; 3]);
@@ -87,7 +87,7 @@ fn volumes_grow_by_themselves_before_they_are_full() {
     assert_eq!(requested(&mut world), [20 << 10; 3]);
 }
 
-/// One claim was enlarged and the operator ended: the others follow. Without `autoGrow` they do not.
+/// One PVC was enlarged and the operator ended: the others follow. Without `autoGrow` they do not.
 #[test]
 fn volumes_that_grow_by_themselves_stay_alike() {
     for grows in [true, false] {
@@ -95,23 +95,23 @@ fn volumes_that_grow_by_themselves_stay_alike() {
         world.desired = desired(3, |spec| {
             spec.storage.auto_grow = grows.then(|| AutoGrow { at: "80%".into(), max: "20Gi".into() });
         });
-        world.o.claims.get_mut(&2).unwrap().requested = 15 << 30;
+        world.o.pvcs.get_mut(&2).unwrap().requested = 15 << 30;
         let expected = if grows { [15 << 10; 3] } else { [10 << 10, 10 << 10, 15 << 10] };
         assert_eq!(requested(&mut world), expected);
     }
 }
 
-/// A person has enlarged one claim to a size that is no whole number of MiB. The others get exactly as much.
+/// A person has enlarged one PVC to a size that is no whole number of MiB. The others get exactly as much.
 #[test]
-fn claims_follow_any_size() {
+fn pvcs_follow_any_size() {
     let mut world = World::formed(3);
     world.desired = desired(3, |spec| {
         spec.storage.auto_grow = Some(AutoGrow { at: "80%".into(), max: "100Gi".into() });
     });
-    world.o.claims.get_mut(&1).unwrap().requested = 20_000_000_000;
+    world.o.pvcs.get_mut(&1).unwrap().requested = 20_000_000_000;
     world.settle();
-    assert!(world.o.claims.values().all(|claim| claim.requested == 20_000_000_000), "{:?}", world.o.claims);
-    assert_eq!(world.plan().claims, []);
+    assert!(world.o.pvcs.values().all(|pvc| pvc.requested == 20_000_000_000), "{:?}", world.o.pvcs);
+    assert_eq!(world.plan().pvcs, []);
 }
 
 /// O11: full disks have taken the quorum, and their members cannot start. The volumes grow when a person says so, and a pod
@@ -126,7 +126,7 @@ fn volumes_grow_for_members_that_wait_for_space() {
     world.desired = desired(3, |spec| spec.storage.size = "15Gi".into());
     assert_eq!(requested(&mut world), [15 << 10; 3]);
     let since = world.o.now - SignedDuration::from_mins(4);
-    world.o.claims.get_mut(&2).unwrap().grows_since = Some(since);
+    world.o.pvcs.get_mut(&2).unwrap().grows_since = Some(since);
     world.o.pods.values_mut().for_each(|pod| pod.created = None);
     let step = world.plan().step;
     assert!(matches!(step, Some(Step::DeletePod { ordinal: 2, force: false, .. })), "{step:?}");

@@ -15,9 +15,9 @@ use crate::apply::Outcome;
 use crate::crd::{PaxosCluster, PaxosClusterSpec};
 use crate::names::{ClusterId, MemberId};
 use crate::observation::{
-    Ballot, Config, ConfigMember, MemberState, Observed, Peer, Removed, Report, Room, Trust,
+    Ballot, Config, ConfigMember, DiskSpace, MemberState, Observed, Peer, Removed, Report, Trust,
 };
-use crate::plan::{ClaimChange, Plan, Step, majority, plan};
+use crate::plan::{Plan, PvcChange, Step, majority, plan};
 use crate::settings::InForce;
 use crate::validate::{Desired, parse_quantity, validate};
 
@@ -50,18 +50,18 @@ pub(crate) fn nothing() -> Observed {
         status: crate::crd::PaxosClusterStatus::default(),
         set: None,
         pods: Default::default(),
-        claims: Default::default(),
+        pvcs: Default::default(),
         reports: Default::default(),
         silent: Default::default(),
         without_space: BTreeSet::new(),
         budget: None,
         budget_outdated: false,
-        budget_refused: false,
-        refused: BTreeMap::new(),
-        waits_turn: false,
+        budget_rejected: false,
+        rejected: BTreeMap::new(),
+        awaits_rollout_slot: false,
         cut_off: BTreeSet::new(),
         leaderless_seconds: 0,
-        template_refused: false,
+        template_rejected: false,
         failed_creates: Vec::new(),
         nodes: None,
     }
@@ -124,7 +124,7 @@ impl World {
     pub(crate) fn steps(&mut self, n: u8) {
         for _ in 0..n {
             let plan = self.plan();
-            self.patch_claims(&plan);
+            self.patch_pvcs(&plan);
             let Some(step) = plan.step.clone() else { return };
             self.remember(&plan);
             self.take(&step, &plan);
@@ -139,19 +139,19 @@ impl World {
     }
 
     /// Applies the patches that do not depend on the step.
-    pub(crate) fn patch_claims(&mut self, plan: &Plan) {
+    pub(crate) fn patch_pvcs(&mut self, plan: &Plan) {
         self.o.held = plan.finalizer.unwrap_or(self.o.held);
-        for patch in &plan.claims {
-            let claim = self.o.claims.get_mut(&patch.ordinal).unwrap();
-            assert_eq!(claim.uid, patch.uid, "a claim is patched by its UID");
+        for patch in &plan.pvcs {
+            let pvc = self.o.pvcs.get_mut(&patch.ordinal).unwrap();
+            assert_eq!(pvc.uid, patch.uid, "a claim is patched by its UID");
             match &patch.change {
-                ClaimChange::Own(owned) => {
-                    claim.owned = *owned;
+                PvcChange::Own(owned) => {
+                    pvc.owned = *owned;
                     self.taken.push(format!("own {} {owned}", patch.ordinal));
                 }
-                ClaimChange::Metadata(_) => (claim.unlabelled, claim.metadata_patch) = (false, None),
-                ClaimChange::Resize(size) => {
-                    claim.requested = parse_quantity(size).unwrap();
+                PvcChange::Metadata(_) => (pvc.unlabelled, pvc.metadata_patch) = (false, None),
+                PvcChange::Resize(size) => {
+                    pvc.requested = parse_quantity(size).unwrap();
                     self.taken.push(format!("resize {}", patch.ordinal));
                 }
             }
@@ -184,7 +184,7 @@ impl World {
     pub(crate) fn settle(&mut self) -> Plan {
         for _ in 0..200 {
             let plan = self.plan();
-            self.patch_claims(&plan);
+            self.patch_pvcs(&plan);
             let Some(step) = plan.step.clone() else { return plan };
             self.remember(&plan);
             self.take(&step, &plan);
@@ -227,9 +227,9 @@ impl World {
                     (pod.role, pod.counted) = (Some(label.role.into()), label.counted);
                 }
                 for mark in marks {
-                    let claim = self.o.claims.get_mut(&mark.ordinal).unwrap();
-                    (claim.member, claim.cluster, claim.retired) = (Some(mark.member), mark.cluster, None);
-                    claim.has_old_marks = false;
+                    let pvc = self.o.pvcs.get_mut(&mark.ordinal).unwrap();
+                    (pvc.member, pvc.cluster, pvc.retired) = (Some(mark.member), mark.cluster, None);
+                    pvc.has_old_marks = false;
                 }
             }
             Step::Join { ordinal, cluster, .. } => {
@@ -275,13 +275,13 @@ impl World {
                 assert_eq!(&self.o.pods[ordinal].uid, uid);
                 self.restart(*ordinal);
             }
-            // A claim is removed once no pod uses it.
+            // A PVC is removed once no pod uses it.
             Step::DeleteClaim { ordinal, .. } if self.o.pods.contains_key(ordinal) => {
-                self.o.claims.get_mut(ordinal).unwrap().deleting = true;
+                self.o.pvcs.get_mut(ordinal).unwrap().deleting = true;
             }
-            Step::DeleteClaim { ordinal, .. } => drop(self.o.claims.remove(ordinal)),
+            Step::DeleteClaim { ordinal, .. } => drop(self.o.pvcs.remove(ordinal)),
             Step::RetireClaim { ordinal, member, .. } => {
-                self.o.claims.get_mut(ordinal).unwrap().retired = Some(member.to_string());
+                self.o.pvcs.get_mut(ordinal).unwrap().retired = Some(member.to_string());
             }
         }
         if !matches!(step, Step::Tighten { .. }) {
@@ -322,11 +322,11 @@ impl World {
 
     /// Whether the disk of an ordinal is deleted with its pod.
     pub(crate) fn goes(&self, ordinal: u32) -> bool {
-        self.o.claims.get(&ordinal).is_some_and(|c| c.deleting)
+        self.o.pvcs.get(&ordinal).is_some_and(|c| c.deleting)
     }
 
     /// Whether at least three members vote, every running one is configured and takes part, and no
-    /// claim is being deleted.
+    /// PVC is being deleted.
     pub(crate) fn is_whole(&self) -> bool {
         let members = self.o.reports.values().all(|r| self.config.get(r.member).is_some());
         let homes = self.config.members.len() == self.o.reports.len();
@@ -335,7 +335,7 @@ impl World {
             && homes
             && free
             && self.config.voters().count() > 2
-            && self.o.claims.values().all(|c| !c.deleting)
+            && self.o.pvcs.values().all(|c| !c.deleting)
     }
 
     /// Gives the pods a new revision.
@@ -404,7 +404,7 @@ pub(crate) fn report(member: MemberId, cluster: Option<ClusterId>) -> Report {
         ready: false,
         reason: String::new(),
         version: "0.1.0".into(),
-        room: Room::Plenty,
+        room: DiskSpace::Plenty,
         free_bytes: 9 << 30,
         disk_bytes: 10 << 30,
         disk_hangs: false,

@@ -6,7 +6,7 @@
 use serde_json::Value;
 use synod_types::MemberState;
 
-use super::{Recover, WATCHED, progress, refused};
+use super::{Recover, WATCHED, progress, rejected};
 use crate::names::{ANNOTATION_NAMESPACE, LABEL_CLUSTER, LABEL_MANAGED_BY, MANAGED_BY};
 use crate::plugin::{Asked, Cluster, Format, PluginError, awaited_for, show};
 
@@ -22,7 +22,7 @@ pub(super) fn is_copy(member: &Value) -> bool {
 pub(in crate::plugin) fn run(cluster: &Cluster) -> Result<String, PluginError> {
     let (object, name) = (cluster.object()?, &cluster.name);
     if object["spec"]["paused"] == true || object["spec"]["replicas"] == 0 {
-        return refused(format!(
+        return rejected(format!(
             "{name} is paused or hibernated: set spec.paused to false and spec.replicas above 0"
         ));
     }
@@ -35,8 +35,8 @@ pub(in crate::plugin) fn run(cluster: &Cluster) -> Result<String, PluginError> {
     }
     match (has_copied_volumes(cluster)?, restored.is_empty()) {
         (true, _) => recover(cluster),
-        (false, true) => refused(format!("{name} is not a copy from another namespace. Nothing is changed")),
-        (false, false) => refused(format!(
+        (false, true) => rejected(format!("{name} is not a copy from another namespace. Nothing is changed")),
+        (false, false) => rejected(format!(
             "the restored objects were replaced, but no volume of {name} has a log from another namespace: check that the \
              backup includes the volumes"
         )),
@@ -102,7 +102,7 @@ fn has_copied_volumes(cluster: &Cluster) -> Result<bool, PluginError> {
     })?;
     let why = cluster.command("why");
     found.map_or_else(
-        || refused(format!("not every member answers: `{why}` says why. Then run this command again")),
+        || rejected(format!("not every member answers: `{why}` says why. Then run this command again")),
         Ok,
     )
 }
@@ -119,7 +119,7 @@ fn recover(cluster: &Cluster) -> Result<String, PluginError> {
     if status["phase"] == "Reported" {
         let report = &status["report"];
         if report["lostChosenSlots"] != 0 || report["lostCheckpoints"].is_array() {
-            return refused(format!(
+            return rejected(format!(
                 "the copied volumes lack entries or checkpoints that their log names. Read the report, and approve it if that \
                  is acceptable: {}",
                 cluster.command("recover")

@@ -58,7 +58,7 @@ fn cluster(facts: &mut Facts) -> &mut Cluster {
     facts.cluster.as_mut().unwrap()
 }
 
-fn refused(facts: &Facts, words: &str) {
+fn rejected(facts: &Facts, words: &str) {
     let plan = plan(facts);
     assert!(plan.message.contains(words), "{words}: {plan:?}");
     assert_eq!((plan.phase, plan.step), (Phase::Refused, None), "{words}");
@@ -107,7 +107,7 @@ fn order() -> RecoveryOrder {
 
 #[test]
 fn each_step_is_repeated_until_its_effect_is_seen() {
-    // Another PaxosRecovery, which has no report, goes on with it as well if it approves it.
+    // Another PaxosRecovery, which has no report, continues with it as well if it approves it.
     for mut facts in [reported(), facts()] {
         cluster(&mut facts).order = Some(order());
         let withdrawn = plan(&facts);
@@ -180,23 +180,23 @@ fn an_approval_is_void_once_there_was_a_quorum() {
 }
 
 #[test]
-fn refusals_say_what_to_do() {
+fn rejections_say_what_to_do() {
     let mut other = facts();
     other.spec.cluster_id = NEW.to_string();
-    refused(&other, &format!("has the log {OLD}, not {NEW}"));
+    rejected(&other, &format!("has the log {OLD}, not {NEW}"));
 
     let mut missing = facts();
     missing.cluster = Err("there is no PaxosCluster demo in this namespace".into());
-    refused(&missing, "no PaxosCluster demo");
+    rejected(&missing, "no PaxosCluster demo");
 
     let mut led = facts();
     let leader = cluster(&mut led).reports.get_mut("demo-0").unwrap();
     (leader.leads, leader.state) = (true, MemberState::Active);
-    refused(&led, "demo-0 leads the log");
+    rejected(&led, "demo-0 leads the log");
 
     let mut quorum = facts();
     cluster(&mut quorum).reports.insert("demo-1".into(), member(2, 9));
-    refused(&quorum, "2 of 3 voters answer");
+    rejected(&quorum, "2 of 3 voters answer");
 }
 
 #[test]
@@ -211,13 +211,13 @@ fn every_survivor_counts() {
     };
     cluster(&mut facts).reports =
         BTreeMap::from([("demo-0".to_owned(), five(1, 9)), ("demo-3".to_owned(), five(4, 11))]);
-    refused(&facts, "add it to spec.survivors");
+    rejected(&facts, "add it to spec.survivors");
     facts.spec.survivors.push(MemberId(4).to_string());
     assert_eq!(plan(&facts).step, Some(Step::Survey { pod: "demo-3".into() }), "it knows the most");
     // So does a learner that has something.
     let learner = five(9, 12);
     cluster(&mut facts).reports.insert("demo-4".into(), learner);
-    refused(&facts, "add it to spec.survivors");
+    rejected(&facts, "add it to spec.survivors");
     cluster(&mut facts).reports.remove("demo-4");
     // A named one that does not answer is waited for.
     cluster(&mut facts).reports.remove("demo-3");
@@ -227,7 +227,7 @@ fn every_survivor_counts() {
     assert!(waits.message.contains("demo-2: its volume is gone"), "{}", waits.message);
 }
 
-/// A NetworkPolicy keeps the operator from two members that go on without the third: nothing of theirs is destroyed.
+/// A NetworkPolicy keeps the operator from two members that continue without the third: nothing of theirs is destroyed.
 #[test]
 fn members_that_take_part_out_of_reach_stop_the_recovery() {
     let mut facts = facts();

@@ -2,7 +2,7 @@
 
 use super::is_up;
 use crate::crd::Reason;
-use crate::observation::{Report, Room};
+use crate::observation::{DiskSpace, Report};
 use crate::plan::{View, majority};
 
 /// A reason and its message.
@@ -18,14 +18,14 @@ const FREE: &str = "raise spec.storage.size, or delete what else has filled the 
 pub(super) fn stop_appends(view: &View<'_>) -> Found {
     let voters = view.voters();
     let up = || voters.iter().filter(|m| is_up(view, **m) || view.hidden_leader == Some(**m));
-    let cannot_write = |r: &Report| r.room == Room::Full || (r.disk_hangs && !mutant!(HungDisksIgnored));
+    let cannot_write = |r: &Report| r.room == DiskSpace::Full || (r.disk_hangs && !mutant!(HungDisksIgnored));
     let writing =
         up().filter(|m| !view.observed.reports.values().any(|r| r.member == **m && cannot_write(r)));
     // If no member has started, none can say who votes.
     let count = if voters.is_empty() { view.most_voters() } else { voters.len() };
     let needed = majority(count);
     let too_few = writing.count() < needed && up().count() + waiting(view).count() >= needed;
-    let leader_is_full = view.leader.is_some_and(|(_, leader)| leader.room == Room::Full);
+    let leader_is_full = view.leader.is_some_and(|(_, leader)| leader.room == DiskSpace::Full);
     if !leader_is_full && !too_few {
         return None;
     }
@@ -40,7 +40,7 @@ pub(super) fn stop_appends(view: &View<'_>) -> Found {
 pub(super) fn full(view: &View<'_>) -> Found {
     let waits =
         waiting(view).map(|o| format!("{} (it starts when there is space)", view.desired.name.pod(o)));
-    let pods = with_room(view, Room::Full).chain(waits);
+    let pods = with_room(view, DiskSpace::Full).chain(waits);
     // A member that has not started trims nothing.
     let advice = if waiting(view).next().is_some() { FREE } else { GROW };
     listed(pods).map(|pods| (Reason::DiskFull, format!("disks are full: {pods}; {advice}")))
@@ -48,7 +48,7 @@ pub(super) fn full(view: &View<'_>) -> Found {
 
 /// Voters whose disks are nearly full.
 pub(super) fn low(view: &View<'_>) -> Found {
-    let pods = listed(with_room(view, Room::Low))?;
+    let pods = listed(with_room(view, DiskSpace::Low))?;
     Some((Reason::DiskLow, format!("disks are nearly full: {pods}; {GROW}")))
 }
 
@@ -65,7 +65,7 @@ fn listed(pods: impl Iterator<Item = String>) -> Option<String> {
     Some(pods.collect::<Vec<_>>().join(", ")).filter(|pods| !pods.is_empty())
 }
 
-fn with_room(view: &View<'_>, room: Room) -> impl Iterator<Item = String> {
+fn with_room(view: &View<'_>, room: DiskSpace) -> impl Iterator<Item = String> {
     let found = reports(view).filter(move |(_, r)| r.room == room);
     found.map(|(o, r)| format!("{} ({} MiB free)", view.desired.name.pod(o), r.free_bytes >> 20))
 }

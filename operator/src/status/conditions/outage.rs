@@ -1,7 +1,7 @@
 //! Outages that do not end by themselves. They are reported as `Stalled` at once, not after the progress deadline, and never
 //! with the advice to wait.
 
-use super::{Says, says, with_undecided};
+use super::{ConditionValue, says, with_undecided};
 use crate::crd::{ConditionType, Reason};
 use crate::observation::{MemberState, Report};
 use crate::plan::{GateKind, Plan, View, majority};
@@ -11,7 +11,7 @@ const ELECTION_TIMEOUTS: i64 = 10;
 const MIN_ELECTION_SECONDS: i64 = 30;
 
 /// Replaces the conditions that a permanent outage contradicts.
-pub(super) fn report(view: &View<'_>, plan: &Plan, conditions: &mut [(ConditionType, Says)]) {
+pub(super) fn report(view: &View<'_>, plan: &Plan, conditions: &mut [(ConditionType, ConditionValue)]) {
     let gate = plan.gate.as_ref().map(|gate| gate.kind);
     let has_leader = view.leader.is_some() || view.hidden_leader.is_some();
     if has_leader || view.desired.replicas == 0 || gate == Some(GateKind::Deleting) {

@@ -3,7 +3,7 @@
 
 use k8s_openapi::jiff::Timestamp;
 
-use super::{Refusal, Says, condition, says};
+use super::{ConditionValue, Rejection, condition, says};
 use crate::crd::{ConditionType, PaxosClusterStatus, Reason};
 
 /// The status of a cluster that this operator leaves to another one.
@@ -55,16 +55,22 @@ pub fn unseen(
     old: &PaxosClusterStatus,
     generation: i64,
     now: Timestamp,
-    refusal: &Refusal,
+    rejection: &Rejection,
 ) -> PaxosClusterStatus {
-    let mut status = invalid(old, generation, now, refusal.reason, &refusal.message);
-    let unknown = says(None, refusal.reason, refusal.message.clone());
+    let mut status = invalid(old, generation, now, rejection.reason, &rejection.message);
+    let unknown = says(None, rejection.reason, rejection.message.clone());
     put(&mut status, ConditionType::Available, unknown, generation, now);
     status
 }
 
 /// Sets one condition, and leaves the others.
-fn put(status: &mut PaxosClusterStatus, kind: ConditionType, says: Says, generation: i64, now: Timestamp) {
+fn put(
+    status: &mut PaxosClusterStatus,
+    kind: ConditionType,
+    says: ConditionValue,
+    generation: i64,
+    now: Timestamp,
+) {
     let new = condition(status, kind, says, generation, now);
     match status.conditions.iter_mut().find(|c| c.type_ == kind.as_str()) {
         Some(slot) => *slot = new,

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Says, says};
+use super::{ConditionValue, says};
 use crate::crd::{Budget, Reason};
 use crate::plan::View;
 
 /// Several voters run on one node.
-pub(super) fn share_a_node(view: &View<'_>) -> Option<Says> {
+pub(super) fn share_a_node(view: &View<'_>) -> Option<ConditionValue> {
     // A set, because a lost voter may still be listed at the pod of another one.
     let ordinals: BTreeSet<&u32> = view.voters().iter().filter_map(|member| view.homes.get(member)).collect();
     let mut nodes: BTreeMap<&str, Vec<String>> = BTreeMap::new();
@@ -22,7 +22,7 @@ pub(super) fn share_a_node(view: &View<'_>) -> Option<Says> {
 }
 
 /// With one or two voters the disruption budget allows no eviction.
-pub(super) fn block_drains(view: &View<'_>) -> Option<Says> {
+pub(super) fn block_drains(view: &View<'_>) -> Option<ConditionValue> {
     let (voters, wanted) = (view.voters().len(), view.desired.voters());
     if !(1..=2).contains(&voters) || view.desired.spec.disruption.budget != Budget::Quorum {
         return None;

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::disks::declare;
-use crate::api::{CLAIMS, CLUSTER};
+use crate::api::{CLUSTER, PVCS};
 use crate::rules::{Rules, why};
 use crate::world::World;
 
@@ -20,7 +20,7 @@ fn run(world: &mut World, rules: &mut Rules, command: &str) -> Option<()> {
         ["kubectl", "uncordon", node] => world.cordon(node, false),
         ["kubectl", "delete", "node", node] if world.nodes.get(node)?.destroyed => world.unlist_node(node),
         ["kubectl", "delete", "pvc", pvc] if is_lost(world, pvc) => {
-            world.server.delete(&format!("{CLAIMS}/{pvc}"), &Value::Null).ok()?;
+            world.server.delete(&format!("{PVCS}/{pvc}"), &Value::Null).ok()?;
         }
         ["kubectl", "synod", "replace", "demo", pod] if is_lost(world, &format!("data-{pod}")) => {
             let members = world.server.get(CLUSTER)?["status"]["members"].as_array()?;
@@ -36,7 +36,7 @@ fn run(world: &mut World, rules: &mut Rules, command: &str) -> Option<()> {
 
 /// Whether the volume of a PVC can never be used again.
 fn is_lost(world: &World, pvc: &str) -> bool {
-    world.volume_of(&format!("{CLAIMS}/{pvc}")).is_some_and(|volume| {
+    world.volume_of(&format!("{PVCS}/{pvc}")).is_some_and(|volume| {
         world.unmountable.contains(&volume)
             || world.node_of_volume(&volume).is_some_and(|node| node.destroyed)
     })

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use synod_operator::names::{ANNOTATION_MEMBER, ANNOTATION_REPLACE, MemberId};
 
 use super::Director;
-use crate::api::{CLAIMS, CLUSTER, PODS};
+use crate::api::{CLUSTER, PODS, PVCS};
 use crate::faults::Fault;
 use crate::members::majority;
 use crate::rules::Rules;
@@ -39,8 +39,8 @@ impl Director {
                 Some(format!("the disk of {} is emptied", process.pod))
             }
             1 if self.may_lose(world, &[process.member]) => {
-                let claim = format!("{CLAIMS}/data-{}", process.pod);
-                world.inject(Fault::PvcDeleted, |server| drop(server.delete(&claim, &Value::Null)));
+                let pvc = format!("{PVCS}/data-{}", process.pod);
+                world.inject(Fault::PvcDeleted, |server| drop(server.delete(&pvc, &Value::Null)));
                 Some(format!("the claim of {} is deleted", process.pod))
             }
             2 if self.may_lose(world, &[process.member]) => {
@@ -83,13 +83,13 @@ pub const BY_HAND: &str = "example.com/by-hand";
 /// Swaps the volumes of two pods as a user has to: a bound claim cannot get another volume, so both claims are
 /// deleted and recreated while no pod uses them. Some users copy the metadata of the old claims.
 fn swap_volumes(world: &mut World, first: &str, second: &str) -> Option<()> {
-    let path = |pod: &str| format!("{CLAIMS}/data-{pod}");
-    let claims = [world.server.get(&path(first))?.clone(), world.server.get(&path(second))?.clone()];
-    if claims.iter().any(|c| !c["metadata"]["deletionTimestamp"].is_null()) {
+    let path = |pod: &str| format!("{PVCS}/data-{pod}");
+    let pvcs = [world.server.get(&path(first))?.clone(), world.server.get(&path(second))?.clone()];
+    if pvcs.iter().any(|c| !c["metadata"]["deletionTimestamp"].is_null()) {
         return None;
     }
     let copies = world.random.chance(500);
-    for (pod, own, other) in [(first, &claims[0], &claims[1]), (second, &claims[1], &claims[0])] {
+    for (pod, own, other) in [(first, &pvcs[0], &pvcs[1]), (second, &pvcs[1], &pvcs[0])] {
         world.server.remove(&format!("{PODS}/{pod}"));
         world.server.remove(&path(pod));
         let mut metadata = own["metadata"].clone();
@@ -102,8 +102,8 @@ fn swap_volumes(world: &mut World, first: &str, second: &str) -> Option<()> {
         if metadata["annotations"][ANNOTATION_MEMBER].is_null() {
             metadata["annotations"][BY_HAND] = "yes".into();
         }
-        let claim = json!({ "metadata": metadata, "spec": other["spec"], "status": other["status"] });
-        world.server.make(&path(pod), claim);
+        let pvc = json!({ "metadata": metadata, "spec": other["spec"], "status": other["status"] });
+        world.server.make(&path(pod), pvc);
     }
     Some(())
 }
@@ -111,7 +111,7 @@ fn swap_volumes(world: &mut World, first: &str, second: &str) -> Option<()> {
 /// A user creates the PVC of an ordinal in advance, without labels.
 pub(super) fn create_unlabelled_pvc(world: &mut World) -> Option<String> {
     let name = format!("data-demo-{}", world.random.below(7));
-    let (path, size) = (format!("{CLAIMS}/{name}"), world.spec()["storage"]["size"].clone());
+    let (path, size) = (format!("{PVCS}/{name}"), world.spec()["storage"]["size"].clone());
     if world.server.get(&path).is_some() || size.is_null() {
         return None;
     }
@@ -128,8 +128,8 @@ pub(super) fn members_on(world: &World, volumes: &[String]) -> Vec<MemberId> {
 
 /// Members whose disks are deleted with their pods, or that were declared lost.
 pub(super) fn going(world: &World) -> BTreeSet<MemberId> {
-    let claims = world.server.under(CLAIMS);
-    let going = claims.iter().filter(|(_, c)| !c["metadata"]["deletionTimestamp"].is_null());
+    let pvcs = world.server.under(PVCS);
+    let going = pvcs.iter().filter(|(_, c)| !c["metadata"]["deletionTimestamp"].is_null());
     let volumes = going.filter_map(|(_, c)| c["spec"]["volumeName"].as_str().map(str::to_owned));
     let mut members: BTreeSet<MemberId> =
         members_on(world, &volumes.collect::<Vec<_>>()).into_iter().collect();

@@ -21,7 +21,7 @@ pub struct Profile {
     /// Whether watches are interrupted, delayed and repeated.
     pub watches: bool,
     /// Whether requests are refused.
-    pub refusals: bool,
+    pub rejections: bool,
     /// Whether members and links fail.
     pub members: bool,
     /// Whether nodes fail.
@@ -58,7 +58,7 @@ impl Profile {
             losses: some(random, 300, 200),
             stale: some(random, 250, 300),
             watches: !calm && random.chance(400),
-            refusals: !calm && random.chance(400),
+            rejections: !calm && random.chance(400),
             members: random.chance(600),
             nodes: random.chance(400),
             disks: random.chance(500),

@@ -3,7 +3,7 @@
 use synod_operator::members::{Answer, Ask, MemberError};
 use synod_operator::names::{ClusterId, MemberId};
 use synod_operator::observation::{
-    Ballot, Config, ConfigMember, MemberState, Peer, Removed, Report, Room, Trust,
+    Ballot, Config, ConfigMember, DiskSpace, MemberState, Peer, Removed, Report, Trust,
 };
 use synod_operator::plan::Change;
 use synod_operator::settings::InForce;
@@ -38,7 +38,7 @@ impl Members {
                 let behind = self.disks.get(&volume).is_none_or(|d| end - d.position.min(end) > 3);
                 let cut = !self.serves(change.member);
                 if behind || cut {
-                    return Err(refused("Promote", Code::FailedPrecondition, "it has not caught up"));
+                    return Err(rejected("Promote", Code::FailedPrecondition, "it has not caught up"));
                 }
                 self.change(now, &uid, "Promote", change, |log| promote(log, change.member))?;
             }
@@ -49,7 +49,7 @@ impl Members {
                 self.leader_only(&uid, *cluster, "ChangeSettings")?;
                 let Some(log) = self.logs.get_mut(cluster) else { return Ok(Answer::Done) };
                 if log.settings.version != *version {
-                    return Err(refused("ChangeSettings", Code::FailedPrecondition, "the version moved"));
+                    return Err(rejected("ChangeSettings", Code::FailedPrecondition, "the version moved"));
                 }
                 log.settings = InForce { version: version + 1, values: *settings };
             }
@@ -63,14 +63,14 @@ impl Members {
 
     fn follower(&self, member: MemberId) -> Result<(String, String), MemberError> {
         let found = self.process_of(member).map(|(uid, p)| (uid.clone(), p.volume.clone()));
-        found.ok_or_else(|| refused("Promote", Code::FailedPrecondition, "it is not connected"))
+        found.ok_or_else(|| rejected("Promote", Code::FailedPrecondition, "it is not connected"))
     }
 
     fn leader_only(&self, uid: &str, cluster: ClusterId, call: &'static str) -> Result<(), MemberError> {
         match self.leading(cluster) {
             Some((leader, _)) if leader == uid => Ok(()),
-            Some(_) => Err(refused(call, Code::FailedPrecondition, "another member leads")),
-            None => Err(refused(call, Code::Unavailable, "nobody leads")),
+            Some(_) => Err(rejected(call, Code::FailedPrecondition, "another member leads")),
+            None => Err(rejected(call, Code::Unavailable, "nobody leads")),
         }
     }
 
@@ -80,12 +80,12 @@ impl Members {
         if let Some(held) = &disk.genesis {
             return match *held == genesis {
                 true => Ok(()),
-                false => Err(refused("Initialize", Code::FailedPrecondition, "it holds another genesis")),
+                false => Err(rejected("Initialize", Code::FailedPrecondition, "it holds another genesis")),
             };
         }
         let listed = genesis.members.iter().any(|(_, m)| *m == disk.member);
         if !listed || disk.joined.is_some_and(|j| j != genesis.cluster) {
-            return Err(refused("Initialize", Code::FailedPrecondition, "it is not listed"));
+            return Err(rejected("Initialize", Code::FailedPrecondition, "it is not listed"));
         }
         (disk.genesis, process.state) = (Some(genesis), MemberState::Joining);
         Ok(())
@@ -96,7 +96,7 @@ impl Members {
         let Some(disk) = self.disks.get_mut(&process.volume) else { return Ok(()) };
         match disk.log() {
             Some(held) if held == cluster => Ok(()),
-            Some(_) => Err(refused("Join", Code::FailedPrecondition, "it belongs to another log")),
+            Some(_) => Err(rejected("Join", Code::FailedPrecondition, "it belongs to another log")),
             None => {
                 (disk.joined, process.state) = (Some(cluster), MemberState::Joining);
                 Ok(())
@@ -119,9 +119,13 @@ impl Members {
         let force = self.takes_force;
         let Some(log) = self.logs.get_mut(&change.cluster) else { return Ok(()) };
         if log.config().version != change.version || now < log.pending_until {
-            return Err(refused(call, Code::FailedPrecondition, "the version moved, or a change is pending"));
+            return Err(rejected(
+                call,
+                Code::FailedPrecondition,
+                "the version moved, or a change is pending",
+            ));
         }
-        apply(log).map_err(|why| refused(call, Code::FailedPrecondition, why))?;
+        apply(log).map_err(|why| rejected(call, Code::FailedPrecondition, why))?;
         log.operations.insert(change.operation);
         log.pending_until = now + force;
         let (end, voters) = (log.end, log.voters());
@@ -141,7 +145,7 @@ impl Members {
         let voter = self.logs.get(&cluster).is_some_and(|l| l.voters().contains(&to));
         let target = self.process_of(to).filter(|_| voter && self.acks(uid, to)).map(|(u, _)| u.clone());
         let Some(target) = target else {
-            return Err(refused("TransferLeader", Code::Aborted, "nobody took it"));
+            return Err(rejected("TransferLeader", Code::Aborted, "nobody took it"));
         };
         self.step_down(uid);
         self.take_over(cluster, &target, to);
@@ -153,7 +157,7 @@ impl Members {
         let may =
             matches!(process.state, MemberState::Removed | MemberState::Uninitialized | MemberState::Joining);
         if process.member != member || !may {
-            return Err(refused("Renew", Code::FailedPrecondition, "it takes part in its cluster"));
+            return Err(rejected("Renew", Code::FailedPrecondition, "it takes part in its cluster"));
         }
         let (pod, ip, volume) = (process.pod.clone(), process.ip.clone(), process.volume.clone());
         self.disks.remove(&volume);
@@ -203,7 +207,7 @@ impl Members {
             ready,
             reason: if ready { String::new() } else { "it has not caught up since it started".into() },
             version: "0.1.0".into(),
-            room: if disk.full { Room::Full } else { Room::Plenty },
+            room: if disk.full { DiskSpace::Full } else { DiskSpace::Plenty },
             free_bytes: 9 << 30,
             disk_bytes: 10 << 30,
             disk_hangs: self.hung.contains(uid),
@@ -231,7 +235,7 @@ impl Members {
     }
 }
 
-fn refused(call: &'static str, code: Code, message: impl Into<String>) -> MemberError {
+fn rejected(call: &'static str, code: Code, message: impl Into<String>) -> MemberError {
     MemberError::Refused { call, code, message: message.into() }
 }
 

@@ -10,11 +10,11 @@ impl Members {
     /// them campaigns or leads: only a member that has confirmed the list does so. `coin` decides which
     /// founders receive a report in this second.
     pub(super) fn form(&mut self, coin: u64) {
-        let founders: Vec<(String, MemberId, Genesis)> = (self.processes.iter())
+        let bootstrap_members: Vec<(String, MemberId, Genesis)> = (self.processes.iter())
             .filter(|(_, p)| p.state == MemberState::Joining)
             .filter_map(|(uid, p)| Some((uid.clone(), p.member, self.disks.get(&p.volume)?.genesis.clone()?)))
             .collect();
-        for (at, (uid, member, genesis)) in founders.into_iter().enumerate() {
+        for (at, (uid, member, genesis)) in bootstrap_members.into_iter().enumerate() {
             let there = |m: &MemberId| {
                 self.process_of(*m).filter(|(other, p)| {
                     let held = self.disks.get(&p.volume).and_then(|d| d.genesis.as_ref());

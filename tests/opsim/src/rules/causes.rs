@@ -4,7 +4,7 @@ use k8s_openapi::jiff::Timestamp;
 use synod_operator::plugin::explain_status;
 
 use super::{LAG, Rules, is_available, is_ready};
-use crate::api::{CLAIMS, CLUSTER, PODS};
+use crate::api::{CLUSTER, PODS, PVCS};
 use crate::members::majority;
 use crate::operator::Seen;
 use crate::world::{World, has_crashing_application, is_bad, sidecar_image};
@@ -44,11 +44,17 @@ impl Rules {
             self.fail("why names a true cause", format!("none is named: {text}"));
         }
         for (reason, message) in troubles(&text) {
-            for claim in claims(reason, message) {
-                let cached =
-                    if claim.contains("ip-") || claim.starts_with("stranded") { NODES_CACHED } else { 0 };
-                if self.causes.get(&claim).is_none_or(|at| *at < seen.since - LAG - cached) {
-                    self.fail("why names a true cause", format!("`{claim}` is false: {reason}: {message}"));
+            for assertion in assertions(reason, message) {
+                let cached = if assertion.contains("ip-") || assertion.starts_with("stranded") {
+                    NODES_CACHED
+                } else {
+                    0
+                };
+                if self.causes.get(&assertion).is_none_or(|at| *at < seen.since - LAG - cached) {
+                    self.fail(
+                        "why names a true cause",
+                        format!("`{assertion}` is false: {reason}: {message}"),
+                    );
                 }
             }
         }
@@ -56,9 +62,9 @@ impl Rules {
 }
 
 /// What a reason and its message claim about the world, in the words of [`log_causes`] and [`pod_causes`].
-fn claims(reason: &str, message: &str) -> Vec<String> {
+fn assertions(reason: &str, message: &str) -> Vec<String> {
     let pod = message.split([':', ' ']).next().unwrap_or_default();
-    let mut claims = match reason {
+    let mut assertions = match reason {
         "ImagePullFailed" | "CrashLooping" | "MountFailed" | "Unschedulable" => {
             vec![format!("{reason} {pod}")]
         }
@@ -82,15 +88,15 @@ fn claims(reason: &str, message: &str) -> Vec<String> {
         _ => vec![reason.to_owned()],
     };
     if reason == "Unschedulable" && message.contains("the node of its volume is gone") {
-        claims.push(format!("stranded {pod}"));
+        assertions.push(format!("stranded {pod}"));
     }
     for (node, rest) in message.split("node ip-").skip(1).filter_map(|part| part.split_once(' ')) {
         let states = ["is not ready", "is cordoned", "no longer exists"];
-        claims.extend(
+        assertions.extend(
             states.iter().filter(|state| rest.starts_with(**state)).map(|state| format!("ip-{node} {state}")),
         );
     }
-    claims
+    assertions
 }
 
 /// The reasons about the whole log that are true.
@@ -120,7 +126,7 @@ fn log_causes(world: &World) -> impl Iterator<Item = &'static str> {
         ("MemberFenced", members.disks.values().any(|disk| disk.fenced)),
         ("DiskFull", members.disks.values().any(|disk| disk.full)),
         ("DiskHangs", !members.hung.is_empty()),
-        ("ClaimTerminating", world.server.under(CLAIMS).iter().any(|(_, claim)| is_deleting(claim))),
+        ("ClaimTerminating", world.server.under(PVCS).iter().any(|(_, pvc)| is_deleting(pvc))),
         ("FailedCreate", world.quota_exceeded),
         ("Paused", spec["paused"] == true),
         ("Hibernated", wanted == 0),
@@ -135,7 +141,7 @@ fn pod_causes(world: &World) -> Vec<String> {
     let mut causes = Vec::new();
     for (path, pod) in world.server.under(PODS) {
         let name = path.rsplit('/').next().unwrap_or_default();
-        let volume = world.volume_of(&format!("{CLAIMS}/data-{name}")).unwrap_or_default();
+        let volume = world.volume_of(&format!("{PVCS}/data-{name}")).unwrap_or_default();
         let all = [
             ("ImagePullFailed", is_bad(&sidecar_image(&pod))),
             ("CrashLooping", has_crashing_application(&pod)),

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{PATIENCE, Rules};
-use crate::api::{CLAIMS, CLUSTER, CONFIG_MAP, SET};
+use crate::api::{CLUSTER, CONFIG_MAP, PVCS, SET};
 use crate::world::World;
 
 impl Rules {
@@ -17,7 +17,7 @@ impl Rules {
     /// Checks when the PaxosCluster goes that its claims stay, or go with it, as its spec says at this moment.
     pub fn released(&mut self, world: &World, cluster: &Value) {
         let goes = cluster["spec"]["storage"]["whenDeleted"] == "Delete" && !has_orphans(world);
-        let wrong = world.server.under(CLAIMS).into_iter().find(|(path, c)| {
+        let wrong = world.server.under(PVCS).into_iter().find(|(path, c)| {
             let owners = c["metadata"]["ownerReferences"].as_array();
             let is_owned = owners.into_iter().flatten().any(|o| o["uid"] == cluster["metadata"]["uid"]);
             // An unlabelled PVC that no pod uses may be someone else's.
@@ -43,8 +43,8 @@ fn has_orphans(world: &World) -> bool {
 }
 
 /// Whether a claim goes with an earlier PaxosCluster of the same name.
-pub(super) fn is_former(world: &World, claim: &Value) -> bool {
+pub(super) fn is_former(world: &World, pvc: &Value) -> bool {
     let cluster = world.server.get(CLUSTER).map_or(&Value::Null, |c| &c["metadata"]["uid"]);
-    let owners = claim["metadata"]["ownerReferences"].as_array();
+    let owners = pvc["metadata"]["ownerReferences"].as_array();
     owners.into_iter().flatten().any(|owner| owner["uid"] != *cluster)
 }

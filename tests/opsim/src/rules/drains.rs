@@ -23,8 +23,8 @@ impl Rules {
         // The budget counts a pod that is not Ready as down at once. Of others, only the operator can tell it.
         let counts = |m: &MemberId| {
             world.server.under(PODS).into_iter().any(|(path, pod)| {
-                let claim = world.server.get(&path.replace("pods/", "persistentvolumeclaims/data-"));
-                let volume = claim.and_then(|c| c["spec"]["volumeName"].as_str());
+                let pvc = world.server.get(&path.replace("pods/", "persistentvolumeclaims/data-"));
+                let volume = pvc.and_then(|c| c["spec"]["volumeName"].as_str());
                 let disk = volume.and_then(|volume| world.members.disks.get(volume));
                 disk.is_some_and(|disk| disk.member == *m) && is_ready(&pod)
             })

@@ -4,7 +4,7 @@ use serde_json::Value;
 use synod_operator::names::{ANNOTATION_MEMBER, ANNOTATION_VOLUME, LABEL_RETIRED};
 use synod_operator::observation::MemberState;
 
-use crate::api::{CLAIMS, CLUSTER, PODS, SET, stamp};
+use crate::api::{CLUSTER, PODS, PVCS, SET, stamp};
 use crate::director::BY_HAND;
 use crate::world::{World, ordinal, uid};
 
@@ -81,24 +81,24 @@ pub fn is_ready(world: &World) -> Result<(), String> {
         if wanted_app.is_string() && pod["spec"]["containers"][0]["image"] != *wanted_app {
             return Err(format!("demo-{ordinal} is not of the template"));
         }
-        let claim = world.server.get(&format!("{CLAIMS}/data-demo-{ordinal}")).ok_or("a claim is missing")?;
-        if claim["status"]["capacity"]["storage"] != *size {
+        let pvc = world.server.get(&format!("{PVCS}/data-demo-{ordinal}")).ok_or("a claim is missing")?;
+        if pvc["status"]["capacity"]["storage"] != *size {
             return Err(format!("the volume of demo-{ordinal} is not of size {size}"));
         }
-        if !claim["metadata"]["deletionTimestamp"].is_null() {
+        if !pvc["metadata"]["deletionTimestamp"].is_null() {
             return Err(format!("the claim of demo-{ordinal} goes"));
         }
     }
-    let beyond = world.server.under(CLAIMS).into_iter().filter(|(path, _)| ordinal(path) >= wanted);
-    for (path, claim) in beyond.filter(|(_, claim)| claim["metadata"]["deletionTimestamp"].is_null()) {
-        check_leftover(world, &path, &claim)?;
+    let beyond = world.server.under(PVCS).into_iter().filter(|(path, _)| ordinal(path) >= wanted);
+    for (path, pvc) in beyond.filter(|(_, pvc)| pvc["metadata"]["deletionTimestamp"].is_null()) {
+        check_leftover(world, &path, &pvc)?;
     }
     Ok(())
 }
 
 /// Checks that the status lists a PVC without a member, and that there is a reason why it still exists.
-fn check_leftover(world: &World, path: &str, claim: &Value) -> Result<(), String> {
-    let (meta, volume) = (&claim["metadata"], &claim["spec"]["volumeName"]);
+fn check_leftover(world: &World, path: &str, pvc: &Value) -> Result<(), String> {
+    let (meta, volume) = (&pvc["metadata"], &pvc["spec"]["volumeName"]);
     let listed = world.server.get(CLUSTER).and_then(|cluster| cluster["status"]["leftoverPVCs"].as_array());
     let is_listed = listed.into_iter().flatten().any(|pvc| pvc["name"] == meta["name"]);
     // No watch reports a new PVC without labels. It is empty, and the next search by name finds it.

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::Run;
 use super::peace::HELP_AFTER;
-use crate::api::{CLAIMS, CLUSTER, PODS};
+use crate::api::{CLUSTER, PODS, PVCS};
 use crate::director::orphan_objects;
 use crate::faults::Fault;
 use crate::members::Process;
@@ -119,7 +119,7 @@ impl Run {
         }
         self.world.quota_exceeded = true;
         self.world.inject(Fault::QuotaExceeded, |server| {
-            let _ = server.delete(&format!("{CLAIMS}/data-{pod}"), &Value::Null);
+            let _ = server.delete(&format!("{PVCS}/data-{pod}"), &Value::Null);
             let _ = server.delete(&format!("{PODS}/{pod}"), &Value::Null);
         });
         self.expect_cause("FailedCreate", "exceeded quota").await;

@@ -53,8 +53,8 @@ impl Run {
         };
         let (_, reason, message) = self.condition("Stalled");
         // Only Services are refused for good. Anything else is still to be tried again.
-        let refused = reason == "Refused" && message.split("; ").all(|part| part.contains("Service"));
-        refused == self.director.profile.stubborn
+        let rejected = reason == "Refused" && message.split("; ").all(|part| part.contains("Service"));
+        rejected == self.director.profile.stubborn
             && self.condition("Ready").0 == ready
             && self.condition("Available").0 == "True"
             && generation == Some(&status["observedGeneration"])

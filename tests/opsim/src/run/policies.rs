@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::Run;
 use super::peace::{HELP_AFTER, PEACE};
 use crate::api::{CLUSTER, PODS};
-use crate::director::Refusal;
+use crate::director::Rejection;
 use crate::faults::Fault;
 
 /// The requests that a policy refuses: the method, a part of the path, and the fault that is counted.
@@ -41,7 +41,7 @@ impl Run {
             return;
         };
         self.say(vec![format!("a policy refuses {method} {path}")]);
-        self.director.refusals.push(Refusal { method, path, code: 422, until: i64::MAX, fault });
+        self.director.rejections.push(Rejection { method, path, code: 422, until: i64::MAX, fault });
         if (method, path, fault) == LABELS {
             self.drain_beside_a_cut_voter(100_000).await;
         }
@@ -65,7 +65,7 @@ impl Run {
             }
             self.live_until(self.world.now + 5_000, false).await;
         }
-        self.director.refusals.pop();
+        self.director.rejections.pop();
         self.live_until(self.world.now + PEACE * 1_000, true).await;
         self.expect_whole();
     }

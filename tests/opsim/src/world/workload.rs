@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use super::{World, ordinal, uid};
-use crate::api::{CLAIMS, EVENTS, PODS, SET, VOLUMES, stamp};
+use crate::api::{EVENTS, PODS, PVCS, SET, VOLUMES, stamp};
 use crate::faults::Fault;
 
 impl World {
@@ -43,12 +43,12 @@ impl World {
     }
 
     fn make_pod(&mut self, set: &Value, ordinal: u64, revision: &str) {
-        let (pod, claim) = (format!("{PODS}/demo-{ordinal}"), format!("{CLAIMS}/data-demo-{ordinal}"));
+        let (pod, pvc) = (format!("{PODS}/demo-{ordinal}"), format!("{PVCS}/data-demo-{ordinal}"));
         let pending = self.server.get(&pod).map(|p| p["spec"]["nodeName"].is_null());
         if pending == Some(false) {
             return;
         }
-        match self.server.get(&claim) {
+        match self.server.get(&pvc) {
             // Wait for a claim that is being deleted, as the controller does.
             Some(live) if !live["metadata"]["deletionTimestamp"].is_null() => return,
             Some(live) => {
@@ -69,7 +69,7 @@ impl World {
                     },
                     "spec": { "resources": requests },
                 });
-                self.server.make(&claim, object);
+                self.server.make(&pvc, object);
             }
         }
         if pending.is_some() {
@@ -87,10 +87,10 @@ impl World {
 
     /// Removes deleted claims, and their volumes, once no pod uses them; lets the others grow.
     pub(super) fn volume_controller(&mut self) {
-        for (path, claim) in self.server.under(CLAIMS) {
+        for (path, pvc) in self.server.under(PVCS) {
             let pod = path.replace("persistentvolumeclaims/data-", "pods/");
-            let volume = claim["spec"]["volumeName"].as_str().map(str::to_owned);
-            if !claim["metadata"]["deletionTimestamp"].is_null() {
+            let volume = pvc["spec"]["volumeName"].as_str().map(str::to_owned);
+            if !pvc["metadata"]["deletionTimestamp"].is_null() {
                 // A pod that is not scheduled does not use its claim.
                 let held = self.server.get(&pod).is_some_and(|p| p["spec"]["nodeName"].is_string());
                 if !held {
@@ -102,8 +102,8 @@ impl World {
                 }
                 continue;
             }
-            let asked = &claim["spec"]["resources"]["requests"]["storage"];
-            if volume.is_none() || claim["status"]["capacity"]["storage"] == *asked {
+            let asked = &pvc["spec"]["resources"]["requests"]["storage"];
+            if volume.is_none() || pvc["status"]["capacity"]["storage"] == *asked {
                 self.growing.remove(&*path);
                 continue;
             }
@@ -111,7 +111,7 @@ impl World {
             if self.now - since < self.manners.growth {
                 continue;
             }
-            let pending = claim["status"]["conditions"][0]["lastTransitionTime"].as_str();
+            let pending = pvc["status"]["conditions"][0]["lastTransitionTime"].as_str();
             if self.manners.grows_at_restart && pending.is_none() {
                 let at = stamp(self.now / 1000);
                 let waits = json!([{ "type": "FileSystemResizePending", "status": "True", "lastTransitionTime": at }]);
@@ -142,9 +142,9 @@ impl World {
             if !unplaced {
                 continue;
             }
-            let claim = path.replace("pods/", "persistentvolumeclaims/data-");
-            let Some(claim_object) = self.server.get(&claim).cloned() else { continue };
-            let volume = claim_object["spec"]["volumeName"].as_str().map(str::to_owned);
+            let pvc = path.replace("pods/", "persistentvolumeclaims/data-");
+            let Some(pvc_object) = self.server.get(&pvc).cloned() else { continue };
+            let volume = pvc_object["spec"]["volumeName"].as_str().map(str::to_owned);
             let bound = volume.as_ref().and_then(|v| self.server.get(&format!("{VOLUMES}/{v}")));
             let host = bound.and_then(|v| {
                 let terms = &v["spec"]["nodeAffinity"]["required"]["nodeSelectorTerms"];
@@ -165,7 +165,7 @@ impl World {
                 continue;
             };
             if volume.is_none() {
-                self.provision(&claim, &node);
+                self.provision(&pvc, &node);
             }
             self.server.update(&path, |p| {
                 p["spec"]["nodeName"] = node.into();
@@ -183,7 +183,7 @@ impl World {
         self.server.store(&format!("{EVENTS}/{uid}"), event);
     }
 
-    fn provision(&mut self, claim: &str, node: &str) {
+    fn provision(&mut self, pvc: &str, node: &str) {
         let volume = format!("pv-{}", self.next());
         let host = self.nodes.get(node).map(|n| n.host.clone()).unwrap_or_default();
         let mut spec = json!({});
@@ -196,7 +196,7 @@ impl World {
         }
         let metadata = json!({ "name": volume, "annotations": annotations });
         self.server.make(&format!("{VOLUMES}/{volume}"), json!({ "metadata": metadata, "spec": spec }));
-        self.server.update(claim, |c| {
+        self.server.update(pvc, |c| {
             c["spec"]["volumeName"] = volume.into();
             c["status"]["capacity"]["storage"] = c["spec"]["resources"]["requests"]["storage"].clone();
         });

@@ -66,16 +66,16 @@ impl World {
         member
     }
 
-    /// Recreates a claim for another volume, without marks.
+    /// Recreates a PVC for another volume, without marks.
     pub(crate) fn unmark(&mut self, ordinal: u32) {
         let uid = self.uid("claim");
-        let claim = self.o.claims.get_mut(&ordinal).unwrap();
-        (claim.uid, claim.member, claim.cluster) = (uid, None, None);
+        let pvc = self.o.pvcs.get_mut(&ordinal).unwrap();
+        (pvc.uid, pvc.member, pvc.cluster) = (uid, None, None);
     }
 
     /// Makes an ordinal lose its disk, so that its pod starts with an empty one.
     pub(crate) fn empty(&mut self, ordinal: u32) {
-        self.o.claims.get_mut(&ordinal).unwrap().deleting = true;
+        self.o.pvcs.get_mut(&ordinal).unwrap().deleting = true;
         self.restart(ordinal);
     }
 
@@ -95,7 +95,7 @@ impl World {
     pub(crate) fn lose_node(&mut self, ordinal: u32, bound: bool) {
         let node = self.o.pods[&ordinal].node.clone().unwrap();
         self.o.nodes.as_mut().unwrap().remove(&node);
-        self.o.claims.get_mut(&ordinal).unwrap().stranded = bound;
+        self.o.pvcs.get_mut(&ordinal).unwrap().stranded = bound;
         self.silence(ordinal);
     }
 }

@@ -1,7 +1,7 @@
 //! The effects of the StatefulSet controller, the kubelets and the sidecars.
 
 use super::{World, report};
-use crate::observation::{ClaimFacts, PodFacts, SetFacts};
+use crate::observation::{PodFacts, PvcFacts, SetFacts};
 
 impl World {
     /// Changes the size, with the effects of the StatefulSet controller, the kubelets and the sidecars.
@@ -20,12 +20,12 @@ impl World {
             update_revision: "r1".into(),
             deleting: false,
             contradicts: false,
-            claim_template: None,
+            pvc_template: None,
         });
         set.replicas = to;
         self.o.pods.retain(|o, _| *o < to);
         self.o.reports.retain(|o, _| *o < to);
-        self.o.claims.retain(|o, c| *o < to || !c.deleting);
+        self.o.pvcs.retain(|o, c| *o < to || !c.deleting);
         for ordinal in 0..to {
             if !self.o.pods.contains_key(&ordinal) {
                 self.start(ordinal);
@@ -34,11 +34,11 @@ impl World {
     }
 
     fn start(&mut self, ordinal: u32) {
-        if !self.o.claims.contains_key(&ordinal) {
+        if !self.o.pvcs.contains_key(&ordinal) {
             let uid = self.uid("claim");
             let volume = Some(format!("pv-of-{uid}"));
-            let claim = ClaimFacts { uid, volume, requested: 10 << 30, ..ClaimFacts::default() };
-            self.o.claims.insert(ordinal, claim);
+            let pvc = PvcFacts { uid, volume, requested: 10 << 30, ..PvcFacts::default() };
+            self.o.pvcs.insert(ordinal, pvc);
         }
         let uid = self.uid("pod");
         let revision = self.o.set.as_ref().unwrap().update_revision.clone();
@@ -52,8 +52,8 @@ impl World {
             ..PodFacts::default()
         };
         self.o.pods.insert(ordinal, pod);
-        let claim = &self.o.claims[&ordinal];
-        let (old, cluster) = (claim.member, claim.cluster);
+        let pvc = &self.o.pvcs[&ordinal];
+        let (old, cluster) = (pvc.member, pvc.cluster);
         let member = match old {
             Some(member) => member,
             None => self.mint(),
@@ -63,14 +63,14 @@ impl World {
     }
 
     /// Deletes a pod, which returns with the newest revision on its own disk, or on an empty one if its
-    /// claim was being deleted.
+    /// PVC was being deleted.
     pub(crate) fn restart(&mut self, ordinal: u32) {
         let member = self.o.reports.get(&ordinal).map(|r| r.member);
         self.o.pods.remove(&ordinal);
         self.o.silent.remove(&ordinal);
         let before = self.o.reports.remove(&ordinal);
-        if self.o.claims.get(&ordinal).is_some_and(|c| c.deleting) {
-            self.o.claims.remove(&ordinal);
+        if self.o.pvcs.get(&ordinal).is_some_and(|c| c.deleting) {
+            self.o.pvcs.remove(&ordinal);
             self.broken.remove(&ordinal);
             self.start(ordinal);
         } else {

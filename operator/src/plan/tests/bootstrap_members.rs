@@ -1,13 +1,13 @@
-//! Founders that are lost before the log is formed.
+//! Bootstrap members that are lost before the log is formed.
 
 use super::world::{World, desired};
 use crate::names::MemberId;
 use crate::observation::MemberState;
 use crate::plan::GateKind;
 
-/// O6: the disk of a founder is lost after the list was recorded and before all founders confirmed it.
+/// O6: the disk of a bootstrap member is lost after the list was recorded and before all bootstrap members confirmed it.
 #[test]
-fn o6_a_founder_lost_before_the_forming_is_noticed() {
+fn o6_a_bootstrap_member_lost_before_the_forming_is_noticed() {
     for told in [0, 1, 2] {
         let mut world = World::new(desired(3, |_| {}));
         while world.o.status.bootstrap.is_none() {
@@ -19,7 +19,7 @@ fn o6_a_founder_lost_before_the_forming_is_noticed() {
             (report.state, report.cluster) = (MemberState::Joining, Some(super::world::LOG));
         }
         let lost = world.o.reports[&2].member;
-        world.o.claims.remove(&2);
+        world.o.pvcs.remove(&2);
         world.restart(2);
         let fresh = super::world::report(MemberId(777), None);
         world.o.reports.insert(2, fresh);
@@ -35,7 +35,7 @@ fn o6_a_founder_lost_before_the_forming_is_noticed() {
 
 /// The same while volumes change places: the new disk is not where the lost one was. Found by the simulator's seed 4725.
 #[test]
-fn o6_a_founder_is_lost_wherever_the_new_disk_is() {
+fn o6_a_bootstrap_member_is_lost_wherever_the_new_disk_is() {
     let mut world = World::new(desired(3, |_| {}));
     while world.o.status.bootstrap.is_none() {
         world.steps(1);
@@ -49,10 +49,10 @@ fn o6_a_founder_is_lost_wherever_the_new_disk_is() {
     assert_eq!(world.config().voters().count(), 3);
 }
 
-/// Most founders are lost before the remaining one confirmed the list: they may have
+/// Most bootstrap members are lost before the remaining one confirmed the list: they may have
 /// chosen entries without it.
 #[test]
-fn o6_most_founders_lost_is_for_a_person_to_decide() {
+fn o6_most_bootstrap_members_lost_is_for_a_person_to_decide() {
     for (n, lost) in [(3, 1..3), (5, 2..5), (1, 0..1)] {
         let mut world = World::new(desired(n, |_| {}));
         while world.o.status.bootstrap.is_none() {
@@ -73,9 +73,9 @@ fn o6_most_founders_lost_is_for_a_person_to_decide() {
     }
 }
 
-/// A founder is lost after others confirmed the list: the log may have entries, so no new one is formed.
+/// A bootstrap member is lost after others confirmed the list: the log may have entries, so no new one is formed.
 #[test]
-fn o6_once_anybody_confirmed_a_lost_founder_is_replaced_like_any_member() {
+fn o6_once_anybody_confirmed_a_lost_bootstrap_member_is_replaced_like_any_member() {
     let mut world = World::formed(3);
     world.o.status.bootstrap = serde_json::from_value(serde_json::json!({ "members":
         world.o.reports.iter().map(|(o, r)| serde_json::json!({

@@ -1,4 +1,4 @@
-//! O7: the API server refuses a write to one pod or claim. docs: decisions/0100.
+//! O7: the API server rejects a write to one pod or PVC. docs: decisions/0100.
 
 use k8s_openapi::jiff::SignedDuration;
 
@@ -9,16 +9,16 @@ use crate::observation::{Trouble, TroubleKind, Write};
 use crate::plan::{GateKind, Step};
 use crate::status;
 
-fn refusing(members: u32, writes: &[Write]) -> World {
+fn rejecting(members: u32, writes: &[Write]) -> World {
     let mut world = World::formed(members);
-    world.o.refused.extend(writes.iter().map(|write| (*write, "a policy forbids it".to_owned())));
+    world.o.rejected.extend(writes.iter().map(|write| (*write, "a policy forbids it".to_owned())));
     world
 }
 
-/// A size that is refused is waited for, and not planned again and again.
+/// A size that is rejected is waited for, and not planned again and again.
 #[test]
-fn a_refused_size_is_waited_for() {
-    let mut world = refusing(3, &[Write::Size]);
+fn a_rejected_size_is_waited_for() {
+    let mut world = rejecting(3, &[Write::Size]);
     world.want(5);
     world.settle();
     let plan = world.plan();
@@ -27,8 +27,8 @@ fn a_refused_size_is_waited_for() {
 
 /// A single voter that cannot get company is rolled alone.
 #[test]
-fn a_refused_size_holds_up_no_roll() {
-    let mut world = refusing(1, &[Write::Size]);
+fn a_rejected_size_holds_up_no_roll() {
+    let mut world = rejecting(1, &[Write::Size]);
     world.want(3);
     world.new_revision("r2");
     world.settle();
@@ -36,8 +36,8 @@ fn a_refused_size_holds_up_no_roll() {
 }
 
 #[test]
-fn a_refused_label_holds_up_no_member() {
-    let mut world = refusing(3, &[Write::Label(3)]);
+fn a_rejected_label_holds_up_no_member() {
+    let mut world = rejecting(3, &[Write::Label(3)]);
     world.want(5);
     assert_eq!(world.settle().gate, None);
     assert!(world.votes(3) && world.votes(4), "{:?}", world.taken);
@@ -47,18 +47,18 @@ fn a_refused_label_holds_up_no_member() {
 /// O9: otherwise a drain could take one of the two voters that are left.
 #[test]
 fn the_budget_makes_up_for_a_pod_that_it_should_not_count() {
-    let mut world = refusing(3, &[Write::Label(2)]);
+    let mut world = rejecting(3, &[Write::Label(2)]);
     world.cut(2);
     world.settle();
     assert_eq!((world.o.pods[&2].counted, world.o.budget), (true, Some(3)));
-    world.o.refused.clear();
+    world.o.rejected.clear();
     world.settle();
     assert_eq!((world.o.pods[&2].counted, world.o.budget), (false, Some(2)));
 }
 
 #[test]
 fn the_budget_is_not_lowered_while_no_leader_answers() {
-    let mut world = refusing(3, &[Write::Label(2)]);
+    let mut world = rejecting(3, &[Write::Label(2)]);
     world.cut(2);
     world.settle();
     world.hide_leader(0, false);
@@ -67,18 +67,18 @@ fn the_budget_is_not_lowered_while_no_leader_answers() {
 
 #[test]
 fn a_voter_stays_if_neither_its_label_nor_the_budget_can_be_written() {
-    let mut world = refusing(5, &[Write::Label(4)]);
+    let mut world = rejecting(5, &[Write::Label(4)]);
     world.want(4);
-    world.o.budget_refused = true;
+    world.o.budget_rejected = true;
     assert_eq!(gate(&mut world), Some(GateKind::Refused));
-    world.o.budget_refused = false;
+    world.o.budget_rejected = false;
     assert!(matches!(world.next().step, Some(Step::RemoveMember(_))));
     assert_eq!(world.o.budget, Some(4));
 }
 
 #[test]
-fn a_log_hibernates_although_a_claim_is_refused() {
-    let mut world = refusing(3, &[Write::Claim(1)]);
+fn a_log_hibernates_although_a_pvc_is_rejected() {
+    let mut world = rejecting(3, &[Write::Pvc(1)]);
     world.want(0);
     assert_eq!(world.next().step, Some(Step::Scale { from: 3, to: 0 }));
 }
@@ -91,35 +91,35 @@ fn a_damaged_disk_that_may_not_be_deleted_holds_up_no_other_replacement() {
     world.next();
     world.steps(1);
     assert!(matches!(world.next().step, Some(Step::DeleteClaim { ordinal: 1, .. })), "{:?}", world.taken);
-    world.o.refused.insert(Write::Claim(1), String::new());
+    world.o.rejected.insert(Write::Pvc(1), String::new());
     world.empty(3);
     world.settle();
     assert!(world.votes(3), "{:?}", world.taken);
 }
 
 #[test]
-fn claims_that_may_not_be_deleted_hold_up_no_shrinking_and_no_roll() {
+fn pvcs_that_may_not_be_deleted_hold_up_no_shrinking_and_no_roll() {
     let mut world = World::formed(5);
     world.want(3);
     world.new_revision("r2");
     for _ in 0..100 {
         match world.next().step {
             Some(Step::DeleteClaim { ordinal, .. }) => {
-                world.o.refused.insert(Write::Claim(ordinal), String::new());
+                world.o.rejected.insert(Write::Pvc(ordinal), String::new());
             }
             _ => world.steps(1),
         }
     }
-    assert_eq!((world.o.pods.len(), world.o.claims.len()), (3, 5), "{:?}", world.taken);
+    assert_eq!((world.o.pods.len(), world.o.pvcs.len()), (3, 5), "{:?}", world.taken);
     assert!(world.o.pods.values().all(|pod| pod.revision == "r2"), "{:?}", world.taken);
-    world.o.refused.clear();
+    world.o.rejected.clear();
     world.settle();
-    assert_eq!(world.o.claims.len(), 3);
+    assert_eq!(world.o.pvcs.len(), 3);
 }
 
 #[test]
-fn a_disk_whose_claim_cannot_be_marked_gets_no_member_and_others_are_replaced() {
-    let mut world = refusing(5, &[Write::Claim(1)]);
+fn a_disk_whose_pvc_cannot_be_marked_gets_no_member_and_others_are_replaced() {
+    let mut world = rejecting(5, &[Write::Pvc(1)]);
     world.empty(1);
     world.empty(3);
     // Not by `settle`, which would blame the plan for two empty disks at once.
@@ -129,41 +129,41 @@ fn a_disk_whose_claim_cannot_be_marked_gets_no_member_and_others_are_replaced() 
     }
     assert_eq!(world.settle().gate.map(|gate| gate.kind), Some(GateKind::Refused));
     assert!(world.votes(3) && world.o.reports[&1].cluster.is_none(), "{:?}", world.taken);
-    world.o.refused.clear();
+    world.o.rejected.clear();
     world.settle();
     assert!(world.votes(1), "{:?}", world.taken);
 }
 
-/// The claim would then name a removed member, and would be deleted as soon as its pod is silent.
+/// The PVC would then name a removed member, and would be deleted as soon as its pod is silent.
 #[test]
-fn a_member_is_not_removed_while_the_claim_of_another_one_names_it() {
-    let mut world = refusing(5, &[Write::Claim(1)]);
-    world.o.claims.get_mut(&1).unwrap().member = Some(world.o.reports[&4].member);
+fn a_member_is_not_removed_while_the_pvc_of_another_one_names_it() {
+    let mut world = rejecting(5, &[Write::Pvc(1)]);
+    world.o.pvcs.get_mut(&1).unwrap().member = Some(world.o.reports[&4].member);
     world.want(4);
     assert_eq!(gate(&mut world), Some(GateKind::Refused));
 }
 
 #[test]
 fn a_broken_pod_that_may_not_be_deleted_holds_up_no_replacement() {
-    let mut world = refusing(5, &[Write::Stop(4)]);
+    let mut world = rejecting(5, &[Write::Stop(4)]);
     world.silence(4);
     let trouble = Trouble { kind: TroubleKind::Unschedulable, message: String::new() };
     world.o.pods.get_mut(&4).unwrap().trouble = Some(trouble);
     world.new_revision("r2");
     world.empty(2);
     for _ in 0..20 {
-        // After each step the refusal expires, and the deletion is refused again.
+        // After each step the rejection expires, and the deletion is rejected again.
         world.steps(1);
-        let refused = std::mem::take(&mut world.o.refused);
+        let rejected = std::mem::take(&mut world.o.rejected);
         let status = status::compose(&world.desired, &world.o, &world.plan(), &Outcome::Deferred, &[]);
-        (world.o.status.operation, world.o.refused) = (status.operation, refused);
+        (world.o.status.operation, world.o.rejected) = (status.operation, rejected);
     }
     assert!(world.votes(2) && world.o.pods[&4].revision != "r2", "{:?}", world.taken);
 }
 
 #[test]
-fn a_refused_eviction_holds_up_no_growth() {
-    let mut world = refusing(3, &[Write::Stop(2)]);
+fn a_rejected_eviction_holds_up_no_growth() {
+    let mut world = rejecting(3, &[Write::Stop(2)]);
     world.new_revision("r2");
     world.want(5);
     assert_eq!(world.settle().gate.map(|gate| gate.kind), Some(GateKind::Refused));

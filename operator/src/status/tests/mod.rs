@@ -3,7 +3,7 @@
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
 use super::*;
-use crate::observation::{Room, Trouble, TroubleKind};
+use crate::observation::{DiskSpace, Trouble, TroubleKind};
 use crate::plan::tests::world::{World, desired};
 
 fn of(world: &World) -> PaxosClusterStatus {
@@ -37,7 +37,7 @@ fn a_cluster_at_rest_is_ready() {
 fn a_cluster_with_outdated_pods_is_not_ready_even_if_no_roll_is_due() {
     let mut world = World::formed(3);
     world.new_revision("r2");
-    world.o.template_refused = true;
+    world.o.template_rejected = true;
     assert_eq!((world.plan().step, world.plan().gate), (None, None));
     assert_eq!(says(&of(&world), "Ready"), ("False", "Rolling"));
     world.new_revision("r1");
@@ -167,26 +167,26 @@ fn a_log_that_is_formed_has_lost_no_quorum() {
     assert_eq!(says(&of(&world), "Available"), ("True", "QuorumAvailable"));
 }
 
-/// O10: a full disk at one voter is Degraded; if appends are refused, the log is not Available.
+/// O10: a full disk at one voter is Degraded; if appends are rejected, the log is not Available.
 #[test]
 fn o10_full_disks_are_told() {
     let mut world = World::formed(3);
     let room = |world: &mut World, ordinal: u32, room| world.o.reports.get_mut(&ordinal).unwrap().room = room;
-    room(&mut world, 1, Room::Low);
+    room(&mut world, 1, DiskSpace::Low);
     assert_eq!(says(&of(&world), "Degraded"), ("True", "DiskLow"));
     assert_eq!(says(&of(&world), "Available").0, "True");
-    room(&mut world, 1, Room::Full);
+    room(&mut world, 1, DiskSpace::Full);
     assert_eq!(says(&of(&world), "Degraded"), ("True", "DiskFull"));
     assert_eq!(says(&of(&world), "Available").0, "True", "the others are a quorum");
     assert_eq!(says(&of(&world), "Ready").0, "True");
-    room(&mut world, 2, Room::Full);
+    room(&mut world, 2, DiskSpace::Full);
     assert_eq!(says(&of(&world), "Available"), ("False", "DiskFull"));
     assert_eq!(says(&of(&world), "Ready"), ("False", "DiskFull"), "the first thing that a person sees");
     assert!(View::new(&world.desired, &world.o).is_rolled_out(), "another cluster may be rolled");
     world.new_revision("r2");
     assert!(!View::new(&world.desired, &world.o).is_rolled_out());
     let mut world = World::formed(3);
-    room(&mut world, 0, Room::Full);
+    room(&mut world, 0, DiskSpace::Full);
     assert_eq!(says(&of(&world), "Available"), ("False", "DiskFull"), "the leader refuses appends");
 }
 
@@ -197,23 +197,23 @@ fn o11_ready_waits_for_the_capacity() {
     world.desired = desired(3, |spec| spec.storage.size = "20Gi".into());
     assert_eq!(says(&of(&world), "Ready"), ("False", "Resizing"), "the claim does not ask for it yet");
     world.settle();
-    world.o.claims.values_mut().for_each(|c| c.capacity = 10 << 30);
+    world.o.pvcs.values_mut().for_each(|c| c.capacity = 10 << 30);
     assert_eq!(says(&of(&world), "Ready"), ("False", "Resizing"));
     let since = world.o.now - SignedDuration::from_mins(4);
-    world.o.claims.get_mut(&1).unwrap().grows_since = Some(since);
+    world.o.pvcs.get_mut(&1).unwrap().grows_since = Some(since);
     world.o.pods.get_mut(&1).unwrap().created = Some(since);
     let status = of(&world);
     let told = &status.conditions.iter().find(|c| c.type_ == "Ready").unwrap().message;
     assert!(told.contains("data-demo-1 has 10240 MiB of 20480 MiB (see the Events of pod demo-1)"), "{told}");
-    world.o.claims.get_mut(&1).unwrap().grows_since = None;
-    world.o.claims.values_mut().for_each(|c| c.capacity = 20 << 30);
+    world.o.pvcs.get_mut(&1).unwrap().grows_since = None;
+    world.o.pvcs.values_mut().for_each(|c| c.capacity = 20 << 30);
     assert_eq!(says(&of(&world), "Ready"), ("True", "AsDesired"));
 }
 
 #[test]
-fn o33_claims_that_are_being_deleted_are_told() {
+fn o33_pvcs_that_are_being_deleted_are_told() {
     let mut world = World::formed(3);
-    world.o.claims.get_mut(&1).unwrap().deleting = true;
+    world.o.pvcs.get_mut(&1).unwrap().deleting = true;
     let status = of(&world);
     assert_eq!(says(&status, "Degraded"), ("True", "ClaimTerminating"));
     let degraded = status.conditions.iter().find(|c| c.type_ == "Degraded").unwrap();
@@ -261,9 +261,9 @@ fn hibernation_is_its_own_state() {
 }
 
 #[test]
-fn a_refusal_by_the_server_stalls_and_keeps_the_rest() {
+fn a_rejection_by_the_server_stalls_and_keeps_the_rest() {
     let world = World::formed(3);
-    let stall = [Refusal { reason: Reason::InvalidTemplate, message: "no such field".into() }];
+    let stall = [Rejection { reason: Reason::InvalidTemplate, message: "no such field".into() }];
     let status = compose(&world.desired, &world.o, &world.plan(), &Outcome::Nothing, &stall);
     assert_eq!(says(&status, "Stalled"), ("True", "InvalidTemplate"));
     assert_eq!(says(&status, "Ready"), ("False", "InvalidTemplate"));
@@ -316,7 +316,7 @@ fn positions_alone_are_written_every_thirty_seconds() {
 fn a_full_disk_beside_a_voter_that_is_down_is_not_available() {
     let mut world = World::formed(3);
     world.silence(2);
-    world.o.reports.get_mut(&1).unwrap().room = Room::Full;
+    world.o.reports.get_mut(&1).unwrap().room = DiskSpace::Full;
     assert_eq!(says(&of(&world), "Available"), ("False", "DiskFull"));
 }
 
