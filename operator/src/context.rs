@@ -264,7 +264,7 @@ impl Context {
     }
 
     /// Remembers the nodes.
-    pub fn keep_nodes(&self, nodes: Option<Nodes>) {
+    pub fn cache_nodes(&self, nodes: Option<Nodes>) {
         *lock(&self.nodes) = Some((self.now(), nodes));
     }
 
@@ -415,7 +415,7 @@ impl Context {
     }
 
     /// Remembers the operator's pair for this cluster.
-    pub fn keep_pair(&self, uid: &str, ca: &str, pair: Pair) {
+    pub fn cache_pair(&self, uid: &str, ca: &str, pair: Pair) {
         self.memory(uid, |m| m.pair = Some((ca.to_owned(), pair)));
     }
 

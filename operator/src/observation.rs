@@ -21,7 +21,7 @@ use crate::settings::InForce;
 pub struct Observed {
     /// Time of the reads.
     pub now: Timestamp,
-    /// Time since which this operator has looked at the cluster without a long break. It cannot know what happened before.
+    /// Time since which this operator has reconciled the cluster without a long break. It cannot know what happened before.
     pub watched_since: Timestamp,
     /// A random id for the plan, in case it needs one: the plan itself has no randomness.
     pub fresh_id: Uuid,
@@ -167,7 +167,7 @@ pub struct SetFacts {
     pub made_from: Option<i64>,
     /// Hash of its pod template as an operator built it; `None` if an older operator did.
     pub template: Option<String>,
-    /// Whether it has the annotation of a cluster whose turn it is to be upgraded.
+    /// Whether it has the annotation of a cluster that holds a rollout slot.
     pub has_turn: bool,
     /// `metadata.generation`.
     pub generation: i64,
@@ -212,7 +212,7 @@ pub struct PodFacts {
     pub role: Option<String>,
     /// Whether it has the label by which the disruption budget counts it.
     pub counted: bool,
-    /// Whether the kubelet reports that the member's own container is ready, which means that it takes part. It is false
+    /// Whether the kubelet reports that the member's own container is ready, which means that it participates. It is false
     /// if the kubelet itself is silent.
     pub serving: bool,
     /// Whether the kubelet reports that the member's own container has started, and is not ready.

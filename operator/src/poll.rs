@@ -11,7 +11,7 @@ use crate::build::{self, Kind};
 use crate::context::Context;
 use crate::dereference::{Dereferenced, target};
 use crate::error::Error;
-use crate::members::{Answer, Ask, Target};
+use crate::members::{MemberRequest, MemberResponse, Target};
 use crate::names::MemberId;
 use crate::observation::Report;
 use crate::plan::{RoleLabel, View, majority};
@@ -72,8 +72,8 @@ pub(crate) async fn run(ctx: &Context, namespace: &str, name: &str) -> Result<Op
     if !is_unchanged {
         return Ok(None);
     }
-    let now_healthy = match ctx.members.ask(&poll.leader, Ask::Status).await {
-        Ok(Answer::Report(report)) if report.leads => healthy(&report),
+    let now_healthy = match ctx.members.ask(&poll.leader, MemberRequest::Status).await {
+        Ok(MemberResponse::Report(report)) if report.leads => healthy(&report),
         // Only a reconcile finds the new leader.
         Ok(_) => BTreeSet::new(),
         Err(_) => poll.healthy.iter().copied().filter(|member| *member != poll.leader_id).collect(),
@@ -112,7 +112,7 @@ impl LeaderPoll {
         let leader =
             target(&desired, ordinal, read.observed.pods.get(&ordinal)?, &read.access, report.trust)?;
         let counted = view.voters().into_iter().filter_map(|member| {
-            let ordinal = *view.homes.get(&member)?;
+            let ordinal = *view.member_ordinals.get(&member)?;
             let pod = read.observed.pods.get(&ordinal).filter(|pod| pod.counted)?;
             Some((member, RoleLabel { ordinal, uid: pod.uid.clone(), role: "voter", counted: true }))
         });

@@ -44,7 +44,7 @@ pub enum Outcome {
 }
 
 /// Applies the objects that differ, then takes the step. Rejections by the API server are collected in
-/// `refusals` and stop nothing else.
+/// `rejections` and stop nothing else.
 ///
 /// # Errors
 /// If the API server does not answer, or a member rejects a request. Completed writes stay, and the next
@@ -67,30 +67,30 @@ pub async fn execute(
     if plan.gate.as_ref().is_some_and(Gate::forbids_writes) {
         return Ok(Outcome::Nothing);
     }
-    objects::surroundings(&mut applier, plan.size).await?;
+    objects::apply_supporting_objects(&mut applier, plan.size).await?;
     if desired.has_orphaned_set && applier.attempt("Adoption", "", adoption::adopt_all(ctx, desired)).await? {
         return Ok(Outcome::Adopted);
     }
     let budget = ctx.rejected(&desired.name.uid, &budget_key(desired), "");
     applier.rejections.extend(budget.filter(|_| read.observed.budget_rejected));
     recount::recount(&mut applier, &read.observed, &[]).await?;
-    let put = objects::stateful_set(&mut applier, read, plan.size).await?;
-    if put == SetWrite::SizeRejected {
+    let set_write = objects::stateful_set(&mut applier, read, plan.size).await?;
+    if set_write == SetWrite::SizeRejected {
         return Ok(Outcome::Deferred);
     }
     let Some(step) = &plan.step else {
-        return Ok(if put == SetWrite::Changed { Outcome::Again } else { Outcome::Nothing });
+        return Ok(if set_write == SetWrite::Changed { Outcome::Again } else { Outcome::Nothing });
     };
     if matches!(step, Step::Tighten { .. }) {
-        // This may prepare another try of a rejected eviction, which is told until that try.
+        // This may prepare another try of a rejected eviction, which is reported until that try.
         let stops = read.observed.pods.keys().map(|ordinal| Write::Stop(*ordinal).key(&read.observed));
         applier
             .rejections
             .extend(stops.filter_map(|(key, uid)| ctx.rejected_or_due(&desired.name.uid, &key, uid)));
     }
     let rolls = plan.operation.as_ref().is_some_and(|o| o.kind == OperationType::Roll);
-    match (put, step) {
-        // The plan did not know yet that the new template must wait for its turn.
+    match (set_write, step) {
+        // The plan did not know yet that the new template must wait for a rollout slot.
         _ if rolls && ctx.awaits_rollout_slot(&desired.name.uid) => Ok(Outcome::Again),
         // Nor that the API server rejects the template: somebody else may have changed the one in place.
         _ if rolls && ctx.recently_rejected(&desired.name.uid, &set_key(desired)) => Ok(Outcome::Nothing),

@@ -45,9 +45,9 @@ pub(crate) fn set_key(desired: &Desired) -> String {
 }
 
 /// Applies Services, ConfigMap and NetworkPolicy, and deletes those that are no longer wanted.
-pub(super) async fn surroundings(applier: &mut Applier<'_>, size: u32) -> Result<(), Error> {
+pub(super) async fn apply_supporting_objects(applier: &mut Applier<'_>, size: u32) -> Result<(), Error> {
     let (ctx, desired) = (applier.ctx, applier.desired);
-    for object in build::surroundings(desired, size) {
+    for object in build::apply_supporting_objects(desired, size) {
         let key = key(object.kind, &object.name);
         applier.attempt(&key, object.hash(), ensure(ctx, desired, &object)).await?;
     }
@@ -194,7 +194,7 @@ pub(super) async fn stateful_set(
 /// operator-rules.md, "Objects it owns".
 fn waits_for_its_turn(applier: &Applier<'_>, read: &Dereferenced, set: &SetFacts, template: &str) -> bool {
     let by_the_user = set.made_from.is_some_and(|from| from != read.observed.generation);
-    // The turn ends when the cluster is stable. One whose pods cannot run would keep it from all others. A rejection says
+    // A slot is freed when the cluster is stable. One whose pods cannot run would keep it from all others. A rejection says
     // nothing of the pods, and may be due to this version of the operator.
     let rejections = [Reason::Refused, Reason::InvalidTemplate, Reason::InvalidSpec, Reason::NameConflict];
     let stalled = read.observed.status.conditions.iter().any(|c| {

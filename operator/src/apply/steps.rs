@@ -10,7 +10,7 @@ use crate::build;
 use crate::context::Context;
 use crate::dereference::{Dereferenced, target};
 use crate::error::{Error, code, gone_is_fine};
-use crate::members::{Ask, MemberError};
+use crate::members::{MemberError, MemberRequest};
 use crate::names::{
     ANNOTATION_CLUSTER, ANNOTATION_MEMBER, ANNOTATION_VOLUME, FIELD_MANAGER, LABEL_COUNTED, LABEL_RETIRED,
     LABEL_ROLE, MemberId,
@@ -46,7 +46,7 @@ pub(super) async fn take(
             for ordinal in targets {
                 let cluster = *cluster;
                 step_ctx
-                    .ask(*ordinal, Ask::Initialize { cluster, members: members.clone(), settings })
+                    .ask(*ordinal, MemberRequest::Initialize { cluster, members: members.clone(), settings })
                     .await?;
             }
         }
@@ -54,30 +54,34 @@ pub(super) async fn take(
             return tighten(applier, &step_ctx, labels, marks, budget.then_some(plan)).await;
         }
         Step::Join { ordinal, cluster, digest } => {
-            step_ctx.ask(*ordinal, Ask::Join { cluster: *cluster, digest: digest.clone() }).await?;
+            step_ctx.ask(*ordinal, MemberRequest::Join { cluster: *cluster, digest: digest.clone() }).await?;
         }
         Step::AddLearner(change) => {
             let pod = desired.name.pod(change.ordinal);
-            step_ctx.ask(change.via, Ask::AddLearner(change.clone(), pod)).await?;
+            step_ctx.ask(change.via, MemberRequest::AddLearner(change.clone(), pod)).await?;
         }
-        Step::Promote(change) => step_ctx.ask(change.via, Ask::Promote(change.clone())).await?,
-        Step::RemoveMember(change) => step_ctx.ask(change.via, Ask::Remove(change.clone())).await?,
+        Step::Promote(change) => step_ctx.ask(change.via, MemberRequest::Promote(change.clone())).await?,
+        Step::RemoveMember(change) => step_ctx.ask(change.via, MemberRequest::Remove(change.clone())).await?,
         Step::ChangeSettings { via, cluster, version, settings } => {
-            let ask = Ask::ChangeSettings { cluster: *cluster, version: *version, settings: *settings };
+            let ask =
+                MemberRequest::ChangeSettings { cluster: *cluster, version: *version, settings: *settings };
             step_ctx.ask(*via, ask).await?;
         }
         Step::TransferLeader { from, member, cluster, .. } => {
-            step_ctx.ask(*from, Ask::Transfer { cluster: *cluster, to: *member }).await?;
+            step_ctx.ask(*from, MemberRequest::Transfer { cluster: *cluster, to: *member }).await?;
         }
         Step::TakeLeadership { ordinal, member, cluster, .. } => {
-            let asked = step_ctx.ask(*ordinal, Ask::Transfer { cluster: *cluster, to: *member }).await;
+            let asked =
+                step_ctx.ask(*ordinal, MemberRequest::Transfer { cluster: *cluster, to: *member }).await;
             // A sidecar of an older version rejects this, and would be asked again at once.
             if let Err(Error::Member { source: source @ MemberError::Refused { .. }, pod }) = asked {
                 return Ok(Outcome::Refused(format!("{pod} does not take over leadership: {source}")));
             }
             asked?;
         }
-        Step::Renew { ordinal, member, left } => step_ctx.ask(*ordinal, Ask::Renew(*member, *left)).await?,
+        Step::Renew { ordinal, member, left } => {
+            step_ctx.ask(*ordinal, MemberRequest::Renew(*member, *left)).await?
+        }
         Step::DeletePod { ordinal, uid, force } => step_ctx.delete_pod(*ordinal, uid, *force).await?,
         Step::Evict { ordinal, uid } if mutant!(RestartedByDelete) => {
             step_ctx.delete_pod(*ordinal, uid, false).await?;
@@ -142,7 +146,7 @@ impl StepContext<'_> {
     }
 
     /// Sends a member a request whose only answer is that it was done.
-    async fn ask(&self, ordinal: u32, ask: Ask) -> Result<(), Error> {
+    async fn ask(&self, ordinal: u32, ask: MemberRequest) -> Result<(), Error> {
         let pod = self.read.observed.pods.get(&ordinal);
         let trust = self.read.observed.reports.get(&ordinal).map(|r| r.trust).unwrap_or_default();
         let target = pod.and_then(|p| target(self.desired, ordinal, p, &self.read.access, trust));

@@ -73,7 +73,7 @@ pub fn content_hash(value: &Value) -> String {
 }
 
 /// The objects around the StatefulSet, in the order in which they are applied: what pods need comes first.
-pub fn surroundings(desired: &Desired, size: u32) -> Vec<Object> {
+pub fn apply_supporting_objects(desired: &Desired, size: u32) -> Vec<Object> {
     let mut objects = vec![services::config_map(desired, size), services::peer_service(desired)];
     objects.extend(services::client_service(desired));
     objects.extend(services::network_policy(desired));

@@ -15,7 +15,7 @@ use k8s_openapi::jiff::Timestamp;
 use kube::api::ListParams;
 use kube::{Api, ResourceExt};
 
-use members::{Answers, ask};
+use members::{StatusReports, ask};
 pub use objects::{Raw, read};
 pub(crate) use secrets::{Stored, ca, offset, secret, text};
 
@@ -93,10 +93,10 @@ pub async fn dereference(ctx: &Context, cluster: &PaxosCluster, desired: &Desire
         inherited: _,
     } = raw;
     let now = ctx.now();
-    let Answers { reports, silent, without_space } = ask(ctx, desired, &pods, &access).await;
+    let StatusReports { reports, silent, without_space } = ask(ctx, desired, &pods, &access).await;
     let failed_creates = failed_creates(ctx, name, set.as_ref(), pods.len()).await;
     add_warnings(ctx, name, &mut pods).await;
-    add_words_of_pvc(ctx, name, &mut pods, &pvcs).await;
+    add_pvc_warning(ctx, name, &mut pods, &pvcs).await;
     let silent_somewhere = (0..set.as_ref().map_or(0, |s| s.replicas)).any(|o| !reports.contains_key(&o));
     // A member is about to be given up, and its node may have returned since the nodes were listed.
     let lost = status_of(cluster).members.iter().any(|m| m.lost_since.is_some());
@@ -118,7 +118,7 @@ pub async fn dereference(ctx: &Context, cluster: &PaxosCluster, desired: &Desire
         deleting: cluster.metadata.deletion_timestamp.is_some(),
         held: cluster.finalizers().iter().any(|finalizer| finalizer == FINALIZER),
         orphans: is_orphaning(ctx, cluster, name, set.is_some(), is_foreign).await,
-        replace: annotation(ANNOTATION_REPLACE).map(|ids| listed(ids)).unwrap_or_default(),
+        replace: annotation(ANNOTATION_REPLACE).map(|ids| parse_member_ids(ids)).unwrap_or_default(),
         transfer: annotation(ANNOTATION_TRANSFER).and_then(|asked| asked.parse().ok()),
         rotate: annotation(ANNOTATION_ROTATE).cloned(),
         status: status_of(cluster),
@@ -210,7 +210,7 @@ async fn is_orphaning(
 }
 
 /// The members in a list of ids with commas; anything else in it is ignored.
-fn listed(ids: &str) -> BTreeSet<MemberId> {
+fn parse_member_ids(ids: &str) -> BTreeSet<MemberId> {
     ids.split(',').filter_map(|id| id.trim().parse().ok()).collect()
 }
 
@@ -224,9 +224,9 @@ pub fn target(
     trust: Trust,
 ) -> Option<Target> {
     let credentials = match access {
-        Access::Tls(ways) => {
-            let way = ways.iter().find(|w| w.trust == trust).or(ways.first())?;
-            Some(way.credentials.clone())
+        Access::Tls(candidates) => {
+            let candidate = candidates.iter().find(|w| w.trust == trust).or(candidates.first())?;
+            Some(candidate.credentials.clone())
         }
         Access::Plain => None,
         Access::NotYet => return None,
@@ -254,24 +254,24 @@ async fn events(
         return Vec::new();
     };
     let oldest = (ctx.now().as_second() - EVENT_SECONDS).max(since.map_or(0, Timestamp::as_second));
-    let told = |e: Event| {
-        // What was a problem then is none now: controllers repeat the others.
+    let warning_text = |e: Event| {
+        // An old Event is obsolete: controllers repeat those that still apply.
         if e.last_timestamp.as_ref().is_some_and(|at| at.0.as_second() < oldest) {
             return None;
         }
         let message = e.message?;
-        let words =
+        let description =
             if reason.is_some() { message } else { format!("{}: {message}", e.reason.unwrap_or_default()) };
-        Some((e.last_timestamp, words))
+        Some((e.last_timestamp, description))
     };
-    let mut found: Vec<_> = list.items.into_iter().filter_map(told).collect();
+    let mut found: Vec<_> = list.items.into_iter().filter_map(warning_text).collect();
     found.sort_by(|a, b| b.0.cmp(&a.0));
     found.into_iter().map(|(_, message)| message).collect()
 }
 
 /// The scheduler does not say why a pod's PVC has no volume, but the PVC's Events do. Only the first pod in trouble is
 /// reported in the status.
-async fn add_words_of_pvc(
+async fn add_pvc_warning(
     ctx: &Context,
     name: &ClusterName,
     pods: &mut BTreeMap<u32, PodFacts>,
@@ -282,9 +282,10 @@ async fn add_words_of_pvc(
     if trouble.kind == TroubleKind::Unschedulable
         && trouble.message.contains("PersistentVolumeClaim")
         && let Some(pvc) = pvcs.get(&ordinal)
-        && let Some(told) = events(ctx, &name.namespace, &pvc.uid, None, None).await.into_iter().next()
+        && let Some(warning_text) =
+            events(ctx, &name.namespace, &pvc.uid, None, None).await.into_iter().next()
     {
-        trouble.message = format!("{}; {}: {told}", trouble.message, name.pvc(ordinal));
+        trouble.message = format!("{}; {}: {warning_text}", trouble.message, name.pvc(ordinal));
     }
 }
 
@@ -322,6 +323,6 @@ async fn list_nodes(
             None
         }
     };
-    ctx.keep_nodes(read.clone());
+    ctx.cache_nodes(read.clone());
     read
 }

@@ -60,7 +60,7 @@ fn managed(
     let settled = standing.is_empty() || standing == bundle(&newest);
     let mut ways = vec![MemberAccess::new(Trust::Newest, newest.clone(), pair.clone())];
     if settled {
-        ctx.keep_pair(&name.uid, &newest, pair);
+        ctx.cache_pair(&name.uid, &newest, pair);
     } else {
         let mut both = bundle(&newest);
         both.extend(standing.into_iter().filter(|c| !bundle(&newest).contains(c)));

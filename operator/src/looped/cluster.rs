@@ -25,7 +25,7 @@ use crate::context::{Context, Environment, Settings};
 use crate::controller::reconcile;
 use crate::dereference::text;
 use crate::error::Error;
-use crate::members::{Answer, Ask, MemberError, Members, Target};
+use crate::members::{MemberError, MemberRequest, MemberResponse, Members, Target};
 use crate::metrics::Metrics;
 use crate::names::{ClusterId, MemberId};
 use crate::observation::{Config, MemberState, Removed};
@@ -130,7 +130,11 @@ impl Environment for Fake {
 }
 
 impl Members for Fake {
-    fn ask<'a>(&'a self, target: &'a Target, ask: Ask) -> BoxFuture<'a, Result<Answer, MemberError>> {
+    fn ask<'a>(
+        &'a self,
+        target: &'a Target,
+        ask: MemberRequest,
+    ) -> BoxFuture<'a, Result<MemberResponse, MemberError>> {
         let mut state = self.0.lock().unwrap();
         let admitted = match (&target.credentials, state.loaded.get(&target.pod)) {
             (Some(shown), Some(loaded)) => {

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use synod_proto::admin::v1::{PlanRecoveryResponse, Survivor};
 
 use super::cluster::{CLUSTER, Cluster, Disk, Log, State};
-use crate::members::{Answer, Ask, MemberError};
+use crate::members::{MemberError, MemberRequest, MemberResponse};
 use crate::names::{ClusterId, MemberId};
 use crate::observation::{Config, ConfigMember, MemberState};
 use crate::recovery;
@@ -24,12 +24,17 @@ impl State {
     }
 
     /// The answer of the survivor whose disk belongs to the PVC `uid`.
-    pub(super) fn recovers(&mut self, pod: &str, uid: &str, ask: &Ask) -> Result<Answer, MemberError> {
+    pub(super) fn recovers(
+        &mut self,
+        pod: &str,
+        uid: &str,
+        ask: &MemberRequest,
+    ) -> Result<MemberResponse, MemberError> {
         let member = self.disks[uid].member;
         match ask {
-            Ask::PlanRecovery { survivors, .. } => {
+            MemberRequest::PlanRecovery { survivors, .. } => {
                 let lost = self.log.config.voters().filter(|m| !survivors.contains(&m.member));
-                Ok(Answer::Recovery(Box::new(PlanRecoveryResponse {
+                Ok(MemberResponse::Recovery(Box::new(PlanRecoveryResponse {
                     digest: DIGEST.into(),
                     survivors: vec![Survivor {
                         member: member.0,
@@ -42,7 +47,7 @@ impl State {
                     ..PlanRecoveryResponse::default()
                 })))
             }
-            Ask::Recover { digest, new, .. } => {
+            MemberRequest::Recover { digest, new, .. } => {
                 assert_eq!(digest, DIGEST);
                 self.next_member += 1;
                 let member = MemberId(self.next_member);
@@ -53,7 +58,7 @@ impl State {
                 let settings = self.log.settings;
                 self.log = Log::default();
                 (self.log.config, self.log.settings) = (config, settings);
-                Ok(Answer::Done)
+                Ok(MemberResponse::Done)
             }
             other => panic!("{other:?} is no request of a recovery"),
         }

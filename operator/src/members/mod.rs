@@ -29,7 +29,7 @@ const ALIVE: Duration = Duration::from_secs(15);
 /// Time limit for a connection. Pods answer within milliseconds or not at all.
 const CONNECT: Duration = Duration::from_secs(2);
 /// Largest number of connections that are kept.
-const MOST_CONNECTIONS: usize = 4096;
+const MAX_CONNECTIONS: usize = 4096;
 /// Time limit for a status request.
 const ASK: Duration = Duration::from_secs(3);
 /// Time limit for a change, which a quorum has to accept.
@@ -92,7 +92,7 @@ pub struct Target {
 
 /// A request to one member.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Ask {
+pub enum MemberRequest {
     /// Asks for its status.
     Status,
     /// Forms the cluster. Every bootstrap member gets the same list.
@@ -158,16 +158,16 @@ pub enum Ask {
     },
 }
 
-impl Ask {
+impl MemberRequest {
     /// Whether the answer may take as long as it takes to read and write a whole log.
     fn is_long(&self) -> bool {
-        matches!(self, Ask::PlanRecovery { .. } | Ask::Recover { .. })
+        matches!(self, MemberRequest::PlanRecovery { .. } | MemberRequest::Recover { .. })
     }
 }
 
 /// A member's answer.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Answer {
+pub enum MemberResponse {
     /// Its status.
     Report(Box<Report>),
     /// What a recovery would do.
@@ -182,7 +182,11 @@ pub trait Members: Send + Sync {
     ///
     /// # Errors
     /// If the member cannot be reached, rejects the request, or sends an invalid answer.
-    fn ask<'a>(&'a self, target: &'a Target, ask: Ask) -> BoxFuture<'a, Result<Answer, MemberError>>;
+    fn ask<'a>(
+        &'a self,
+        target: &'a Target,
+        ask: MemberRequest,
+    ) -> BoxFuture<'a, Result<MemberResponse, MemberError>>;
 }
 
 /// Connects to members, and keeps the connections that work.
@@ -192,7 +196,11 @@ pub struct GrpcMembers {
 }
 
 impl Members for GrpcMembers {
-    fn ask<'a>(&'a self, target: &'a Target, ask: Ask) -> BoxFuture<'a, Result<Answer, MemberError>> {
+    fn ask<'a>(
+        &'a self,
+        target: &'a Target,
+        ask: MemberRequest,
+    ) -> BoxFuture<'a, Result<MemberResponse, MemberError>> {
         Box::pin(async move {
             if ask.is_long() {
                 return answer(connect(target, WHOLE_LOG).await?, target, ask).await;
@@ -205,7 +213,7 @@ impl Members for GrpcMembers {
                 None => {
                     let client = connect(target, HAND_OVER).await?;
                     self.with(|open| {
-                        if open.len() >= MOST_CONNECTIONS {
+                        if open.len() >= MAX_CONNECTIONS {
                             // Most of these belong to deleted clusters; the others connect again.
                             open.clear();
                         }
@@ -274,19 +282,23 @@ async fn connect(target: &Target, timeout: Duration) -> Result<AdminClient, Memb
     Ok(AdminClient::new(Either::new(channel)))
 }
 
-async fn answer(mut client: AdminClient, target: &Target, ask: Ask) -> Result<Answer, MemberError> {
+async fn answer(
+    mut client: AdminClient,
+    target: &Target,
+    ask: MemberRequest,
+) -> Result<MemberResponse, MemberError> {
     let bytes = convert::cluster_bytes;
     match ask {
-        Ask::Status => {
+        MemberRequest::Status => {
             let answer = client.status(asked(StatusRequest {}, ASK)).await;
             let answer = answer.map_err(no_status)?.into_inner();
             if answer.name != target.pod {
                 let why = format!("it calls itself '{}', not '{}'", answer.name, target.pod);
                 return Err(MemberError::Malformed(why));
             }
-            return Ok(Answer::Report(Box::new(convert::report(answer)?)));
+            return Ok(MemberResponse::Report(Box::new(convert::report(answer)?)));
         }
-        Ask::Initialize { cluster, members, settings } => {
+        MemberRequest::Initialize { cluster, members, settings } => {
             let members =
                 members.into_iter().map(|(name, id)| GenesisMember { member: id.0, name }).collect();
             let settings = Some(convert::settings(&settings));
@@ -294,23 +306,23 @@ async fn answer(mut client: AdminClient, target: &Target, ask: Ask) -> Result<An
             let request = InitializeRequest { cluster_id, members, alpha: 0, settings };
             client.initialize(asked(request, CHANGE)).await.map(drop).map_err(rejected("Initialize"))?;
         }
-        Ask::Join { cluster, digest } => {
+        MemberRequest::Join { cluster, digest } => {
             let request = JoinRequest { cluster_id: bytes(cluster).into(), genesis_digest: digest.into() };
             client.join(asked(request, ASK)).await.map(drop).map_err(rejected("Join"))?;
         }
-        Ask::AddLearner(change, pod) => {
+        MemberRequest::AddLearner(change, pod) => {
             let request = asked(change_request(&change, pod), CHANGE);
             client.add_learner(request).await.map(drop).map_err(rejected("AddLearner"))?;
         }
-        Ask::Promote(change) => {
+        MemberRequest::Promote(change) => {
             let request = asked(change_request(&change, String::new()), CHANGE);
             client.promote(request).await.map(drop).map_err(rejected("Promote"))?;
         }
-        Ask::Remove(change) => {
+        MemberRequest::Remove(change) => {
             let request = asked(change_request(&change, String::new()), CHANGE);
             client.remove_member(request).await.map(drop).map_err(rejected("RemoveMember"))?;
         }
-        Ask::ChangeSettings { cluster, version, settings } => {
+        MemberRequest::ChangeSettings { cluster, version, settings } => {
             let settings = Some(convert::settings(&settings));
             let cluster_id = bytes(cluster).into();
             let request = ChangeSettingsRequest { cluster_id, expected_version: version, settings };
@@ -320,23 +332,25 @@ async fn answer(mut client: AdminClient, target: &Target, ask: Ask) -> Result<An
                 .map(drop)
                 .map_err(rejected("ChangeSettings"))?;
         }
-        Ask::Transfer { cluster, to } => {
+        MemberRequest::Transfer { cluster, to } => {
             let request = TransferLeaderRequest { cluster_id: bytes(cluster).into(), to: Some(to.0) };
             let request = asked(request, HAND_OVER);
             client.transfer_leader(request).await.map(drop).map_err(rejected("TransferLeader"))?;
         }
-        Ask::Renew(member, left) => {
+        MemberRequest::Renew(member, left) => {
             let left_cluster_id = left.map(bytes).unwrap_or_default().into();
             let request = asked(RenewRequest { member: member.0, left_cluster_id }, CHANGE);
             client.renew(request).await.map(drop).map_err(rejected("Renew"))?;
         }
-        Ask::PlanRecovery { cluster, survivors } => {
+        MemberRequest::PlanRecovery { cluster, survivors } => {
             let survivors = survivors.iter().map(|member| member.0).collect();
             let request = PlanRecoveryRequest { cluster_id: bytes(cluster).into(), survivors };
             let planned = client.plan_recovery(asked(request, WHOLE_LOG)).await;
-            return Ok(Answer::Recovery(Box::new(planned.map_err(rejected("PlanRecovery"))?.into_inner())));
+            return Ok(MemberResponse::Recovery(Box::new(
+                planned.map_err(rejected("PlanRecovery"))?.into_inner(),
+            )));
         }
-        Ask::Recover { cluster, survivors, digest, destroyed, new } => {
+        MemberRequest::Recover { cluster, survivors, digest, destroyed, new } => {
             let request = RecoverRequest {
                 cluster_id: bytes(cluster).into(),
                 survivors: survivors.iter().map(|member| member.0).collect(),
@@ -347,7 +361,7 @@ async fn answer(mut client: AdminClient, target: &Target, ask: Ask) -> Result<An
             client.recover(asked(request, WHOLE_LOG)).await.map(drop).map_err(rejected("Recover"))?;
         }
     }
-    Ok(Answer::Done)
+    Ok(MemberResponse::Done)
 }
 
 fn change_request(change: &Change, name: String) -> ChangeRequest {

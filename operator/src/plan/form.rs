@@ -95,7 +95,7 @@ fn pods(view: &View<'_>) -> Verdict {
 /// docs: operator-rules.md, rule 4.
 pub(super) fn floor(view: &View<'_>) -> u32 {
     let members = view.config.map(|c| c.members.as_slice()).unwrap_or_default();
-    members.iter().filter_map(|m| view.homes.get(&m.member)).map(|o| o + 1).max().unwrap_or(0)
+    members.iter().filter_map(|m| view.member_ordinals.get(&m.member)).map(|o| o + 1).max().unwrap_or(0)
 }
 
 /// The number of pods that it takes to look for missing voters; 0 if there is no need to. If all pods answer and still

@@ -24,7 +24,7 @@ pub enum GateKind {
     InvalidSpec,
     /// No quorum answers.
     QuorumLost,
-    /// No member answers the operator, although their nodes report that enough of them take part.
+    /// No member answers the operator, although their nodes report that enough of them participate.
     Unreachable,
     /// A quorum answers, but there is no leader.
     NoLeader,

@@ -70,7 +70,9 @@ pub(super) fn admit(view: &View<'_>, ordinal: u32) -> Verdict {
             return Verdict::Idle;
         }
         // Do not count members that are about to leave: the last of them may hold the only copy.
-        let stays = |m: &&ConfigMember| view.homes.get(&m.member).is_none_or(|o| *o < view.desired.replicas);
+        let stays = |m: &&ConfigMember| {
+            view.member_ordinals.get(&m.member).is_none_or(|o| *o < view.desired.replicas)
+        };
         let voters = u32::try_from(config.voters().filter(stays).count()).unwrap_or(u32::MAX);
         if voters >= view.desired.voters() && !mutant!(PromotedPastTheMost) {
             return Verdict::Idle;

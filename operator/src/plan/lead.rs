@@ -44,7 +44,7 @@ pub(super) fn without_a_leader(view: &View<'_>, gate: Gate) -> Verdict {
     let Some(leader) = view.hidden_leader.filter(|_| gate.kind == GateKind::NoLeader) else {
         return Verdict::Wait(gate, None);
     };
-    let home = view.homes.get(&leader).copied();
+    let home = view.member_ordinals.get(&leader).copied();
     let operation = Operation { kind: OperationType::Repair, ordinal: home };
     let pod = home.and_then(|home| view.observed.pods.get(&home));
     let may_answer = pod.is_some_and(|pod| pod.ip.is_some() && !pod.deleting);
@@ -57,7 +57,7 @@ pub(super) fn without_a_leader(view: &View<'_>, gate: Gate) -> Verdict {
     }
 }
 
-/// The voter that should lead instead: it answers, takes part and has room; preferably one that stays, with the newest
+/// The voter that should lead instead: it answers, is active and has space; preferably one that stays, with the newest
 /// revision, and then the one that knows the most.
 fn heir(view: &View<'_>, leader: MemberId) -> Option<(u32, MemberId)> {
     let voters = view.voters();
@@ -65,6 +65,6 @@ fn heir(view: &View<'_>, leader: MemberId) -> Option<(u32, MemberId)> {
         let follows = r.leader == Some(leader) && r.state == MemberState::Active && r.ready;
         follows && voters.contains(&r.member) && view.live.contains(&r.member) && r.room != DiskSpace::Full
     });
-    let best = fit.min_by_key(|(o, r)| (view.is_passing(**o), Reverse(r.chosen_through), **o));
+    let best = fit.min_by_key(|(o, r)| (view.is_leaving_or_restarting(**o), Reverse(r.chosen_through), **o));
     best.map(|(o, r)| (*o, r.member))
 }

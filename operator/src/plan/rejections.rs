@@ -30,7 +30,7 @@ impl View<'_> {
         let needs = |write: Write| match write {
             Write::Pvc(ordinal) => self.relies_on_pvc(step, ordinal),
             // The disk goes with its pod, and must not get another member meanwhile.
-            Write::Stop(ordinal) if self.pvc_goes(ordinal) => self.relies_on_pvc(step, ordinal),
+            Write::Stop(ordinal) if self.is_pvc_terminating(ordinal) => self.relies_on_pvc(step, ordinal),
             Write::Stop(_) => step.write() == Some(write),
             Write::Label(ordinal) => self.relies_on_label(step, ordinal),
             Write::Size => matches!(step, Step::Scale { .. }),

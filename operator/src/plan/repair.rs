@@ -17,10 +17,10 @@ const STARTS: i64 = 60;
 pub(super) fn verdict(view: &View<'_>) -> Verdict {
     for (ordinal, pod) in &view.observed.pods {
         // The disk is deleted with the pod: the member is replaced, or a person has to act.
-        if view.pvc_goes(*ordinal) {
+        if view.is_pvc_terminating(*ordinal) {
             continue;
         }
-        let part = takes_part(view, *ordinal) && !mutant!(BrokenThoughVoting);
+        let part = is_participating(view, *ordinal) && !mutant!(BrokenThoughVoting);
         // A pod may never begin, for instance since a Secret that its template names is missing.
         let old = |since| view.observed.now.duration_since(since).as_secs() > STARTS;
         let idle = pod.node.is_some() && !pod.began && pod.created.is_some_and(old);
@@ -43,7 +43,7 @@ pub(super) fn verdict(view: &View<'_>) -> Verdict {
 }
 
 /// UIDs of the pods whose members run, and follow no leader although there is one. Their template may have cut them off, for
-/// instance by a label that a NetworkPolicy selects. Without a leader no member can take part, and a restart would only delay
+/// instance by a label that a NetworkPolicy selects. Without a leader no member can participate, and a restart would only delay
 /// the next one, unless all have started and read their disks: then they may be cut off from each other.
 pub(crate) fn cut_off(view: &View<'_>) -> BTreeSet<String> {
     let alone = |ordinal: &u32| {
@@ -61,9 +61,9 @@ pub(crate) fn cut_off(view: &View<'_>) -> BTreeSet<String> {
     idle.filter(|(ordinal, _)| alone(ordinal)).map(|(_, pod)| pod.uid.clone()).collect()
 }
 
-/// Whether the member at an ordinal takes part, according to itself or to the leader, or, if the operator cannot reach
+/// Whether the member at an ordinal participates, according to itself or to the leader, or, if the operator cannot reach
 /// it, to its kubelet: each is enough to keep its pod.
-fn takes_part(view: &View<'_>, ordinal: u32) -> bool {
+fn is_participating(view: &View<'_>, ordinal: u32) -> bool {
     let says_so = match view.observed.reports.get(&ordinal) {
         Some(report) => report.state == MemberState::Active,
         None => view.observed.pods.get(&ordinal).is_some_and(|pod| pod.serving) && !mutant!(UnheardIsBroken),

@@ -38,7 +38,7 @@ fn spare_learners(view: &View<'_>) -> impl Iterator<Item = u32> {
         view.observed.reports.get(ordinal).is_some_and(|report| {
             let is_learner =
                 view.config.and_then(|config| config.get(report.member)).is_some_and(|m| !m.voter);
-            let leaves = view.observed.replace.contains(&report.member) || view.pvc_goes(*ordinal);
+            let leaves = view.observed.replace.contains(&report.member) || view.is_pvc_terminating(*ordinal);
             is_learner && !leaves && view.serves(report.member)
         })
     })
@@ -108,7 +108,7 @@ fn remove(view: &View<'_>, cause: Cause, member: MemberId, ordinal: u32) -> Verd
     // If the member takes no part, whoever reported it as lost, its removal need not wait
     // for any other member.
     if cause != Cause::Gone && view.live.contains(&member) {
-        // It still takes part. So first remove an empty disk that is to go anyway,
+        // It still participates. So first remove an empty disk that is to go anyway,
         let size = view.size();
         if size > view.desired.replicas && view.members_at(size - 1).is_empty() {
             return Verdict::Idle;
@@ -176,7 +176,7 @@ fn leftover(view: &View<'_>, ordinal: u32) -> Verdict {
     }
 }
 
-/// Why a member must be replaced. Members that no longer take part are replaced first.
+/// Why a member must be replaced. Members that no longer participate are replaced first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Cause {
     /// Its disk is empty or rolled back, or no node can use it any more.
@@ -193,7 +193,7 @@ fn lost(view: &View<'_>) -> Vec<(Cause, MemberId, u32)> {
     let leader = view.leader.map(|(_, r)| r.member);
     let members = view.config.map(|c| c.members.as_slice()).unwrap_or_default();
     let found = members.iter().filter_map(|m| {
-        let ordinal = *view.homes.get(&m.member)?;
+        let ordinal = *view.member_ordinals.get(&m.member)?;
         let cause = cause(view, m.member, ordinal)?;
         Some((cause, leader == Some(m.member), ordinal, m.member))
     });
@@ -255,7 +255,7 @@ fn given_up(view: &View<'_>, ordinal: u32, member: Option<MemberId>) -> bool {
         return false;
     }
     let after = if mutant!(GivenUpAtOnce) { 0 } else { i128::from(view.desired.replace_after_ms) };
-    // While no operator looked, the node may have come back, and have gone again.
+    // While no operator ran, the node may have come back, and have gone again.
     let seen = |since: Timestamp| since.max(view.observed.watched_since);
     view.stranded_since(ordinal, member)
         .is_some_and(|since| view.observed.now.duration_since(seen(since)).as_millis() >= after)

@@ -101,7 +101,7 @@ fn restart(view: &View<'_>, ordinal: u32, pod: &PodFacts) -> Verdict {
     let voters = view.voters().len();
     // Only the disk of a configured member is needed.
     let needed = !view.members_at(ordinal).is_empty() || view.may_hold(ordinal).is_some();
-    if view.pvc_goes(ordinal) && needed && !mutant!(GoingDiskRestarted) {
+    if view.is_pvc_terminating(ordinal) && needed && !mutant!(GoingDiskRestarted) {
         let pvc = view.desired.name.pvc(ordinal);
         let why = format!("claim {pvc} is being deleted: its disk would go with the pod");
         return Verdict::wait(GateKind::ClaimTerminating, why, kind, ordinal);
@@ -132,7 +132,7 @@ fn restart(view: &View<'_>, ordinal: u32, pod: &PodFacts) -> Verdict {
     }
     let uid = pod.uid.clone();
     if !pod.ready {
-        // The member takes part, but its application does not run. If every pod has the same problem, the
+        // The member participates, but its application does not run. If every pod has the same problem, the
         // budget would reject each eviction, and a corrected template could never be rolled out. The budget
         // already counts this pod as down, and the quorum was checked above.
         return Verdict::step(Step::DeletePod { ordinal, uid, force: false }, kind, ordinal);
@@ -159,7 +159,7 @@ fn works_unheard(view: &View<'_>, ordinal: u32) -> bool {
     !view.observed.reports.contains_key(&ordinal) && !members.is_empty() && members.iter().all(works)
 }
 
-/// Before the next pod is restarted, every voter must take part and be caught up, and every pod with the
+/// Before the next pod is restarted, every voter must participate and be caught up, and every pod with the
 /// new revision must have been ready for a while, so that a bad revision stops at its first pod. Members
 /// without a vote do not delay this, and a pod that no node can run says nothing about its revision.
 /// docs: operator-rules.md, rule 9.

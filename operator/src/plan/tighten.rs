@@ -80,7 +80,7 @@ pub(super) fn due(view: &View<'_>, leaving: Option<MemberId>, budget: Option<u32
 }
 
 /// Labels that differ. Roles stay as they are if no configuration is known, and a locked budget
-/// counts every voter. Behind a leader that does not answer the operator, members that take part are counted:
+/// counts every voter. Behind a leader that does not answer the operator, members that participate are counted:
 /// one too many forbids a drain, and one too few could cost the quorum.
 fn labels(view: &View<'_>, leaving: Option<MemberId>) -> Vec<RoleLabel> {
     let mut labels = Vec::new();

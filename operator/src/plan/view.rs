@@ -31,8 +31,8 @@ pub struct View<'a> {
     /// The newest configuration that any member of this cluster has applied.
     pub config: Option<&'a Config>,
     /// The ordinals of configured and reporting members.
-    pub homes: BTreeMap<MemberId, u32>,
-    /// Members that take part according to the leader. Without a leader, those that report it themselves, and the one
+    pub member_ordinals: BTreeMap<MemberId, u32>,
+    /// Members that participate according to the leader. Without a leader, those that report it themselves, and the one
     /// that they follow.
     pub heard: BTreeSet<MemberId>,
     /// Those of them whose pods are not being deleted: on these, decisions can rely.
@@ -59,9 +59,9 @@ impl<'a> View<'a> {
             Some(_) => None,
             None => followed(observed, cluster, config),
         };
-        let homes = homes(desired, observed, config);
+        let member_ordinals = member_ordinals(desired, observed, config);
         let going = |member: &MemberId| {
-            let pod = homes.get(member).and_then(|ordinal| observed.pods.get(ordinal));
+            let pod = member_ordinals.get(member).and_then(|ordinal| observed.pods.get(ordinal));
             pod.is_some_and(|p| p.deleting)
         };
         let heard: BTreeSet<MemberId> = match leader {
@@ -82,7 +82,7 @@ impl<'a> View<'a> {
                 .collect(),
         };
         let live = heard.iter().copied().filter(|m| !going(m)).collect();
-        View { desired, observed, cluster, leader, hidden_leader, config, homes, heard, live }
+        View { desired, observed, cluster, leader, hidden_leader, config, member_ordinals, heard, live }
     }
 
     /// Replicas of the StatefulSet as the operator last wrote them; 0 if there is none. If someone else
@@ -105,7 +105,7 @@ impl<'a> View<'a> {
     /// The configured members at an ordinal. There are several if a lost one was there before.
     pub fn members_at(&self, ordinal: u32) -> Vec<MemberId> {
         let all = self.config.map(|c| c.members.as_slice()).unwrap_or_default();
-        all.iter().map(|m| m.member).filter(|m| self.homes.get(m) == Some(&ordinal)).collect()
+        all.iter().map(|m| m.member).filter(|m| self.member_ordinals.get(m) == Some(&ordinal)).collect()
     }
 
     /// Whether a live quorum of the voters would remain if `without` left the configuration.
@@ -135,15 +135,15 @@ impl<'a> View<'a> {
     /// Whether appends can rely on the member: it votes, and the leader reports it as caught up. It may be
     /// connected even if its disk hangs.
     pub fn serves(&self, member: MemberId) -> bool {
-        self.takes_part(member) && self.caught_up(member)
+        self.is_participating(member) && self.caught_up(member)
     }
 
-    /// Whether the member is live and, if it answers, reports that it takes part.
-    pub fn takes_part(&self, member: MemberId) -> bool {
+    /// Whether the member is live and, if it answers, reports that it participates.
+    pub fn is_participating(&self, member: MemberId) -> bool {
         self.live.contains(&member) && self.works(member)
     }
 
-    /// Whether the member is heard and, if it answers, reports that it takes part: one that has just started is connected
+    /// Whether the member is heard and, if it answers, reports that it participates: one that has just started is connected
     /// before it votes.
     pub fn works(&self, member: MemberId) -> bool {
         let mut own = self.observed.reports.values().filter(|r| r.member == member);
@@ -170,7 +170,7 @@ impl<'a> View<'a> {
     }
 
     /// Whether the disk of an ordinal is deleted with its pod, because its PVC is being deleted.
-    pub fn pvc_goes(&self, ordinal: u32) -> bool {
+    pub fn is_pvc_terminating(&self, ordinal: u32) -> bool {
         self.observed.pvcs.get(&ordinal).is_some_and(|c| c.deleting)
     }
 
@@ -205,7 +205,7 @@ impl<'a> View<'a> {
             return None;
         }
         let at_home = |m: MemberId| {
-            let home = self.homes.get(&m).filter(|home| **home != ordinal);
+            let home = self.member_ordinals.get(&m).filter(|home| **home != ordinal);
             home.and_then(|home| o.pvcs.get(home)).is_some_and(|c| c.stranded)
         };
         let mut members = self.config?.members.iter().map(|m| m.member);
@@ -226,15 +226,15 @@ impl<'a> View<'a> {
         known.lost_since.as_ref().map(|t| t.0)
     }
 
-    /// Whether no member answers the operator, although the kubelets report that enough of them take part. Then the
+    /// Whether no member answers the operator, although the kubelets report that enough of them participate. Then the
     /// way to them is the problem, and not the log.
     fn unheard(&self) -> bool {
         let serving = self.observed.pods.values().filter(|pod| pod.serving && !pod.deleting).count();
-        self.observed.reports.is_empty() && serving >= majority(self.most_voters())
+        self.observed.reports.is_empty() && serving >= majority(self.max_possible_voters())
     }
 
     /// The number of voters that the pods can have, for when no member says it. The spec may want another number already.
-    pub(crate) fn most_voters(&self) -> usize {
+    pub(crate) fn max_possible_voters(&self) -> usize {
         usize::try_from(self.size().min(self.desired.max_voters)).unwrap_or(usize::MAX)
     }
 
@@ -279,7 +279,10 @@ impl<'a> View<'a> {
         if self.leader.is_none() {
             let why = match self.hidden_leader {
                 Some(leader) => {
-                    let pod = self.homes.get(&leader).map(|o| format!(" of {}", self.desired.name.pod(*o)));
+                    let pod = self
+                        .member_ordinals
+                        .get(&leader)
+                        .map(|o| format!(" of {}", self.desired.name.pod(*o)));
                     let pod = pod.unwrap_or_default();
                     format!("member {leader}{pod} leads, and does not answer the operator")
                 }
@@ -303,7 +306,7 @@ impl<'a> View<'a> {
         let waits = |r: &&Removed| !r.retired && !mutant!(DeletedBeforeRetired) && self.matters(r);
         let removed = leader.removed.iter().find(waits)?;
         let who = self
-            .homes
+            .member_ordinals
             .get(&removed.member)
             .map_or(String::new(), |o| format!(" on {}", self.desired.name.pod(*o)));
         Some(Gate::new(
@@ -370,7 +373,7 @@ impl<'a> View<'a> {
     }
 
     /// Whether the member at an ordinal is about to leave, or to restart: others are preferred as leaders, in this order.
-    pub(super) fn is_passing(&self, ordinal: u32) -> (bool, bool) {
+    pub(super) fn is_leaving_or_restarting(&self, ordinal: u32) -> (bool, bool) {
         (ordinal >= self.desired.replicas, self.outdated(ordinal) == Some(true))
     }
 
@@ -378,9 +381,10 @@ impl<'a> View<'a> {
     /// preferably with space on its disk, with the newest revision and one that stays; among those, the lowest ordinal.
     pub fn successor(&self, from: u32) -> Option<(u32, MemberId)> {
         let fit = self.voters().into_iter().filter(|m| self.can_lead(*m));
-        let placed = fit.filter_map(|m| self.homes.get(&m).map(|o| (*o, m))).filter(|(o, _)| *o != from);
+        let placed =
+            fit.filter_map(|m| self.member_ordinals.get(&m).map(|o| (*o, m))).filter(|(o, _)| *o != from);
         let is_full = |o| self.observed.reports.get(&o).is_some_and(|r| r.room == DiskSpace::Full);
-        placed.min_by_key(|(o, m)| (is_full(*o), self.is_passing(*o), *o, *m))
+        placed.min_by_key(|(o, m)| (is_full(*o), self.is_leaving_or_restarting(*o), *o, *m))
     }
 
     /// Whether the pod has an older revision; `None` if that cannot be known yet.
@@ -454,20 +458,24 @@ fn followed(observed: &Observed, cluster: Option<ClusterId>, config: Option<&Con
 
 /// The ordinals of members: from the reports first, then from the marks on PVCs, then from the
 /// names in the configuration.
-fn homes(desired: &Desired, observed: &Observed, config: Option<&Config>) -> BTreeMap<MemberId, u32> {
-    let mut homes = BTreeMap::new();
+fn member_ordinals(
+    desired: &Desired,
+    observed: &Observed,
+    config: Option<&Config>,
+) -> BTreeMap<MemberId, u32> {
+    let mut member_ordinals = BTreeMap::new();
     for member in config.map(|c| c.members.as_slice()).unwrap_or_default() {
         if let Some(ordinal) = desired.name.ordinal_of_pod(&member.name) {
-            homes.insert(member.member, ordinal);
+            member_ordinals.insert(member.member, ordinal);
         }
     }
     for (ordinal, pvc) in &observed.pvcs {
         if let Some(member) = pvc.member.filter(|_| pvc.retired.is_none()) {
-            homes.insert(member, *ordinal);
+            member_ordinals.insert(member, *ordinal);
         }
     }
     for (ordinal, report) in &observed.reports {
-        homes.insert(report.member, *ordinal);
+        member_ordinals.insert(report.member, *ordinal);
     }
-    homes
+    member_ordinals
 }

@@ -27,7 +27,7 @@ use crate::crd::{
 use crate::dereference::{Dereferenced, dereference, read, target};
 use crate::error::Error;
 use crate::installation;
-use crate::members::{Answer, Ask, MemberError};
+use crate::members::{MemberError, MemberRequest, MemberResponse};
 use crate::names::{ClusterId, MemberId};
 use crate::report::announce;
 use crate::validate::{Desired, validate};
@@ -270,9 +270,11 @@ impl TargetCluster {
             Step::HandOver { cluster: new } => self.hand_over(ctx, cluster, *new).await,
             Step::Survey { pod } => {
                 let survivors = plan::survivors(&facts.spec).into_iter().collect();
-                let asked = self.ask(ctx, pod, Ask::PlanRecovery { cluster, survivors }).await;
+                let asked = self.ask(ctx, pod, MemberRequest::PlanRecovery { cluster, survivors }).await;
                 Ok(match asked {
-                    Ok(Answer::Recovery(planned)) => Outcome::Surveyed(Box::new(self.report(pod, &planned))),
+                    Ok(MemberResponse::Recovery(planned)) => {
+                        Outcome::Surveyed(Box::new(self.report(pod, &planned)))
+                    }
                     Ok(_) => Outcome::Later("its answer is no report".to_owned()),
                     Err(error) => not_done(&error),
                 })
@@ -312,7 +314,7 @@ impl TargetCluster {
         Ok(())
     }
 
-    async fn ask(&self, ctx: &Context, pod: &str, ask: Ask) -> Result<Answer, MemberError> {
+    async fn ask(&self, ctx: &Context, pod: &str, ask: MemberRequest) -> Result<MemberResponse, MemberError> {
         let (observed, name) = (&self.read.observed, &self.desired.name);
         let found = name.ordinal_of_pod(pod).and_then(|ordinal| {
             let trust = observed.reports.get(&ordinal).map(|r| r.trust).unwrap_or_default();
@@ -359,9 +361,9 @@ impl TargetCluster {
 }
 
 /// The request that carries out a recorded recovery; `None` if it cannot be read.
-fn order_for(cluster: ClusterId, order: &RecoveryOrder) -> Option<Ask> {
+fn order_for(cluster: ClusterId, order: &RecoveryOrder) -> Option<MemberRequest> {
     let ids = |ids: &[String]| ids.iter().map(|id| id.parse().ok()).collect::<Option<Vec<MemberId>>>();
-    Some(Ask::Recover {
+    Some(MemberRequest::Recover {
         cluster,
         survivors: ids(&order.survivors)?,
         digest: order.digest.clone(),

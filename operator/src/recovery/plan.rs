@@ -38,7 +38,7 @@ pub struct Cluster {
     pub reports: BTreeMap<String, Report>,
     /// Why the other pods do not answer.
     pub silent: BTreeMap<String, String>,
-    /// Those of them whose members take part, as their nodes report.
+    /// Those of them whose members participate, as their nodes report.
     pub serving: BTreeSet<String>,
     /// Those of them whose members wait for space before they start.
     pub without_space: BTreeSet<String>,
@@ -207,7 +207,7 @@ fn members(cluster: &Cluster, id: ClusterId) -> impl Iterator<Item = (&String, &
     cluster.reports.iter().filter(move |(_, r)| r.cluster == Some(id))
 }
 
-fn takes_part(report: &Report) -> bool {
+fn is_participating(report: &Report) -> bool {
     matches!(report.state, MemberState::Active | MemberState::Recovering)
 }
 
@@ -218,7 +218,7 @@ fn quorum(cluster: &Cluster, id: ClusterId) -> Option<String> {
     }
     let config = members(cluster, id).filter_map(|(_, r)| r.config.as_ref()).max_by_key(|c| c.version);
     let votes = |r: &Report| config.is_none_or(|c: &Config| c.get(r.member).is_some_and(|m| m.voter));
-    let answer = members(cluster, id).filter(|(_, r)| votes(r) && takes_part(r)).count();
+    let answer = members(cluster, id).filter(|(_, r)| votes(r) && is_participating(r)).count();
     let voters = config.map(|c| c.voters().count()).filter(|voters| answer >= majority(*voters))?;
     Some(format!("{answer} of {voters} voters answer: that is a quorum, which elects a leader by itself"))
 }
@@ -251,7 +251,7 @@ fn rejection(spec: &PaxosRecoverySpec, cluster: &Cluster) -> Option<Plan> {
     }
     let named = survivors(spec);
     // Learners, too: one of them may have what no voter that is left has.
-    let unnamed = members(cluster, id).find(|(_, r)| takes_part(r) && !named.contains(&r.member));
+    let unnamed = members(cluster, id).find(|(_, r)| is_participating(r) && !named.contains(&r.member));
     if let Some((pod, r)) = unnamed {
         return reject(format!(
             "member {} in {pod} is left, too: add it to spec.survivors, or what only it has would be lost",

@@ -236,7 +236,7 @@ fn doing(plan: &Plan) -> Reason {
     }
 }
 
-/// Whether a member takes part. A fenced one stays connected to the leader, so one that does not answer the operator must keep
+/// Whether a member participates. A fenced one stays connected to the leader, so one that does not answer the operator must keep
 /// up, too.
 fn is_up(view: &View<'_>, member: MemberId) -> bool {
     view.works(member) && (view.answers(member) || view.caught_up(member))
@@ -368,7 +368,7 @@ fn unavailable_for_long(view: &View<'_>) -> bool {
 fn degraded(view: &View<'_>) -> ConditionValue {
     let o = view.observed;
     let voters = view.voters();
-    let at = |m| view.homes.get(m).map_or_else(|| "?".to_owned(), |o| view.desired.name.pod(*o));
+    let at = |m| view.member_ordinals.get(m).map_or_else(|| "?".to_owned(), |o| view.desired.name.pod(*o));
     let fenced: Vec<String> = o
         .reports
         .values()
@@ -418,7 +418,7 @@ fn degraded(view: &View<'_>) -> ConditionValue {
 
 /// Describes a voter that is down, and what will happen to it if its node is gone.
 fn why_down(view: &View<'_>, member: MemberId) -> String {
-    let Some(ordinal) = view.homes.get(&member) else { return format!("member {member}") };
+    let Some(ordinal) = view.member_ordinals.get(&member) else { return format!("member {member}") };
     let pod = view.desired.name.pod(*ordinal);
     match view.stranded_since(*ordinal, Some(member)) {
         Some(_) if view.desired.spec.storage.replace_lost.policy == ReplacePolicy::Manual => format!(

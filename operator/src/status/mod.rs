@@ -169,7 +169,7 @@ fn leftover_pvcs(view: &View<'_>) -> Vec<LeftoverPvc> {
 /// The status of every pod, and of every configured member without one.
 fn members(view: &View<'_>) -> Vec<MemberStatus> {
     let o = view.observed;
-    let mut ordinals: Vec<u32> = o.pods.keys().chain(view.homes.values()).copied().collect();
+    let mut ordinals: Vec<u32> = o.pods.keys().chain(view.member_ordinals.values()).copied().collect();
     ordinals.sort_unstable();
     ordinals.dedup();
     let known = |ordinal: u32| o.pods.contains_key(&ordinal) || !view.members_at(ordinal).is_empty();

@@ -19,7 +19,7 @@ use synod_operator::build::Kind;
 use synod_operator::context::{Context, Environment, Settings};
 use synod_operator::controller::reconcile;
 use synod_operator::error::Error;
-use synod_operator::members::{Answer, Ask, MemberError, Members, Target};
+use synod_operator::members::{MemberError, MemberRequest, MemberResponse, Members, Target};
 use synod_operator::metrics::Metrics;
 use synod_operator::names::LABEL_CLUSTER;
 use tokio::sync::oneshot;
@@ -43,9 +43,9 @@ pub enum Call {
         /// The address that it dials.
         ip: String,
         /// The request.
-        ask: Ask,
+        ask: MemberRequest,
         /// Receives the answer.
-        reply: oneshot::Sender<Result<Answer, MemberError>>,
+        reply: oneshot::Sender<Result<MemberResponse, MemberError>>,
     },
 }
 
@@ -82,7 +82,11 @@ impl Environment for Given {
 }
 
 impl Members for Given {
-    fn ask<'a>(&'a self, target: &'a Target, ask: Ask) -> BoxFuture<'a, Result<Answer, MemberError>> {
+    fn ask<'a>(
+        &'a self,
+        target: &'a Target,
+        ask: MemberRequest,
+    ) -> BoxFuture<'a, Result<MemberResponse, MemberError>> {
         let (reply, answer) = oneshot::channel();
         let (pod, ip) = (target.pod.clone(), target.ip.clone());
         lock(&self.queue).push_back(Call::Ask { pod, ip, ask, reply });

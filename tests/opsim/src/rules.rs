@@ -10,7 +10,7 @@ mod truth;
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
-use synod_operator::members::Ask;
+use synod_operator::members::MemberRequest;
 use synod_operator::names::{ClusterId, MemberId};
 
 use crate::api::{CLUSTER, Objects, PODS, PVCS, Request, SET};
@@ -384,8 +384,8 @@ impl Rules {
     }
 
     /// Checks a completed call to a member.
-    pub fn ask(&mut self, world: &World, seen: &Seen, before: &Before, ask: &Ask) {
-        if *ask == Ask::Status {
+    pub fn ask(&mut self, world: &World, seen: &Seen, before: &Before, ask: &MemberRequest) {
+        if *ask == MemberRequest::Status {
             return;
         }
         self.writes += 1;
@@ -393,7 +393,7 @@ impl Rules {
             self.fail("a paused cluster is left alone", format!("{ask:?}"));
         }
         match ask {
-            Ask::Remove(change) => {
+            MemberRequest::Remove(change) => {
                 if before.leader == Some(change.member) {
                     self.fail("a leader hands over before it leaves", format!("{}", change.member));
                 }
@@ -401,7 +401,7 @@ impl Rules {
                     self.given_up(world, seen, before, change.member);
                 }
             }
-            Ask::Renew(member, _) if before.configured.contains(member) => {
+            MemberRequest::Renew(member, _) if before.configured.contains(member) => {
                 self.fail("a configured disk is not renewed", format!("{member}"));
             }
             _ => {}

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use synod_operator::fake_api::rejection;
-use synod_operator::members::{Ask, MemberError};
+use synod_operator::members::{MemberError, MemberRequest};
 use synod_sim::random::Random;
 
 use crate::api::{CLUSTER, Objects, Request, Server};
@@ -390,14 +390,14 @@ impl Run {
         seen: &Seen,
         pod: &str,
         ip: &str,
-        ask: &Ask,
-    ) -> Result<synod_operator::members::Answer, MemberError> {
+        ask: &MemberRequest,
+    ) -> Result<synod_operator::members::MemberResponse, MemberError> {
         let now = self.world.now;
         let members = &self.world.members;
         let is_dropped =
             members.unheard.iter().filter_map(|uid| members.processes.get(uid)).any(|p| p.ip == ip);
         self.world.faults.count_if(is_dropped, Fault::MemberUnreachable);
-        if *ask == Ask::Status {
+        if *ask == MemberRequest::Status {
             return self.world.members.ask(now, pod, ip, ask);
         }
         let before = self.rules.before(&self.world);

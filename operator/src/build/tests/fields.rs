@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use kube::CustomResourceExt;
 use serde_json::{Value, json};
 
-use super::super::{stateful_set, surroundings};
+use super::super::{apply_supporting_objects, stateful_set};
 use crate::crd::{
     AppNetworkPolicy, Budget, ClientService, CustomMetadata, PaxosCluster, PaxosClusterSpec, PodSecurity,
     Retention, Sidecar, TlsMode, Tracing, WhenDeleted,
@@ -94,7 +94,8 @@ fn effect(change: impl FnOnce(&mut PaxosClusterSpec)) -> String {
     let mut world = World::formed(3);
     world.desired = desired(3, change);
     let set = stateful_set(&world.desired, 3, None).value;
-    let around: Vec<Value> = surroundings(&world.desired, 3).into_iter().map(|o| o.value).collect();
+    let around: Vec<Value> =
+        apply_supporting_objects(&world.desired, 3).into_iter().map(|o| o.value).collect();
     format!("{set} {around:?} {:?}", world.plan())
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{Disk, Log, PODS, State};
-use crate::members::{Answer, Ask, MemberError};
+use crate::members::{MemberError, MemberRequest, MemberResponse};
 use crate::names::MemberId;
 use crate::observation::{Config, ConfigMember, MemberState, Peer, Removed, Report};
 use crate::plan::majority;
@@ -18,18 +18,18 @@ impl State {
         names.filter_map(|p| self.disks.get(&self.pvc_uid(p))).map(|d| d.member).collect()
     }
 
-    pub(super) fn ask(&mut self, pod: &str, ask: Ask) -> Result<Answer, MemberError> {
+    pub(super) fn ask(&mut self, pod: &str, ask: MemberRequest) -> Result<MemberResponse, MemberError> {
         let gone = self.server.get(&format!("{PODS}/{pod}")).is_none() || self.down.contains(pod);
         let uid = self.pvc_uid(pod);
         if gone || !self.disks.contains_key(&uid) {
             return Err(MemberError::Unreachable { address: pod.into(), why: "connection refused".into() });
         }
         let running = self.running();
-        self.asked += usize::from(ask != Ask::Status);
+        self.asked += usize::from(ask != MemberRequest::Status);
         let disk = self.disks.get_mut(&uid).unwrap();
         let log = &mut self.log;
         match ask {
-            Ask::Status => {
+            MemberRequest::Status => {
                 let voters: Vec<MemberId> = log.config.voters().map(|m| m.member).collect();
                 let here = || voters.iter().copied().filter(|m| running.contains(m));
                 if here().count() < majority(voters.len()) {
@@ -37,9 +37,9 @@ impl State {
                 } else if log.leader.is_none_or(|l| !running.contains(&l)) {
                     log.leader = here().next();
                 }
-                return Ok(Answer::Report(Box::new(report(disk, log, &running))));
+                return Ok(MemberResponse::Report(Box::new(report(disk, log, &running))));
             }
-            Ask::Initialize { cluster, members, settings } => {
+            MemberRequest::Initialize { cluster, members, settings } => {
                 (disk.state, disk.cluster) = (MemberState::Joining, Some(cluster));
                 log.bootstrap_members += 1;
                 if log.bootstrap_members == members.len() {
@@ -50,18 +50,20 @@ impl State {
                     self.activate(&bootstrap_members);
                 }
             }
-            Ask::Join { cluster, .. } => (disk.state, disk.cluster) = (MemberState::Joining, Some(cluster)),
-            Ask::AddLearner(change, name) => {
+            MemberRequest::Join { cluster, .. } => {
+                (disk.state, disk.cluster) = (MemberState::Joining, Some(cluster))
+            }
+            MemberRequest::AddLearner(change, name) => {
                 check(log, change.version)?;
                 log.config.members.push(ConfigMember { member: change.member, name, voter: false });
                 let added = log.config.members.clone();
                 self.activate(&added);
             }
-            Ask::Promote(change) => {
+            MemberRequest::Promote(change) => {
                 check(log, change.version)?;
                 log.config.members.iter_mut().find(|m| m.member == change.member).unwrap().voter = true;
             }
-            Ask::Remove(change) => {
+            MemberRequest::Remove(change) => {
                 check(log, change.version)?;
                 log.config.members.retain(|m| m.member != change.member);
                 log.removed.push(Removed {
@@ -73,18 +75,20 @@ impl State {
                     d.state = MemberState::Removed;
                 });
             }
-            Ask::ChangeSettings { version, settings, .. } => {
+            MemberRequest::ChangeSettings { version, settings, .. } => {
                 log.settings = Some(InForce { version: version + 1, values: settings });
             }
-            Ask::Transfer { to, .. } => log.leader = Some(to),
-            Ask::PlanRecovery { .. } | Ask::Recover { .. } => return self.recovers(pod, &uid, &ask),
-            Ask::Renew(..) => {
+            MemberRequest::Transfer { to, .. } => log.leader = Some(to),
+            MemberRequest::PlanRecovery { .. } | MemberRequest::Recover { .. } => {
+                return self.recovers(pod, &uid, &ask);
+            }
+            MemberRequest::Renew(..) => {
                 self.next_member += 1;
                 let member = MemberId(self.next_member);
                 *disk = Disk { member, state: MemberState::Uninitialized, cluster: None };
             }
         }
-        Ok(Answer::Done)
+        Ok(MemberResponse::Done)
     }
 
     fn activate(&mut self, members: &[ConfigMember]) {

@@ -315,7 +315,7 @@ fn rule_9_a_bad_application_stops_at_its_first_pod() {
         let plan = world.plan();
         world.take(plan.step.as_ref().unwrap(), &plan);
     }
-    // Its member takes part, but its application does not start.
+    // Its member participates, but its application does not start.
     world.o.pods.get_mut(&2).unwrap().ready = false;
     assert_eq!((gate(&mut world), world.next().step), (Some(GateKind::MembersNotReady), None));
 }
@@ -352,7 +352,7 @@ fn f5_a_learner_that_never_catches_up_does_not_block_a_roll_for_ever() {
 
 #[test]
 fn f14_readiness_does_not_deadlock_the_repair() {
-    // No pod is Ready for the kubelet, but the members take part, so growing continues.
+    // No pod is Ready for the kubelet, but the members participate, so growing continues.
     let mut world = World::formed(3);
     for pod in world.o.pods.values_mut() {
         pod.ready = false;

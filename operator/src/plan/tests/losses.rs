@@ -297,7 +297,7 @@ fn a_dead_member_that_is_declared_lost_waits_for_no_other_pod() {
     assert!(world.course().contains(&"promote 2"), "{:?}", world.taken);
 }
 
-/// A pod with a problem is kept as long as its member takes part, according to itself or to the leader.
+/// A pod with a problem is kept as long as its member participates, according to itself or to the leader.
 #[test]
 fn a_pod_whose_member_takes_part_is_not_deleted() {
     let trouble = || Some(Trouble { kind: TroubleKind::Crash, message: "CrashLoopBackOff".into() });
@@ -397,7 +397,7 @@ fn o31_a_pod_of_the_new_revision_is_trusted_after_a_while() {
 }
 
 /// F22 behind a NetworkPolicy: every application fails, and the operator hears no member. The kubelets say that the members
-/// take part, so that no pod may be deleted for its outdated template.
+/// participate, so that no pod may be deleted for its outdated template.
 #[test]
 fn members_that_only_the_operator_cannot_reach_are_left_alone() {
     for serving in [true, false] {

@@ -20,9 +20,9 @@ enum Act {
     DeleteClaim(u32),
     /// A member falls behind.
     Lag(u32),
-    /// A member reports that it does not take part.
+    /// A member reports that it does not participate.
     Stick(u32, MemberState),
-    /// All members catch up and take part again.
+    /// All members catch up and participate again.
     KeepUp,
 }
 

@@ -82,7 +82,7 @@ pub(crate) struct World {
     cut: BTreeSet<MemberId>,
     /// Members that are connected but not caught up.
     lagging: BTreeSet<MemberId>,
-    /// Members that are connected but report that they do not take part.
+    /// Members that are connected but report that they do not participate.
     stuck: BTreeMap<MemberId, MemberState>,
     /// Ordinals whose pods cannot run with their current disk.
     broken: BTreeSet<u32>,
@@ -289,7 +289,7 @@ impl World {
         }
     }
 
-    /// Whether a member runs, takes part, is caught up and can reach the others.
+    /// Whether a member runs, participates, is caught up and can reach the others.
     fn works(&self, member: MemberId) -> bool {
         let active = |r: &Report| r.member == member && r.state == MemberState::Active;
         self.o.reports.values().any(active) && !self.cut.contains(&member) && !self.lagging.contains(&member)
@@ -325,7 +325,7 @@ impl World {
         self.o.pvcs.get(&ordinal).is_some_and(|c| c.deleting)
     }
 
-    /// Whether at least three members vote, every running one is configured and takes part, and no
+    /// Whether at least three members vote, every running one is configured and participates, and no
     /// PVC is being deleted.
     pub(crate) fn is_whole(&self) -> bool {
         let members = self.o.reports.values().all(|r| self.config.get(r.member).is_some());

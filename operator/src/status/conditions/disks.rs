@@ -22,7 +22,7 @@ pub(super) fn stop_appends(view: &View<'_>) -> Found {
     let writing =
         up().filter(|m| !view.observed.reports.values().any(|r| r.member == **m && cannot_write(r)));
     // If no member has started, none can say who votes.
-    let count = if voters.is_empty() { view.most_voters() } else { voters.len() };
+    let count = if voters.is_empty() { view.max_possible_voters() } else { voters.len() };
     let needed = majority(count);
     let too_few = writing.count() < needed && up().count() + waiting(view).count() >= needed;
     let leader_is_full = view.leader.is_some_and(|(_, leader)| leader.room == DiskSpace::Full);

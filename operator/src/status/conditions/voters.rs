@@ -9,7 +9,8 @@ use crate::plan::View;
 /// Several voters run on one node.
 pub(super) fn share_a_node(view: &View<'_>) -> Option<ConditionValue> {
     // A set, because a lost voter may still be listed at the pod of another one.
-    let ordinals: BTreeSet<&u32> = view.voters().iter().filter_map(|member| view.homes.get(member)).collect();
+    let ordinals: BTreeSet<&u32> =
+        view.voters().iter().filter_map(|member| view.member_ordinals.get(member)).collect();
     let mut nodes: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for ordinal in ordinals {
         if let Some(node) = view.observed.pods.get(ordinal).and_then(|pod| pod.node.as_deref()) {

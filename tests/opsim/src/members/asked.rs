@@ -1,6 +1,6 @@
 //! The answers of members, by the rules of the core.
 
-use synod_operator::members::{Answer, Ask, MemberError};
+use synod_operator::members::{MemberError, MemberRequest, MemberResponse};
 use synod_operator::names::{ClusterId, MemberId};
 use synod_operator::observation::{
     Ballot, Config, ConfigMember, DiskSpace, MemberState, Peer, Removed, Report, Trust,
@@ -16,23 +16,29 @@ impl Members {
     ///
     /// # Errors
     /// If it cannot be reached, or refuses.
-    pub fn ask(&mut self, now: i64, pod: &str, ip: &str, ask: &Ask) -> Result<Answer, MemberError> {
+    pub fn ask(
+        &mut self,
+        now: i64,
+        pod: &str,
+        ip: &str,
+        ask: &MemberRequest,
+    ) -> Result<MemberResponse, MemberError> {
         let found = self.processes.iter().find(|(_, p)| p.ip == ip).map(|(uid, _)| uid.clone());
         let Some(uid) = found.filter(|uid| !self.unheard.contains(uid)) else {
             let why = "connection refused".to_owned();
             return Err(MemberError::Unreachable { address: pod.to_owned(), why });
         };
         match ask {
-            Ask::Status => return Ok(Answer::Report(Box::new(self.report(now, &uid)))),
-            Ask::Initialize { cluster, members, settings } => {
+            MemberRequest::Status => return Ok(MemberResponse::Report(Box::new(self.report(now, &uid)))),
+            MemberRequest::Initialize { cluster, members, settings } => {
                 let genesis = Genesis { cluster: *cluster, members: members.clone(), settings: *settings };
                 self.initialize(&uid, genesis)?;
             }
-            Ask::Join { cluster, .. } => self.join(&uid, *cluster)?,
-            Ask::AddLearner(change, name) => {
+            MemberRequest::Join { cluster, .. } => self.join(&uid, *cluster)?,
+            MemberRequest::AddLearner(change, name) => {
                 self.change(now, &uid, "AddLearner", change, |log| add(log, change.member, name))?;
             }
-            Ask::Promote(change) => {
+            MemberRequest::Promote(change) => {
                 let (_, volume) = self.follower(change.member)?;
                 let end = self.logs.get(&change.cluster).map_or(0, |l| l.end);
                 let behind = self.disks.get(&volume).is_none_or(|d| end - d.position.min(end) > 3);
@@ -42,23 +48,23 @@ impl Members {
                 }
                 self.change(now, &uid, "Promote", change, |log| promote(log, change.member))?;
             }
-            Ask::Remove(change) => {
+            MemberRequest::Remove(change) => {
                 self.change(now, &uid, "RemoveMember", change, |log| remove(log, change.member, now))?;
             }
-            Ask::ChangeSettings { cluster, version, settings } => {
+            MemberRequest::ChangeSettings { cluster, version, settings } => {
                 self.leader_only(&uid, *cluster, "ChangeSettings")?;
-                let Some(log) = self.logs.get_mut(cluster) else { return Ok(Answer::Done) };
+                let Some(log) = self.logs.get_mut(cluster) else { return Ok(MemberResponse::Done) };
                 if log.settings.version != *version {
                     return Err(rejected("ChangeSettings", Code::FailedPrecondition, "the version moved"));
                 }
                 log.settings = InForce { version: version + 1, values: *settings };
             }
-            Ask::Transfer { cluster, to } => self.transfer(&uid, *cluster, *to)?,
-            Ask::Renew(member, _) => self.renew(now, &uid, *member)?,
+            MemberRequest::Transfer { cluster, to } => self.transfer(&uid, *cluster, *to)?,
+            MemberRequest::Renew(member, _) => self.renew(now, &uid, *member)?,
             // The simulator has no recoveries: a lost quorum stays lost there.
-            Ask::PlanRecovery { .. } | Ask::Recover { .. } => {}
+            MemberRequest::PlanRecovery { .. } | MemberRequest::Recover { .. } => {}
         }
-        Ok(Answer::Done)
+        Ok(MemberResponse::Done)
     }
 
     fn follower(&self, member: MemberId) -> Result<(String, String), MemberError> {
@@ -170,11 +176,11 @@ impl Members {
         let disk = &self.disks[&process.volume];
         let log = disk.log().and_then(|id| self.logs.get(&id));
         let leads = process.leads.is_some() && process.state == MemberState::Active;
-        let takes_part = matches!(
+        let is_participating = matches!(
             process.state,
             MemberState::Active | MemberState::Recovering | MemberState::Fenced(_) | MemberState::Removed
         );
-        let log = log.filter(|_| takes_part && disk.genesis.is_some());
+        let log = log.filter(|_| is_participating && disk.genesis.is_some());
         let config = log.map(|log| match leads && process.leads == Some(log.ballot) {
             true => log.config().clone(),
             false => known_config(log, disk.position).clone(),

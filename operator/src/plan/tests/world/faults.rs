@@ -16,7 +16,7 @@ impl World {
         self.refresh();
     }
 
-    /// Makes a member report that it does not take part, while it stays connected.
+    /// Makes a member report that it does not participate, while it stays connected.
     pub(crate) fn stick(&mut self, ordinal: u32, state: MemberState) {
         let member = self.o.reports[&ordinal].member;
         if self.leader != Some(member) {
@@ -25,7 +25,7 @@ impl World {
         self.refresh();
     }
 
-    /// All members catch up and take part again.
+    /// All members catch up and participate again.
     pub(crate) fn keep_up(&mut self) {
         self.lagging.clear();
         self.stuck.clear();
