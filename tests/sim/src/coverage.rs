@@ -34,7 +34,7 @@ kinds! {
     MessageKind {
         Hello = "hello",
         Welcome = "welcome",
-        PreVote = "pre-vote",
+        PreVote = "pre_vote",
         PreVoteReply = "pre_vote_reply",
         Prepare = "prepare",
         Promise = "promise",

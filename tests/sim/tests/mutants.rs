@@ -25,7 +25,7 @@ fn build() -> PathBuf {
 /// Returns the first seed that fails with `bug` in the core.
 fn failing_seed(program: &Path, bug: &str) -> Option<String> {
     let mut command = Command::new(program);
-    let output = command.args(["sweep", "--seeds", &SEEDS.to_string(), "--mutants", bug]).output();
+    let output = command.args(["sweep", "--seeds", &SEEDS.to_string(), "--mutant", bug]).output();
     let output = output.expect("the program was just built");
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     said.lines()
@@ -45,8 +45,7 @@ fn a_failure_is_shrunk_to_steps_that_show_it() {
     let property = rest.split(": ").next().expect("a violation names its property");
     let file = tempfile::NamedTempFile::new().expect("a file can be made");
     let run = |arguments: &[&str]| {
-        let output =
-            Command::new(&program).args(["--mutants", BUG]).args(arguments).arg(file.path()).output();
+        let output = Command::new(&program).args(["--mutant", BUG]).args(arguments).arg(file.path()).output();
         let output = output.expect("the program was just built");
         (
             String::from_utf8_lossy(&output.stdout).into_owned(),

@@ -142,7 +142,7 @@ impl Programs {
 
     fn simulate(&self, bug: &str, limit: &[&str]) -> anyhow::Result<Option<Detection>> {
         let began = Instant::now();
-        let swept = self.sweep(&[&["--mutants", bug][..], limit].concat())?;
+        let swept = self.sweep(&[&["--mutant", bug][..], limit].concat())?;
         let text = String::from_utf8_lossy(&swept.stdout);
         // If a run failed for another reason than a violation, no seed is printed.
         let named = text.lines().find(|line| line.starts_with("seed ")).filter(|_| !swept.status.success());
@@ -171,7 +171,7 @@ impl Programs {
 
 /// Options for seeds that can show a bug: a bug of the WAL needs members with the real storage engine.
 fn sweep_options(bug: &str) -> &'static [&'static str] {
-    if bug.contains("wal") || bug.contains("-wal-") { &["--files"] } else { &[] }
+    if bug.contains("journal") || bug.contains("-wal-") { &["--files"] } else { &[] }
 }
 
 /// Returns the first test of a program that fails with the bug.
