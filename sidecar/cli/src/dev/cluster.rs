@@ -5,7 +5,7 @@ use super::links::{Link, Links, MEMBER_PORT, PROXY_PORT};
 use super::{Options, Target};
 use anyhow::{Context, bail};
 use bytes::Bytes;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use serde::Serialize;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -103,11 +103,26 @@ pub(super) enum FaultError {
 }
 
 impl Member {
-    fn signal(&self, number: usize, signal: Signal) -> Result<(), FaultError> {
+    fn pid(&self, number: usize) -> Result<Pid, FaultError> {
         let child = self.child.as_ref().and_then(Child::id);
-        let process = child.and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
-        let process = process.ok_or(FaultError::State { number, is: "does not run" })?;
-        kill_process(process, signal).map_err(|error| FaultError::System { number, source: error.into() })
+        let pid = child.and_then(|id| Pid::from_raw(i32::try_from(id).ok()?));
+        pid.ok_or(FaultError::State { number, is: "does not run" })
+    }
+
+    fn signal(&self, number: usize, signal: Signal) -> Result<(), FaultError> {
+        kill_process(self.pid(number)?, signal)
+            .map_err(|error| FaultError::System { number, source: error.into() })
+    }
+
+    /// Stops the process, and waits until it has: on a busy machine its threads serve requests for a while after the signal.
+    async fn suspend(&self, number: usize) -> Result<(), FaultError> {
+        self.signal(number, Signal::STOP)?;
+        let options =
+            WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
+        while waitid(WaitId::Pid(self.pid(number)?), options).is_ok_and(|status| status.is_none()) {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        Ok(())
     }
 }
 
@@ -236,7 +251,7 @@ impl Cluster {
                     Some(self.spawn(number).map_err(|source| FaultError::System { number, source })?);
             }
             Action::Pause => {
-                member.signal(number, Signal::STOP)?;
+                member.suspend(number).await?;
                 member.is_paused = true;
             }
             Action::Resume => {
