@@ -90,8 +90,9 @@ async fn any_timeout_is_accepted() {
 async fn requests_to_a_paused_member_time_out() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
-    let client = member.client().timeout(Duration::from_millis(500));
+    let client = member.client();
     client.append("entry").await.unwrap();
+    let client = client.timeout(Duration::from_millis(500));
     signal(member, Signal::STOP);
     let stat = format!("/proc/{}/stat", member.process());
     until("it stands still", || async {

@@ -234,7 +234,7 @@ async fn unreachable_member_differs_from_rejection() {
         let pid = rustix::process::Pid::from_raw(i32::try_from(member.process()).unwrap()).unwrap();
         rustix::process::kill_process(pid, signal).unwrap();
     };
-    signal(rustix::process::Signal::STOP);
+    member.pause();
     let others: [&[&str]; 5] = [&["status"], &["members"], &["history"], &["probe"], &["wait"]];
     let mut asked = Vec::new();
     for arguments in ASKING.iter().chain(&others) {

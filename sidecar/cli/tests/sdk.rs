@@ -206,9 +206,10 @@ async fn subscription_honors_give_up_after() {
 #[ignore = "suite: process"]
 async fn close_does_not_wait_for_a_paused_member() {
     let cluster = Cluster::of(1).await;
-    let client = cluster.members[0].client().timeout(Duration::from_millis(300));
+    let client = cluster.members[0].client();
     client.append("entry").await.unwrap();
-    signal(&cluster.members[0], Signal::STOP);
+    let client = client.timeout(Duration::from_millis(300));
+    cluster.members[0].pause();
     let endless = AppendOptions { timeout: Some(Duration::MAX), ..AppendOptions::default() };
     let mut append = Box::pin(client.append_with(vec!["under way".into()], endless));
     assert!(futures::poll!(&mut append).is_pending());

@@ -176,6 +176,14 @@ impl Member {
         self.child.as_ref().unwrap().id()
     }
 
+    /// Stops its process, and waits until it has: on a busy machine its threads serve requests for a while after the signal.
+    pub fn pause(&self) {
+        use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
+        let pid = Pid::from_child(self.child.as_ref().unwrap());
+        kill_process(pid, Signal::STOP).unwrap();
+        waitid(WaitId::Pid(pid), WaitIdOptions::STOPPED | WaitIdOptions::NOWAIT).unwrap();
+    }
+
     /// The largest resident memory of its process so far, in bytes; 0 after its end.
     pub fn peak_memory(&self) -> u64 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.process())).unwrap_or_default();
