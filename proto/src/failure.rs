@@ -118,6 +118,18 @@ impl Failure {
     }
 }
 
+impl From<Failure> for Status {
+    fn from(failure: Failure) -> Status {
+        failure.to_status()
+    }
+}
+
+impl From<Box<Failure>> for Status {
+    fn from(failure: Box<Failure>) -> Status {
+        failure.to_status()
+    }
+}
+
 impl Outcome {
     /// Its name for programs and people, without the prefix of the enum.
     pub fn word(self) -> &'static str {

@@ -19,7 +19,7 @@ use crate::server::grpc::standard_services;
 use crate::server::health::{self, Health};
 use crate::server::listen::{self, ListenError, SocketFile};
 use crate::server::metric_labels::observer;
-use crate::server::{AllowedUsers, CheckpointsService, ClusterService, ConsumersService, Guard, LogService};
+use crate::server::service::Service;
 use crate::shared::Shared;
 use crate::space::Space;
 use crate::storage::{self, Opened, StorageError};
@@ -38,7 +38,6 @@ use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tonic::service::Routes;
-use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Server;
 use tonic::transport::server::Router;
 use tracing::Instrument;
@@ -147,7 +146,6 @@ pub struct Member {
 /// The services behind the listeners.
 struct Services {
     admin: AdminService,
-    guard: Guard,
     checkpoints: Checkpoints,
     listener_limits: ListenerLimits,
     socket_metrics: SocketMetrics,
@@ -272,14 +270,7 @@ impl Member {
         let admin = AdminService::new(shared.clone(), renewals, recovery);
         let socket_metrics = metrics.sockets.clone();
         let calls = metrics.calls.clone();
-        let services = Services {
-            admin,
-            guard: Guard::new(space, metrics.calls.clone()),
-            checkpoints,
-            listener_limits,
-            socket_metrics,
-            calls,
-        };
+        let services = Services { admin, checkpoints, listener_limits, socket_metrics, calls };
         let (servers, bound) = (Vec::new(), Vec::new());
         let mut member = Member { shared, supervisor, tasks, servers, bound, config, peer_address };
         if let Err(error) = member.listen(&context, peer_listener, &services).await {
@@ -297,7 +288,7 @@ impl Member {
         peer_listener: TcpListener,
         services: &Services,
     ) -> Result<(), StartError> {
-        let Services { admin, guard, checkpoints, listener_limits, socket_metrics, calls } = services;
+        let Services { admin, checkpoints, listener_limits, socket_metrics, calls } = services;
         let secured =
             |listener, limits| Incoming::new(listener, limits, context.tls.clone(), context.known.clone());
         let streams = PeerService::server(context.clone());
@@ -323,31 +314,17 @@ impl Member {
         let (reporter, health) = tonic_health::server::health_reporter();
         self.tasks
             .push(tokio::spawn(standard_services::report(reporter, self.shared.clone()).in_current_span()));
-        let clients = |callers: &AllowedUsers| {
-            let log = LogService::server(self.shared.clone(), guard.clone());
-            let consumers = ConsumersService::server(self.shared.clone(), guard.clone());
-            let checkpoints = CheckpointsService::server(checkpoints.clone());
-            let cluster = ClusterService::server(self.shared.clone(), guard.clone());
-            let routes = Routes::new(InterceptedService::new(log, callers.clone()))
-                .add_service(InterceptedService::new(consumers, callers.clone()))
-                .add_service(InterceptedService::new(checkpoints, callers.clone()))
-                .add_service(InterceptedService::new(cluster, callers.clone()))
-                .add_service(InterceptedService::new(health.clone(), callers.clone()));
-            match standard_services::reflection() {
-                Some(reflection) => routes.add_service(InterceptedService::new(reflection, callers.clone())),
-                None => routes,
-            }
-        };
+        let service = Arc::new(Service::new(checkpoints.clone()));
+        let applications = server::grpc::routes(&service, calls).add_service(health);
         // No check by user id: only the sidecar's own user can open the file.
-        let anyone = AllowedUsers::new(&[]);
         let own = admin.server(Access::Listener);
-        let router = clients(&anyone)
+        let router = applications
+            .clone()
             .add_service(Formerly::<_, formerly::Admin>::new(own.clone()))
             .add_service(own)
-            .add_service(InterceptedService::new(admin.local_server(), anyone));
-        let applications = clients(&AllowedUsers::new(&self.config.allowed_uids));
+            .add_service(admin.local_server());
         let path = self.config.data_dir.join(ADMIN_SOCKET);
-        let budgets = Budgets::new(server::rejection_status, socket_metrics);
+        let budgets = Budgets::new(server::failure::rejection_status, socket_metrics);
         let options = |allowed: &[u32], http_api| {
             let (budgets, allowed) = (budgets.clone(), allowed.to_vec());
             ServeOptions { budgets, allowed, http_api, observer: observer(calls) }
@@ -355,7 +332,7 @@ impl Member {
         self.serve_unix(router, (path, ADMIN_MODE), listener_limits.admin_socket, options(&[], None)).await?;
         // The application socket opens last, so that an application that can connect is also served.
         let place = (self.config.socket.clone(), self.config.socket_mode);
-        let http_api = server::http::http_api(&self.shared, guard, checkpoints);
+        let http_api = server::http::http_api(&service);
         let options = options(&self.config.allowed_uids, Some(http_api));
         self.serve_unix(applications, place, listener_limits.socket, options).await
     }
@@ -378,8 +355,7 @@ impl Member {
     }
 
     fn start_background_tasks(&mut self, context: &Context, services: Services, metrics: Arc<Metrics>) {
-        let Services { checkpoints, guard: _, admin: _, listener_limits: _, socket_metrics: _, calls: _ } =
-            services;
+        let Services { checkpoints, admin: _, listener_limits: _, socket_metrics: _, calls: _ } = services;
         let worker = CheckpointWorker::new(checkpoints);
         self.tasks.push(tokio::spawn(worker.run().in_current_span()));
         let scrubber = Scrubber {

@@ -3,8 +3,9 @@
 //! It has two listeners: a Unix socket in the data directory, which only the sidecar's own user can open, and
 //! the admin port, which accepts only this cluster's operator. Every call passes the same check.
 
-use super::grpc::cluster;
-use super::{convert, deadline, failure};
+use super::grpc::split;
+use super::service::{RequestContext, cluster};
+use super::{convert, failure};
 use crate::connections::Caller;
 use crate::recovery::{ApprovedRecovery, Recovery, Rejected, Survivor};
 use crate::shared::Shared;
@@ -58,20 +59,20 @@ impl Access {
     ) -> InterceptedService<Routes, impl Interceptor + Clone> {
         InterceptedService::new(Routes::default(), move |request: Request<()>| {
             self.check(&request)?;
-            Err(failure::status(failure::rejected(Reason::DiskFull, &why)))
+            Err(Status::from(failure::rejected(Reason::DiskFull, &why)))
         })
     }
 
     /// The only access check. It denies by default.
     fn check(&self, request: &Request<()>) -> Result<(), Status> {
         let caller = Caller::of(request.extensions())?;
-        let admit = || caller.admit().map_err(super::connection_limit_status);
+        let admit = || caller.admit().map_err(|limit| failure::rejection_status(limit.into()));
         let Access::Operator(tls) = self else { return admit() };
         match tls.certificate_role(caller.certificates()) {
             CertificateRole::Operator => admit(),
             CertificateRole::Member | CertificateRole::Unknown => {
                 let message = "the admin service is for this cluster's operator only";
-                Err(failure::status(failure::rejected(Reason::NotTheOperator, message)))
+                Err(Status::from(failure::rejected(Reason::NotTheOperator, message)))
             }
         }
     }
@@ -125,7 +126,7 @@ impl AdminService {
 
     async fn execute(&self, command: AdminCommand, deadline: Instant) -> Result<AdminOutcome, Status> {
         let outcome = self.shared.handle().admin(command, deadline).await;
-        outcome.map_err(|error| failure::status(failure::request_error(&error)))
+        outcome.map_err(|error| Status::from(failure::request_error(&error)))
     }
 
     async fn change(
@@ -133,8 +134,8 @@ impl AdminService {
         request: Request<ChangeRequest>,
         change: impl FnOnce(MemberId, String) -> Change,
     ) -> Result<Response<ChangeResponse>, Status> {
-        let deadline = deadline::of(request.metadata());
-        let ChangeRequest { cluster_id, expected_version, operation_id, member, name } = request.into_inner();
+        let (RequestContext { deadline, .. }, request) = split(request);
+        let ChangeRequest { cluster_id, expected_version, operation_id, member, name } = request;
         let command = AdminCommand::Change {
             cluster: cluster_id_of(&cluster_id)?,
             expected_version,
@@ -156,7 +157,7 @@ impl AdminService {
 }
 
 fn invalid(message: &str) -> Status {
-    failure::status(failure::rejected(Reason::Invalid, message))
+    Status::from(failure::rejected(Reason::Invalid, message))
 }
 
 fn cluster_id_of(bytes: &[u8]) -> Result<ClusterId, Status> {
@@ -165,7 +166,7 @@ fn cluster_id_of(bytes: &[u8]) -> Result<ClusterId, Status> {
 
 fn unexpected(outcome: &AdminOutcome) -> Status {
     tracing::error!(?outcome, "the core returned an unexpected kind of answer");
-    failure::status(failure::rejected(Reason::Internal, "the core returned an unexpected kind of answer"))
+    Status::from(failure::rejected(Reason::Internal, "the core returned an unexpected kind of answer"))
 }
 
 pub(super) fn genesis(request: InitializeRequest) -> Result<Genesis, Status> {
@@ -200,8 +201,8 @@ impl Admin for AdminService {
         &self,
         request: Request<InitializeRequest>,
     ) -> Result<Response<InitializeResponse>, Status> {
-        let deadline = deadline::of(request.metadata());
-        let command = AdminCommand::Initialize(genesis(request.into_inner())?);
+        let (RequestContext { deadline, .. }, request) = split(request);
+        let command = AdminCommand::Initialize(genesis(request)?);
         match self.execute(command, deadline).await? {
             AdminOutcome::Initialized(digest) => Ok(Response::new(InitializeResponse {
                 genesis_digest: bytes::Bytes::copy_from_slice(&digest.0),
@@ -211,8 +212,8 @@ impl Admin for AdminService {
     }
 
     async fn join(&self, request: Request<JoinRequest>) -> Result<Response<JoinResponse>, Status> {
-        let deadline = deadline::of(request.metadata());
-        let JoinRequest { cluster_id, genesis_digest } = request.into_inner();
+        let (RequestContext { deadline, .. }, request) = split(request);
+        let JoinRequest { cluster_id, genesis_digest } = request;
         let command = AdminCommand::Join {
             cluster: cluster_id_of(&cluster_id)?,
             digest: wire::digest(&genesis_digest).map_err(|_| invalid("a genesis digest has 32 bytes"))?,
@@ -242,8 +243,8 @@ impl Admin for AdminService {
         &self,
         request: Request<TransferLeaderRequest>,
     ) -> Result<Response<TransferLeaderResponse>, Status> {
-        let deadline = deadline::of(request.metadata());
-        let TransferLeaderRequest { cluster_id, to } = request.into_inner();
+        let (RequestContext { deadline, .. }, request) = split(request);
+        let TransferLeaderRequest { cluster_id, to } = request;
         let command =
             AdminCommand::TransferLeader { cluster: cluster_id_of(&cluster_id)?, to: to.map(MemberId) };
         match self.execute(command, deadline).await? {
@@ -258,15 +259,15 @@ impl Admin for AdminService {
         &self,
         request: Request<ChangeSettingsRequest>,
     ) -> Result<Response<ChangeSettingsResponse>, Status> {
-        let deadline = deadline::of(request.metadata());
-        let ChangeSettingsRequest { cluster_id, expected_version, settings } = request.into_inner();
+        let (RequestContext { deadline, .. }, request) = split(request);
+        let ChangeSettingsRequest { cluster_id, expected_version, settings } = request;
         let handle = self.shared.handle();
-        let failed = |error| failure::status(failure::request_error(&error));
+        let failed = |error| Status::from(failure::request_error(&error));
         let current = handle.status().await.map_err(failed)?.status;
         let cluster = cluster_id_of(&cluster_id)?;
         let (Some(actual), Some(base)) = (current.cluster, current.settings) else {
             let message = "this member knows no settings yet: it belongs to no cluster, or waits for the log";
-            return Err(failure::status(failure::rejected(Reason::NotActive, message)));
+            return Err(Status::from(failure::rejected(Reason::NotActive, message)));
         };
         if cluster != actual {
             return Err(failed(Rejection::OtherCluster { actual }.into()));
@@ -297,11 +298,11 @@ impl Admin for AdminService {
             false => Some(cluster_id_of(&left_cluster_id)?),
         };
         let (reply, response) = oneshot::channel();
-        let stopping = || failure::status(failure::stopping());
+        let stopping = || Status::from(failure::stopping());
         self.renewals.send(Renewal { member, left_cluster, reply }).await.map_err(|_| stopping())?;
         match response.await.map_err(|_| stopping())? {
             Ok(member) => Ok(Response::new(RenewResponse { member: member.0 })),
-            Err(why) => Err(failure::status(failure::rejected(Reason::NotRenewable, why))),
+            Err(why) => Err(Status::from(failure::rejected(Reason::NotRenewable, why))),
         }
     }
 
@@ -359,7 +360,7 @@ fn recovery_error(rejected: Rejected) -> Status {
         rejected if rejected.is_transient() => Reason::Stopping,
         _ => Reason::NotRenewable,
     };
-    failure::status(failure::rejected(reason, rejected))
+    Status::from(failure::rejected(reason, rejected))
 }
 
 #[tonic::async_trait]

@@ -272,21 +272,12 @@ pub(super) fn append(request: v1::AppendRequest) -> Result<Operation, Box<Failur
     })
 }
 
-/// The response to an append; `None` if the core replied with another kind of response.
-pub(super) fn appended(reply: Reply) -> Option<v1::AppendResponse> {
-    match reply {
-        Reply::Appended { first, last, repeat } => {
-            Some(v1::AppendResponse { first_index: first.0, last_index: last.0, repeated: repeat })
-        }
-        Reply::SessionOpened(_)
-        | Reply::SessionClosed
-        | Reply::ConsumerSet(_)
-        | Reply::ConsumerCreated(_)
-        | Reply::ConsumerRemoved
-        | Reply::CheckpointSaved
-        | Reply::CheckpointReplaced
-        | Reply::SettingsChanged(_) => None,
-    }
+/// The response to an append.
+pub(super) fn appended(reply: Reply) -> v1::AppendResponse {
+    let Reply::Appended { first, last, repeat } = reply else {
+        unreachable!("the core replied to an append with {reply:?}")
+    };
+    v1::AppendResponse { first_index: first.0, last_index: last.0, repeated: repeat }
 }
 
 pub(super) fn history(history: &History) -> v1::HistoryResponse {

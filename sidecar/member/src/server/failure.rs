@@ -1,7 +1,9 @@
 //! Failures of calls: each has a reason for programs, which maps to the same gRPC code on every call, and a
 //! human-readable message.
 
+use crate::connections::SocketRejection;
 use crate::driver::RequestError;
+use crate::shared::Shared;
 use crate::space::NoRoom;
 use crate::storage::StorageError;
 use std::time::Duration;
@@ -11,8 +13,11 @@ use synod_paxos::settings::SettingsError;
 use synod_paxos::status::MemberState;
 use synod_paxos::value::CallError;
 use synod_paxos::{CallRejected, Index, Rejection};
-use synod_proto::v1::{self, Failure, Reason};
+use synod_proto::v1::{self, Failure, Outcome, Reason};
 use tonic::Status;
+
+/// The result of a request. The failure is boxed because it is much larger than most responses.
+pub(super) type Result<T, E = Box<Failure>> = std::result::Result<T, E>;
 
 /// Retry hint when there is no leader.
 const RETRY_LEADER: Duration = Duration::from_millis(50);
@@ -26,9 +31,36 @@ pub fn rejected(reason: Reason, message: impl ToString) -> Failure {
     Failure::new(reason, message.to_string())
 }
 
-/// The status that carries a failure in its details.
-pub fn status(failure: Failure) -> Status {
-    failure.to_status()
+/// An `INVALID` failure.
+pub(super) fn invalid(message: impl ToString) -> Box<Failure> {
+    Box::new(rejected(Reason::Invalid, message))
+}
+
+/// No consumer has this name.
+pub(super) fn unknown_consumer(name: &str) -> Failure {
+    rejected(Reason::UnknownConsumer, format!("no consumer {name:?} is registered: register it first"))
+}
+
+/// Fails if this member is not active in its cluster: its data may no longer be the log's, however fresh the response
+/// would be.
+pub(super) fn ensure_active(shared: &Shared) -> Result<()> {
+    let handle = shared.handle();
+    let summary = handle.summary();
+    summary.inactive_reason().map_or(Ok(()), |why| Err(not_active(&summary.state, why).into()))
+}
+
+/// The status for what a listener rejects before the service sees it, in the same form as the service's errors.
+pub fn rejection_status(why: SocketRejection) -> Status {
+    let busy = rejected(Reason::Backpressure, why).retry_after(RETRY_BACKPRESSURE);
+    Status::from(match why {
+        SocketRejection::Connection(_) => rejected(Reason::Connections, why),
+        SocketRejection::User(_) | SocketRejection::UnknownUser => rejected(Reason::Uid, why),
+        SocketRejection::Calls | SocketRejection::Incoming => busy,
+        // This ends a response that has begun, so the operation may have been executed.
+        SocketRejection::Outgoing => Failure { outcome: Outcome::Unknown.into(), ..busy },
+        SocketRejection::Late => rejected(Reason::Stalled, why),
+        SocketRejection::Entries | SocketRejection::Body => rejected(Reason::CallTooLarge, why),
+    })
 }
 
 /// The member is stopping.
@@ -164,6 +196,12 @@ pub fn request_error(error: &RequestError) -> Failure {
             Failure { tail: Some(applied.0), ..failure }
         }
         RequestError::Stopping => stopping(),
+    }
+}
+
+impl From<RequestError> for Box<Failure> {
+    fn from(error: RequestError) -> Box<Failure> {
+        Box::new(request_error(&error))
     }
 }
 

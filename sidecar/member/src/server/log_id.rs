@@ -3,7 +3,7 @@
 //! After a restore or a recovery, or if a cluster was deleted and created again, the same socket leads to a different
 //! history. Each of them creates a new cluster id, so that id identifies the log.
 
-use super::{failure, inactive_failure};
+use super::failure::{self, Result};
 use crate::shared::Shared;
 use std::sync::Arc;
 use synod_paxos::ClusterId;
@@ -19,15 +19,15 @@ pub(crate) fn log_id(shared: &Shared) -> Option<String> {
 }
 
 /// The error for a request that needs a log, at a member that has none yet.
-pub(super) fn no_log(shared: &Shared) -> Failure {
+pub(super) fn no_log(shared: &Shared) -> Box<Failure> {
     // The member may have joined a cluster just now.
-    inactive_failure(shared)
-        .unwrap_or_else(|| failure::rejected(Reason::NotActive, "this member is joining its cluster"))
+    let joining = || failure::rejected(Reason::NotActive, "this member is joining its cluster").into();
+    failure::ensure_active(shared).err().unwrap_or_else(joining)
 }
 
 /// Checks that this member has the log `wanted`. A member without a log may be about to join that one, so it does not report
 /// `OTHER_LOG`, which is final for a client.
-pub(super) fn check(shared: &Shared, wanted: &str) -> Result<(), Box<Failure>> {
+pub(super) fn check(shared: &Shared, wanted: &str) -> Result<()> {
     let actual = shared.cluster().ok_or_else(|| no_log(shared))?;
     // Earlier versions added a dot and a counter, which applications may have stored.
     let id = wanted.split_once('.').map_or(wanted, |(id, _)| id);

@@ -1,13 +1,13 @@
 //! Many appends on one stream. Each response carries its request's tag, and is sent as soon as it is known.
 
+use super::{Adapter, middleware};
 use crate::connections::REASON_OK;
 use crate::driver::{CallOutcome, CallReply, Handle};
-use crate::server::{Guard, convert, duplicate_response, failure, inactive_failure, middleware};
-use crate::shared::Shared;
+use crate::server::service::log::PreparedAppend;
+use crate::server::{convert, failure};
 use futures::Stream;
 use std::collections::{BTreeSet, HashMap};
 use std::pin::Pin;
-use std::sync::Arc;
 use std::time::Duration;
 use synod_paxos::RequestId;
 use synod_proto::v1::{
@@ -27,17 +27,12 @@ const MAX_QUEUED_RESPONSES: usize = 1_024;
 
 pub(crate) type Responses = Pin<Box<dyn Stream<Item = Result<AppendStreamResponse, Status>> + Send>>;
 
-pub(crate) fn serve(
-    shared: Arc<Shared>,
-    guard: Guard,
-    requests: Streaming<AppendStreamRequest>,
-) -> Responses {
+pub(super) fn serve(adapter: Adapter, requests: Streaming<AppendStreamRequest>) -> Responses {
     let (responses, stream) = mpsc::channel(MAX_QUEUED_RESPONSES);
     let (outcomes, completions) = mpsc::unbounded_channel();
-    let handle = shared.handle();
+    let handle = adapter.service.shared.handle();
     let worker = StreamWorker {
-        shared,
-        guard,
+        adapter,
         handle,
         responses,
         outcomes,
@@ -52,8 +47,7 @@ pub(crate) fn serve(
 /// Serves one stream. The limit of appends in flight bounds the outcomes, and their
 /// channel bounds the responses.
 struct StreamWorker {
-    shared: Arc<Shared>,
-    guard: Guard,
+    adapter: Adapter,
     handle: Handle,
     responses: mpsc::Sender<Result<AppendStreamResponse, Status>>,
     outcomes: mpsc::UnboundedSender<(u64, CallOutcome)>,
@@ -77,7 +71,7 @@ impl StreamWorker {
         mut completions: mpsc::UnboundedReceiver<(u64, CallOutcome)>,
     ) {
         let mut open = true;
-        let shared = self.shared.clone();
+        let shared = self.adapter.service.shared.clone();
         while open || !self.pending.is_empty() {
             let first_deadline = self.deadlines.first().map(|(at, _)| *at);
             let has_capacity = open && self.pending.len() < MAX_PENDING;
@@ -134,7 +128,7 @@ impl StreamWorker {
             Outcome::Appended(_) => REASON_OK,
             Outcome::Failure(failure) => failure.reason().word(),
         };
-        self.guard.calls.count(STREAMED_APPEND, reason);
+        self.adapter.metrics.count(STREAMED_APPEND, reason);
         self.responses.send(Ok(AppendStreamResponse { tag, outcome: Some(outcome) })).await.is_ok()
     }
 
@@ -148,27 +142,21 @@ impl StreamWorker {
         if self.pending.contains_key(&tag) {
             let message = format!("tag {tag} is of a request that is not answered yet: use another");
             // The client could not tell the responses apart, so the stream ends.
-            self.final_status = Some(failure::status(failure::rejected(Reason::Tag, message)));
+            self.final_status = Some(failure::rejected(Reason::Tag, message).into());
             return false;
-        }
-        if let Some(failure) = inactive_failure(&self.shared) {
-            return self.fail(tag, failure).await;
         }
         let Some(append) = append else {
             let failure =
                 failure::rejected(Reason::Malformed, "the request holds no append that can be read");
             return self.fail(tag, failure).await;
         };
-        let append = match convert::append(append) {
-            Ok(append) => append,
+        let append = match self.adapter.service.prepare_append(&self.handle, append).await {
+            Ok(PreparedAppend::New(append)) => append,
+            Ok(PreparedAppend::Duplicate(response)) => {
+                return self.respond(tag, Outcome::Appended(response)).await;
+            }
             Err(failure) => return self.fail(tag, *failure).await,
         };
-        if let Err(failure) = self.guard.may_append() {
-            return match duplicate_response(&self.handle, &append).await {
-                Some(appended) => self.respond(tag, Outcome::Appended(appended)).await,
-                None => self.fail(tag, *failure).await,
-            };
-        }
         let reply = CallReply::Tagged(tag, self.outcomes.clone());
         match self.handle.call(append, reply) {
             Ok(request) => {
@@ -189,15 +177,12 @@ impl StreamWorker {
         let Some(PendingAppend { submitted_at, deadline, .. }) = self.pending.remove(&tag) else {
             return true;
         };
-        self.guard.calls.time(STREAMED_APPEND, submitted_at);
+        self.adapter.metrics.time(STREAMED_APPEND, submitted_at);
         if let Some(at) = deadline {
             self.deadlines.remove(&(at, tag));
         }
         let outcome = match outcome {
-            Ok(reply) => match convert::appended(reply) {
-                Some(appended) => Outcome::Appended(appended),
-                None => unreachable!("the core answered an append with {reply:?}"),
-            },
+            Ok(reply) => Outcome::Appended(convert::appended(reply)),
             Err(rejection) => Outcome::Failure(failure::append_rejection(&rejection)),
         };
         self.respond(tag, outcome).await
@@ -218,7 +203,7 @@ impl StreamWorker {
 
     /// Ends the stream with an error once every request that was read has its response: the client may have sent more.
     fn stop_reading(&mut self) {
-        self.final_status.get_or_insert_with(|| failure::status(failure::stopping()));
+        self.final_status.get_or_insert_with(|| failure::stopping().into());
     }
 
     /// Called when the core has ended: whether it proposed the pending requests is unknown.

@@ -1,10 +1,11 @@
 //! Checkpoints over HTTP: the list, and states as the bodies of requests and responses.
 
 use super::problem::Problem;
-use super::{Api, ApiRequest, ApiResult, json};
+use super::{ApiRequest, ApiResult, Service, json};
 use crate::checkpoints::CHUNK_BYTES;
 use crate::server::failure;
-use crate::server::grpc::checkpoints::{CHUNK_TIMEOUT, stalled, to_status};
+use crate::server::service::checkpoints::{CHUNK_TIMEOUT, stalled};
+use crate::server::service::{RequestContext, ResponseStream};
 use crate::views;
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, Response, StatusCode, header};
@@ -14,12 +15,11 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use std::future::ready;
 use std::ops::Range;
-use std::time::Duration;
+use synod_paxos::Digest;
 use synod_paxos::value::Checkpoint as CheckpointId;
-use synod_paxos::{Digest, Index};
-use synod_proto::v1::checkpoints_server::Checkpoints as _;
 use synod_proto::v1::{
-    self, FetchCheckpointRequest, FetchCheckpointResponse, ListCheckpointsRequest, Reason, SaveBegin,
+    self, FetchCheckpointRequest, FetchCheckpointResponse, ListCheckpointsRequest, Reason, ResumeRequest,
+    SaveBegin,
 };
 use tonic::Status;
 
@@ -62,9 +62,9 @@ fn to_json(checkpoint: &v1::Checkpoint, here: bool) -> Checkpoint {
     Checkpoint { index: *index, length: *length, digest: views::hex(digest), here }
 }
 
-pub(super) async fn list(api: &Api, incoming: ApiRequest) -> ApiResult {
+pub(super) async fn list(service: &Service, incoming: ApiRequest) -> ApiResult {
     let request = ListCheckpointsRequest { consistency: Some(incoming.query.consistency()?) };
-    let listed = api.checkpoints.list(super::request(request, incoming.query.timeout()?)).await?.into_inner();
+    let listed = service.list_checkpoints(&incoming.context, request).await?;
     let checkpoints = listed.checkpoints.iter();
     let checkpoints =
         checkpoints.filter_map(|listed| Some(to_json(listed.checkpoint.as_ref()?, listed.here)));
@@ -79,23 +79,26 @@ fn index(incoming: &ApiRequest) -> Result<u64, Problem> {
 }
 
 /// Reports how many bytes of a state are already here. The state is identified by index, length and digest.
-pub(super) async fn resume(api: &Api, incoming: ApiRequest) -> ApiResult {
+pub(super) async fn resume(service: &Service, incoming: ApiRequest) -> ApiResult {
     let digest = incoming.query.digest("digest")?.unwrap_or(Digest([0; 32]));
     let length = incoming.query.number("length")?.unwrap_or_default();
-    let id = CheckpointId { index: Index(index(&incoming)?), length, digest };
-    json(&UploadProgress { bytes: api.checkpoints.manager().received_bytes(&id) })
+    let checkpoint =
+        Some(v1::Checkpoint { index: index(&incoming)?, length, digest: digest.0.to_vec().into() });
+    json(&UploadProgress {
+        bytes: service.resume_checkpoint(&incoming.context, ResumeRequest { checkpoint }).await?.bytes,
+    })
 }
 
 /// Saves the body as a state.
-pub(super) async fn save(api: &Api, incoming: ApiRequest) -> ApiResult {
+pub(super) async fn save(service: &Service, incoming: ApiRequest) -> ApiResult {
     let parsed = parse_save(&incoming);
     let mut parts = incoming.body.into_data_stream();
-    let shared = api.shared.clone();
+    let shared = service.shared.clone();
     let saved = async {
         let (begin, digest) = parsed?;
         tokio::select! {
-            saved = receive_state(api, begin, digest, &mut parts) => saved,
-            () = shared.stopped() => Err(failure::status(failure::stopping()).into()),
+            saved = receive_state(service, &incoming.context, begin, digest, &mut parts) => saved,
+            () = shared.stopped() => Err(failure::stopping().into()),
         }
     };
     match saved.await {
@@ -129,30 +132,31 @@ fn parse_save(incoming: &ApiRequest) -> Result<(SaveBegin, Option<Digest>), Prob
 }
 
 async fn receive_state(
-    api: &Api,
+    service: &Service,
+    context: &RequestContext,
     begin: SaveBegin,
     digest: Option<Digest>,
     parts: &mut Parts,
 ) -> Result<CheckpointId, Problem> {
     let mut length = begin.offset;
-    let mut upload = api.checkpoints.begin(begin).await?;
+    let mut upload = service.begin_checkpoint(context, begin).await?;
     let mut buffer = BytesMut::new();
     loop {
         let part = tokio::time::timeout(CHUNK_TIMEOUT, parts.next()).await.map_err(|_| stalled())?;
         let Some(part) = part else { break };
         let part = part.map_err(|error| Problem::of_body(&error))?;
-        upload.check_rate(part.len()).map_err(|error| to_status(&error))?;
+        upload.check_rate(part.len())?;
         length += part.len() as u64;
         buffer.extend_from_slice(&part);
         while buffer.len() >= WRITE_BUFFER_BYTES {
             let bytes = buffer.split_to(WRITE_BUFFER_BYTES).freeze();
-            upload.push(bytes).await.map_err(|error| to_status(&error))?;
+            upload.push(bytes).await?;
         }
     }
     if !buffer.is_empty() {
-        upload.push(buffer.freeze()).await.map_err(|error| to_status(&error))?;
+        upload.push(buffer.freeze()).await?;
     }
-    Ok(upload.finish(length, digest).await.map_err(|error| to_status(&error))?)
+    Ok(upload.finish(length, digest).await?)
 }
 
 /// Drains a rejected body: a client that gets its response while it still sends may mistake that for a broken connection.
@@ -171,29 +175,28 @@ pub(super) async fn discard(body: Body) -> Body {
     Body::empty()
 }
 
-type Chunks = std::pin::Pin<Box<dyn Stream<Item = Result<FetchCheckpointResponse, Status>> + Send>>;
+type Chunks = ResponseStream<FetchCheckpointResponse>;
 
 async fn open(
-    api: &Api,
-    timeout: Duration,
+    service: &Service,
+    context: &RequestContext,
     request: FetchCheckpointRequest,
 ) -> Result<(v1::Checkpoint, Chunks), Problem> {
-    let request = super::request(request, timeout);
-    let mut chunks = api.checkpoints.fetch(request).await?.into_inner();
+    let mut chunks = service.fetch_checkpoint(context, request).await?;
     let head = chunks.next().await.transpose()?.and_then(|head| head.checkpoint);
     let head = head.ok_or_else(|| Problem::new(Reason::Internal, "the state has no name"))?;
     Ok((head, chunks))
 }
 
 /// Returns a state, or the requested range of it.
-pub(super) async fn fetch(api: &Api, incoming: ApiRequest) -> ApiResult {
+pub(super) async fn fetch(service: &Service, incoming: ApiRequest) -> ApiResult {
     let index = match incoming.name.as_str() {
         "" => None,
         _ => Some(index(&incoming)?),
     };
-    let (consistency, timeout) = (Some(incoming.query.consistency()?), incoming.query.timeout()?);
+    let (consistency, context) = (Some(incoming.query.consistency()?), &incoming.context);
     let request = FetchCheckpointRequest { index, consistency, ..FetchCheckpointRequest::default() };
-    let (found, chunks) = open(api, timeout, request.clone()).await?;
+    let (found, chunks) = open(service, context, request.clone()).await?;
     let tag = format!("\"{}\"", views::hex(&found.digest));
     let wanted = requested_range(&incoming.headers, &tag, found.length)?;
     let all = 0..found.length;
@@ -202,7 +205,9 @@ pub(super) async fn fetch(api: &Api, incoming: ApiRequest) -> ApiResult {
         0 => chunks,
         _ => {
             let (index, digest) = (Some(found.index), found.digest.clone());
-            open(api, timeout, FetchCheckpointRequest { index, digest, offset: start, ..request }).await?.1
+            open(service, context, FetchCheckpointRequest { index, digest, offset: start, ..request })
+                .await?
+                .1
         }
     };
     let mut response = Response::new(Body::from_stream(up_to(chunks, end - start)));
@@ -235,7 +240,7 @@ fn up_to(chunks: Chunks, bytes: u64) -> impl Stream<Item = Result<Bytes, Status>
                 *left -= chunk.len() as u64;
                 Ok(chunk)
             }
-            Err(status) => Err(status),
+            Err(failure) => Err(failure.into()),
         };
         ready(Some((chunk, *left)))
     });

@@ -1,15 +1,13 @@
 //! Consumers over HTTP.
 
-use super::problem::Problem;
-use super::{Api, ApiRequest, ApiResult, input, json};
+use super::{ApiRequest, ApiResult, Service, json};
 use schemars::JsonSchema;
 use serde::Serialize;
 use std::time::Duration;
-use synod_proto::v1::consumers_server::Consumers as _;
 use synod_proto::v1::{
-    self, AdvanceConsumerRequest, AdvanceConsumerResponse, ListConsumersRequest, ListConsumersResponse,
-    Reason, RegisterConsumerRequest, RegisterConsumerResponse, RemoveConsumerRequest, SeekConsumerRequest,
-    SeekConsumerResponse,
+    self, AdvanceConsumerRequest, AdvanceConsumerResponse, GetConsumerRequest, ListConsumersRequest,
+    ListConsumersResponse, RegisterConsumerRequest, RegisterConsumerResponse, RemoveConsumerRequest,
+    SeekConsumerRequest, SeekConsumerResponse,
 };
 
 /// A registered consumer.
@@ -61,12 +59,6 @@ pub(super) struct Registered {
 #[derive(Debug, Serialize, JsonSchema)]
 pub(super) struct Removed {}
 
-async fn all(api: &Api, query: &input::Query) -> Result<ListConsumersResponse, Problem> {
-    let request = ListConsumersRequest { consistency: Some(query.consistency()?) };
-    let request = super::request(request, query.timeout()?);
-    Ok(api.consumers.list(request).await?.into_inner())
-}
-
 fn to_json(wire: v1::Consumer) -> Consumer {
     let v1::Consumer { name, index, lag, expiry } = wire;
     let expiry = expiry.and_then(|expiry| synod_proto::span(&expiry));
@@ -74,51 +66,46 @@ fn to_json(wire: v1::Consumer) -> Consumer {
     Consumer { name, index, lag, expiry_ms }
 }
 
-pub(super) async fn list(api: &Api, incoming: ApiRequest) -> ApiResult {
-    let ListConsumersResponse { consumers, first_index, last_index } = all(api, &incoming.query).await?;
+pub(super) async fn list(service: &Service, incoming: ApiRequest) -> ApiResult {
+    let request = ListConsumersRequest { consistency: Some(incoming.query.consistency()?) };
+    let ListConsumersResponse { consumers, first_index, last_index } =
+        service.list_consumers(&incoming.context, request).await?;
     let consumers = consumers.into_iter().map(to_json);
     json(&Consumers { consumers: consumers.collect(), first_index, last_index })
 }
 
-pub(super) async fn get(api: &Api, incoming: ApiRequest) -> ApiResult {
-    let all = all(api, &incoming.query).await?;
-    match all.consumers.into_iter().find(|consumer| consumer.name == incoming.name) {
-        Some(found) => json(&to_json(found)),
-        None => {
-            let message = format!("no consumer {:?} is registered: register it first", incoming.name);
-            Err(Problem::new(Reason::UnknownConsumer, message))
-        }
-    }
+pub(super) async fn get(service: &Service, incoming: ApiRequest) -> ApiResult {
+    let request =
+        GetConsumerRequest { consistency: Some(incoming.query.consistency()?), name: incoming.name };
+    json(&to_json(service.get_consumer(&incoming.context, request).await?.consumer.unwrap_or_default()))
 }
 
-pub(super) async fn register(api: &Api, incoming: ApiRequest) -> ApiResult {
+pub(super) async fn register(service: &Service, incoming: ApiRequest) -> ApiResult {
     let expiry =
         incoming.query.number("expiry_ms")?.map(|ms| synod_proto::duration(Duration::from_millis(ms)));
     let request =
         RegisterConsumerRequest { index: incoming.query.number("index")?, name: incoming.name, expiry };
-    let registered = api.consumers.register(super::request(request, incoming.query.timeout()?)).await?;
-    let RegisterConsumerResponse { index, created, lag } = registered.into_inner();
+    let RegisterConsumerResponse { index, created, lag } =
+        service.register_consumer(&incoming.context, request).await?;
     json(&Registered { index, created, lag })
 }
 
-pub(super) async fn advance(api: &Api, incoming: ApiRequest) -> ApiResult {
+pub(super) async fn advance(service: &Service, incoming: ApiRequest) -> ApiResult {
     let index = incoming.query.number("index")?.unwrap_or_default();
     let request = AdvanceConsumerRequest { name: incoming.name, index };
-    let advanced = api.consumers.advance(super::request(request, incoming.query.timeout()?)).await?;
-    let AdvanceConsumerResponse { index, lag } = advanced.into_inner();
+    let AdvanceConsumerResponse { index, lag } = service.advance_consumer(&incoming.context, request).await?;
     json(&Position { index, lag })
 }
 
-pub(super) async fn seek(api: &Api, incoming: ApiRequest) -> ApiResult {
+pub(super) async fn seek(service: &Service, incoming: ApiRequest) -> ApiResult {
     let index = incoming.query.number("index")?.unwrap_or_default();
     let request = SeekConsumerRequest { name: incoming.name, index };
-    let moved = api.consumers.seek(super::request(request, incoming.query.timeout()?)).await?;
-    let SeekConsumerResponse { index, lag } = moved.into_inner();
+    let SeekConsumerResponse { index, lag } = service.seek_consumer(&incoming.context, request).await?;
     json(&Position { index, lag })
 }
 
-pub(super) async fn remove(api: &Api, incoming: ApiRequest) -> ApiResult {
+pub(super) async fn remove(service: &Service, incoming: ApiRequest) -> ApiResult {
     let request = RemoveConsumerRequest { name: incoming.name };
-    api.consumers.remove(super::request(request, incoming.query.timeout()?)).await?;
+    service.remove_consumer(&incoming.context, request).await?;
     json(&Removed {})
 }

@@ -2,7 +2,7 @@
 
 use super::input::IndexOrKeyword;
 use super::problem::Problem;
-use super::{Api, ApiRequest, ApiResult, events, input, json};
+use super::{ApiRequest, ApiResult, Service, events, input, json};
 use crate::entry_json::JsonEntry;
 use crate::server::{failure, log_id};
 use axum::http::HeaderValue;
@@ -11,7 +11,6 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use synod_paxos::Index;
 use synod_proto::v1::append_request::Identity;
-use synod_proto::v1::log_server::Log;
 use synod_proto::v1::subscribe_request::{End, Start};
 use synod_proto::v1::subscribe_response::Event;
 use synod_proto::v1::{
@@ -57,11 +56,11 @@ pub(super) struct Tail {
     last_index: u64,
 }
 
-pub(super) async fn append(api: &Api, incoming: ApiRequest) -> ApiResult {
-    try_append(api, incoming).await.map_err(Problem::of_append)
+pub(super) async fn append(service: &Service, incoming: ApiRequest) -> ApiResult {
+    try_append(service, incoming).await.map_err(Problem::of_append)
 }
 
-async fn try_append(api: &Api, incoming: ApiRequest) -> ApiResult {
+async fn try_append(service: &Service, incoming: ApiRequest) -> ApiResult {
     let is_json = input::is_json(&incoming.headers);
     let body = input::read_body(incoming.body).await?;
     let key = input::key(&incoming.headers)?;
@@ -71,7 +70,6 @@ async fn try_append(api: &Api, incoming: ApiRequest) -> ApiResult {
     }
     let expected_index = incoming.query.number("expected_index")?;
     let fence = incoming.query.number("fence")?;
-    let timeout = incoming.query.timeout()?;
     let headers = input::entry_headers(&incoming.headers)?;
     let new_entries = match is_json {
         true if !headers.is_empty() => {
@@ -88,19 +86,18 @@ async fn try_append(api: &Api, incoming: ApiRequest) -> ApiResult {
     };
     let identity = key.map(|key| Identity::Key(IdempotencyKey { key, minted_at }));
     let request = AppendRequest { new_entries, expected_index, identity, fence, ..AppendRequest::default() };
-    let request = super::with_trace(super::request(request, timeout), incoming.trace);
-    let appended = api.log.append(request).await?.into_inner();
-    let v1::AppendResponse { first_index, last_index, repeated } = appended;
+    let v1::AppendResponse { first_index, last_index, repeated } =
+        service.append(&incoming.context, request).await?;
     json(&Appended { first_index, last_index, repeated })
 }
 
-pub(super) async fn tail(api: &Api, incoming: ApiRequest) -> ApiResult {
+pub(super) async fn tail(service: &Service, incoming: ApiRequest) -> ApiResult {
     let request = TailRequest { consistency: Some(incoming.query.consistency()?) };
-    let tail = api.log.tail(super::request(request, incoming.query.timeout()?)).await?.into_inner();
+    let tail = service.tail(&incoming.context, request).await?;
     json(&Tail { first_index: tail.first_index, last_index: tail.last_index })
 }
 
-pub(super) async fn read(api: &Api, incoming: ApiRequest) -> ApiResult {
+pub(super) async fn read(service: &Service, incoming: ApiRequest) -> ApiResult {
     let reverse = incoming.query.flag("reverse")?;
     let requested = start(incoming.query.number("from")?)?;
     let mut request = ReadRequest {
@@ -113,13 +110,12 @@ pub(super) async fn read(api: &Api, incoming: ApiRequest) -> ApiResult {
     };
     let page = loop {
         // When reading backwards, 0 stands for the end of the log.
-        request.from = requested.unwrap_or_else(|| if reverse { 0 } else { api.first_index() });
-        let page =
-            api.log.read(super::request(request, incoming.query.timeout()?)).await.map_err(Problem::from);
-        match page {
+        request.from =
+            requested.unwrap_or_else(|| if reverse { 0 } else { service.shared.handle().first_index().0 });
+        match service.read(&incoming.context, request).await {
             // The log was trimmed in the meantime. Its start only moves forward, so the loop ends.
-            Err(problem) if requested.is_none() && !reverse && problem.is_compacted() => {}
-            page => break page?.into_inner(),
+            Err(failure) if requested.is_none() && !reverse && failure.reason() == Reason::Compacted => {}
+            page => break page?.response,
         }
     };
     let ReadResponse { entries, next, first_index, last_index } = page;
@@ -155,38 +151,37 @@ fn requested_start(query: &input::Query) -> Result<Option<Start>, Problem> {
 }
 
 /// Returns the index after the event `id`, which is `INDEX@LOG` or a bare index.
-fn resume_index(api: &Api, id: &HeaderValue) -> Result<u64, Problem> {
+fn resume_index(service: &Service, id: &HeaderValue) -> Result<u64, Problem> {
     let invalid = || Problem::invalid("the header Last-Event-ID is neither INDEX@LOG nor an index");
     let id = id.to_str().map_err(|_| invalid())?;
     let (index, log) = id.split_once('@').map_or((id, None), |(index, log)| (index, Some(log)));
     let index = Some(index).filter(|index| index.bytes().all(|byte| byte.is_ascii_digit()));
     let next = index.and_then(|index| index.parse::<u64>().ok()?.checked_add(1)).ok_or_else(invalid)?;
     if let Some(log) = log {
-        log_id::check(&api.shared, log).map_err(|failure| failure::status(*failure))?;
+        log_id::check(&service.shared, log)?;
     }
     Ok(next)
 }
 
 /// Sends entries as server-sent events. Each event's id is the entry's index and the log id, so that a client that lost the
 /// connection continues after its last entry, and not in a restored log.
-pub(super) async fn follow(api: &Api, incoming: ApiRequest) -> ApiResult {
+pub(super) async fn follow(service: &Service, incoming: ApiRequest) -> ApiResult {
     let beginning = requested_start(&incoming.query)?;
     let end = incoming.query.index_or_keyword("until", "tail")?.map(|until| match until {
         IndexOrKeyword::Index(index) => End::Until(index),
         IndexOrKeyword::Keyword => End::Tail(AtTail {}),
     });
-    let resume_from = incoming.headers.get("last-event-id").map(|id| resume_index(api, id));
-    let log = log_id::log_id(&api.shared).ok_or_else(|| failure::status(log_id::no_log(&api.shared)))?;
-    let first = api.first_index();
+    let resume_from = incoming.headers.get("last-event-id").map(|id| resume_index(service, id));
+    let log = log_id::log_id(&service.shared).ok_or_else(|| log_id::no_log(&service.shared))?;
+    let first = service.shared.handle().first_index().0;
     let start = resume_from.transpose()?.map(Start::From).or(beginning).unwrap_or(Start::From(first));
     if matches!(start, Start::From(from) if from < first) {
-        let newest = api.shared.handle().newest_checkpoint();
-        return Err(failure::status(failure::compacted(Index(first), newest)).into());
+        let newest = service.shared.handle().newest_checkpoint();
+        return Err(failure::compacted(Index(first), newest).into());
     }
     let text = if matches!(start, Start::Now(_)) { event_text_from_now } else { event_text };
     let request = SubscribeRequest { start: Some(start), end };
-    let request = super::with_trace(tonic::Request::new(request), incoming.trace);
-    let messages = api.log.subscribe(request).await?.into_inner();
+    let messages = service.subscribe(&incoming.context, request).await?;
     Ok(events::response(messages, move |message| text(message, &log)))
 }
 

@@ -1,17 +1,17 @@
 //! Server-sent events from a stream of messages.
 
 use super::problem::Problem;
+use crate::server::service::ResponseStream;
 use axum::body::Body;
 use axum::http::{HeaderValue, Response, header};
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use std::convert::Infallible;
-use tonic::Status;
 
 /// A response with one event for each message. The last event is `end`, or `failure` with the problem as its data:
 /// without either, the connection was cut.
 pub(super) fn response<T: 'static>(
-    messages: impl Stream<Item = Result<T, Status>> + Send + Unpin + 'static,
+    messages: ResponseStream<T>,
     text: impl Fn(T) -> Bytes + Send + 'static,
 ) -> Response<Body> {
     let mut response = Response::new(Body::from_stream(events(messages, text)));
@@ -22,7 +22,7 @@ pub(super) fn response<T: 'static>(
 }
 
 fn events<T: 'static>(
-    messages: impl Stream<Item = Result<T, Status>> + Send + Unpin + 'static,
+    messages: ResponseStream<T>,
     text: impl Fn(T) -> Bytes + Send + 'static,
 ) -> impl Stream<Item = Result<Bytes, Infallible>> + Send {
     futures::stream::unfold(Some((messages, text)), |state| async move {
@@ -30,8 +30,8 @@ fn events<T: 'static>(
         Some(match messages.next().await {
             Some(Ok(message)) => (Ok(text(message)), Some((messages, text))),
             None => (Ok(Bytes::from_static(b"event: end\ndata: {}\n\n")), None),
-            Some(Err(status)) => {
-                let problem = Problem::from(status).line();
+            Some(Err(failure)) => {
+                let problem = Problem::from(failure).line();
                 (Ok(Bytes::from(format!("event: failure\ndata: {problem}\n\n"))), None)
             }
         })

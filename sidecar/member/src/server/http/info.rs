@@ -1,13 +1,11 @@
 //! The version of a member, its features and its limits.
 
-use super::{Api, ApiResult, json};
+use super::{ApiRequest, ApiResult, Service, json};
 use crate::connections::MAX_HTTP_BODY_BYTES;
-use crate::server::grpc::cluster;
 use crate::views;
 use schemars::JsonSchema;
 use serde::Serialize;
-use synod_proto::v1::cluster_server::Cluster;
-use synod_proto::v1::{ServerInfoRequest, ServerLimits};
+use synod_proto::v1::{ServerInfoRequest, ServerLimits, StatusRequest};
 
 /// The version of a member, its features and its limits.
 #[derive(Debug, Serialize, JsonSchema)]
@@ -95,10 +93,10 @@ impl From<ServerLimits> for Limits {
     }
 }
 
-pub(super) async fn get(api: &Api) -> ApiResult {
-    let status = cluster::status(&api.shared).await?;
+pub(super) async fn get(service: &Service, incoming: ApiRequest) -> ApiResult {
+    let status = service.status(&incoming.context, StatusRequest {}).await?;
     let in_log = status.settings.and_then(|settings| settings.limits);
-    let info = api.cluster.server_info(tonic::Request::new(ServerInfoRequest {})).await?.into_inner();
+    let info = service.server_info(&incoming.context, ServerInfoRequest {}).await?;
     json(&Info {
         state: views::state(info.state()),
         version: info.version,

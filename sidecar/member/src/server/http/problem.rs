@@ -95,7 +95,13 @@ fn status_of(reason: Reason) -> StatusCode {
 
 impl Problem {
     pub(super) fn new(reason: Reason, message: impl ToString) -> Problem {
-        Problem { failure: Box::new(failure::rejected(reason, message)), status: None, allow: None }
+        failure::rejected(reason, message).into()
+    }
+
+    /// The problem for a status with which the listener rejected a request.
+    pub(super) fn of_status(status: &Status) -> Problem {
+        Failure::from_status(status)
+            .map_or_else(|| Problem::new(Reason::Internal, status.message()), Problem::from)
     }
 
     /// A value of the request is invalid.
@@ -125,16 +131,11 @@ impl Problem {
         while let Some(error) = cause {
             let rejected = error.downcast_ref::<Status>().and_then(Failure::from_status);
             if let Some(failure) = rejected {
-                return Problem { failure: Box::new(failure), status: None, allow: None };
+                return failure.into();
             }
             cause = error.source();
         }
         Problem::new(Reason::Malformed, format!("the body cannot be read: {error}"))
-    }
-
-    /// Whether the requested entries are trimmed.
-    pub(super) fn is_compacted(&self) -> bool {
-        self.failure.reason() == Reason::Compacted
     }
 
     /// The same problem for an append, which also reports the append's outcome.
@@ -183,17 +184,9 @@ fn millis(span: Duration) -> u64 {
     u64::try_from(span.as_millis()).unwrap_or(u64::MAX)
 }
 
-impl From<Status> for Problem {
-    fn from(status: Status) -> Problem {
-        Problem::from(&status)
-    }
-}
-
-impl From<&Status> for Problem {
-    fn from(status: &Status) -> Problem {
-        let failure = Failure::from_status(status);
-        let failure = failure.unwrap_or_else(|| failure::rejected(Reason::Internal, status.message()));
-        Problem { failure: Box::new(failure), status: None, allow: None }
+impl<E: Into<Box<Failure>>> From<E> for Problem {
+    fn from(error: E) -> Problem {
+        Problem { failure: error.into(), status: None, allow: None }
     }
 }
 
@@ -227,10 +220,10 @@ mod tests {
         let mut failure = failure::rejected(Reason::ExpectedIndex, "the last index is 7").of_append();
         failure.tail = Some(7);
         let failure = failure.retry_after(Duration::from_millis(50));
-        let response = Problem::from(failure.to_status()).into_response();
+        let response = Problem::from(failure.clone()).into_response();
         assert_eq!(response.status(), StatusCode::PRECONDITION_FAILED);
         assert_eq!(response.headers()[header::RETRY_AFTER], "1");
-        let problem = Problem::from(failure.to_status());
+        let problem = Problem::from(failure.clone());
         let body: serde_json::Value = serde_json::from_str(&problem.line()).unwrap();
         let expected = serde_json::json!({
             "title": "Precondition Failed", "status": 412, "detail": "the last index is 7",
@@ -253,7 +246,7 @@ mod tests {
             outcome: Outcome::Unknown.into(),
             ..failure::rejected(Reason::Fenced, "a later leadership has begun")
         };
-        let problem = Problem::from(failure.retry_after(Duration::from_millis(7)).to_status());
+        let problem = Problem::from(failure.retry_after(Duration::from_millis(7)));
         let body: serde_json::Value = serde_json::from_str(&problem.line()).unwrap();
         let set = prost_types::FileDescriptorSet::decode(synod_proto::DESCRIPTORS).unwrap();
         let messages =

@@ -1,15 +1,14 @@
 //! The member's role, as a stream of events.
 
-use super::{Api, ApiResult, events};
+use super::{ApiRequest, ApiResult, Service, events};
 use crate::views;
 use bytes::Bytes;
 use serde::Serialize;
-use synod_proto::v1::cluster_server::Cluster;
 use synod_proto::v1::{WatchRoleRequest, WatchRoleResponse};
 
 /// A member's role.
 #[derive(Serialize)]
-struct RoleNow {
+struct RoleEvent {
     /// Its role in the cluster.
     role: &'static str,
     /// Whether it may act as the leader.
@@ -20,13 +19,13 @@ struct RoleNow {
     leader: Option<String>,
 }
 
-pub(super) async fn watch(api: &Api) -> ApiResult {
-    let roles = api.cluster.watch_role(tonic::Request::new(WatchRoleRequest {})).await?.into_inner();
+pub(super) async fn watch(service: &Service, incoming: ApiRequest) -> ApiResult {
+    let roles = service.watch_role(&incoming.context, WatchRoleRequest {}).await?;
     Ok(events::response(roles, text))
 }
 
 fn text(now: WatchRoleResponse) -> Bytes {
-    let role = RoleNow {
+    let role = RoleEvent {
         role: views::role(now.role()),
         leads: now.leads,
         fencing_epoch: now.fencing_epoch,

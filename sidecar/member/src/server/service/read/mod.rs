@@ -1,4 +1,4 @@
-//! Reading the log for any service: consistency, pages and subscriptions.
+//! Reading the log: consistency, pages and subscriptions.
 
 pub(crate) mod consistency;
 pub(crate) mod flow_control;

@@ -1,11 +1,11 @@
 //! Reads pages of the log, forwards and backwards.
 
 use crate::driver::Handle;
-use crate::server::{convert, failure};
+use crate::server::convert;
+use crate::server::failure::{self, Result};
 use synod_paxos::Index;
 use synod_proto::v1::{Entry, Reason};
 use tokio::sync::{Semaphore, SemaphorePermit};
-use tonic::Status;
 
 /// Approximate limits of one page: entries and bytes.
 pub(crate) const PAGE: (usize, usize) = (1_024, 256 << 10);
@@ -32,17 +32,13 @@ pub(crate) struct PageReader {
 
 impl PageReader {
     /// Returns the next entries up to `through`, which is applied: at most `bounds`, but at least one.
-    pub(crate) async fn page(
-        &mut self,
-        through: Index,
-        bounds: (usize, usize),
-    ) -> Result<Vec<Entry>, Status> {
+    pub(crate) async fn page(&mut self, through: Index, bounds: (usize, usize)) -> Result<Vec<Entry>> {
         let found = self.handle.entries(self.next, through, bounds).await;
         // Checked after the read, so that a concurrent trim is not reported as damage (docs: reliability.md, fault 41).
         self.check_retained()?;
         let found = found.map_err(|error| {
             tracing::error!(%error, index = self.next.0, "the log cannot be read");
-            failure::status(failure::storage(&error))
+            failure::storage(&error)
         })?;
         if found.is_empty() {
             tracing::error!(
@@ -51,7 +47,7 @@ impl PageReader {
                 "applied entries are missing on the disk"
             );
             let message = format!("entry {} is missing on this member's disk", self.next);
-            return Err(failure::status(failure::rejected(Reason::Damaged, message)));
+            return Err(failure::rejected(Reason::Damaged, message).into());
         }
         let first = self.next.0;
         self.next = self.next.plus(found.len() as u64);
@@ -59,10 +55,10 @@ impl PageReader {
     }
 
     /// Fails if the next entry was trimmed.
-    pub(crate) fn check_retained(&self) -> Result<(), Status> {
+    pub(crate) fn check_retained(&self) -> Result<()> {
         let first = self.handle.first_index();
         if self.next < first {
-            return Err(failure::status(failure::compacted(first, self.handle.newest_checkpoint())));
+            return Err(failure::compacted(first, self.handle.newest_checkpoint()).into());
         }
         Ok(())
     }
@@ -73,7 +69,7 @@ impl PageReader {
         handle: &Handle,
         last: Index,
         (entries, bytes): (usize, usize),
-    ) -> Result<Vec<Entry>, Status> {
+    ) -> Result<Vec<Entry>> {
         let first = handle.first_index();
         let mut count = (last.0 + 1 - first.0.min(last.0 + 1)).min(entries as u64).max(1);
         loop {

@@ -4,8 +4,9 @@
 //! memory, and it ends a call whose deadline has passed. But its errors carry no reason that a program
 //! could tell from others.
 
-use super::log_id::LogHeader;
-use super::{deadline, failure};
+use super::deadline;
+use crate::server::failure;
+use crate::server::log_id::LogHeader;
 use crate::shared::Shared;
 use std::convert::Infallible;
 use std::future::Future;
@@ -33,12 +34,12 @@ pub(super) fn add_details(status: &Status) -> Option<Status> {
         Code::Internal => (Reason::Malformed, format!("the call cannot be read: {}", status.message())),
         _ => return None,
     };
-    Some(failure::status(failure::rejected(reason, message)))
+    Some(failure::rejected(reason, message).into())
 }
 
 /// A service whose transport errors are replaced by errors with a reason.
 #[derive(Clone, Debug)]
-pub struct WithErrorDetails<S> {
+pub(super) struct WithErrorDetails<S> {
     service: S,
     /// Named in every response.
     log: LogHeader,
@@ -59,7 +60,7 @@ type ResponseResult = Result<http::Response<Body>, Infallible>;
 /// A response in progress. At the deadline the transport would end the call with CANCELLED and no
 /// message. This future responds first, since it is polled before the transport checks its own timer,
 /// which was also started later.
-pub struct ResponseFuture<F> {
+pub(super) struct ResponseFuture<F> {
     /// `None` if the call was rejected before.
     inner: Option<Pin<Box<F>>>,
     rejected: Option<Failure>,

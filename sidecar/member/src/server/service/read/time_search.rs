@@ -2,13 +2,13 @@
 
 use super::pages::PageReader;
 use crate::driver::Handle;
+use crate::server::failure::Result;
 use synod_paxos::{Index, Time};
 use synod_proto::v1::Entry;
-use tonic::Status;
 
 /// Returns the first readable index whose entry has `time` or a later one; if there is none, the index after
 /// the last entry. Times never decrease along the log, so a binary search reads only a few entries.
-pub(crate) async fn index_at(handle: &Handle, time: Time) -> Result<Index, Status> {
+pub(crate) async fn index_at(handle: &Handle, time: Time) -> Result<Index> {
     let (mut from, mut end) = (handle.first_index(), handle.position().index.next());
     while from < end {
         let middle = Index(from.0 + (end.0 - from.0) / 2);
@@ -18,7 +18,7 @@ pub(crate) async fn index_at(handle: &Handle, time: Time) -> Result<Index, Statu
             Ok(_) => from = middle.next(),
             // This entry was trimmed in the meantime, and so was everything before it.
             Err(_) if middle < handle.first_index() => from = handle.first_index(),
-            Err(status) => return Err(status),
+            Err(failure) => return Err(failure),
         }
     }
     Ok(from.max(handle.first_index()))

@@ -1,12 +1,12 @@
 //! Limits how many sessions each user of the socket may open, so that one application cannot
 //! fill the whole table.
 
-use super::failure;
+use crate::server::failure::{self, Result};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 use synod_paxos::{SessionId, Settings};
-use synod_proto::v1::{Failure, Reason};
+use synod_proto::v1::Reason;
 use tokio::time::Instant;
 
 /// A user's quota at one member is the size of the session table divided by this.
@@ -24,7 +24,7 @@ pub(super) struct SessionQuotas {
 impl SessionQuotas {
     /// Checks whether `user` may open one more session. Sessions that were opened longer ago than the idle
     /// limit do not count.
-    pub(super) fn may_open(&self, user: Option<u32>, settings: &Settings) -> Result<(), Box<Failure>> {
+    pub(super) fn may_open(&self, user: Option<u32>, settings: &Settings) -> Result<()> {
         let quota = (settings.limits.session_rows / QUOTA_DIVISOR).max(MIN_QUOTA) as usize;
         let mut by_user = self.by_user.lock();
         let opened = by_user.entry(user).or_default();

@@ -5,7 +5,7 @@ use super::pages;
 use super::pages::{PAGE, PageReader};
 use super::time_search;
 use crate::driver::{Handle, Position, StatusSummary};
-use crate::server::{ensure_active, failure};
+use crate::server::failure::{self, Result, ensure_active};
 use crate::shared::Shared;
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,7 +16,6 @@ use synod_proto::v1::subscribe_response::Event;
 use synod_proto::v1::{CaughtUp, Failure, Heartbeat, Reason, SubscribeRequest, SubscribeResponse};
 use tokio::sync::{OwnedSemaphorePermit, watch};
 use tokio::time::Instant;
-use tonic::Status;
 
 /// Time without a message after which a stream sends a heartbeat.
 const HEARTBEAT: Duration = Duration::from_secs(10);
@@ -55,7 +54,7 @@ impl Subscription {
         request: SubscribeRequest,
         permit: OwnedSemaphorePermit,
         deadline: Instant,
-    ) -> Result<Subscription, Status> {
+    ) -> Result<Subscription> {
         ensure_active(&shared)?;
         let handle = shared.handle();
         let is_fresh = matches!(request.start, Some(Start::Now(_) | Start::Consumer(_)))
@@ -72,7 +71,7 @@ impl Subscription {
             Some(Start::From(0)) | None => {
                 let message =
                     "indexes begin at 1: subscribe from 1, or from the first entry that is retained";
-                return Err(failure::status(failure::rejected(Reason::Index, message)));
+                return Err(failure::rejected(Reason::Index, message).into());
             }
             Some(Start::From(index)) => Index(index),
             Some(Start::FirstRetained(_)) => handle.first_index(),
@@ -104,7 +103,7 @@ impl Subscription {
     }
 
     /// The next message; `None` at the requested end.
-    pub(crate) async fn message(&mut self) -> Result<Option<Message>, Status> {
+    pub(crate) async fn message(&mut self) -> Result<Option<Message>> {
         loop {
             if self.until.is_some_and(|until| self.reader.next > until) {
                 return Ok(None);
@@ -137,9 +136,9 @@ impl Subscription {
                 }
                 Step::NotActive => {
                     ensure_active(&self.shared)?;
-                    return Err(failure::status(failure::stopping()));
+                    return Err(failure::stopping().into());
                 }
-                Step::Stopping => return Err(failure::status(failure::stopping())),
+                Step::Stopping => return Err(failure::stopping().into()),
             };
             self.next_heartbeat = Instant::now() + HEARTBEAT;
             return Ok(Some((message, page_permit)));
@@ -164,21 +163,17 @@ impl Subscription {
 }
 
 /// Parses the time in a request.
-fn time_of(wire: &Timestamp) -> Result<Time, Status> {
+fn time_of(wire: &Timestamp) -> Result<Time> {
     synod_proto::micros(wire).map(Time).ok_or_else(|| {
         let message = "the time is none, or before 1970";
-        failure::status(failure::rejected(Reason::Invalid, message))
+        failure::rejected(Reason::Invalid, message).into()
     })
 }
 
 /// The position of a consumer.
-async fn position_of(handle: &Handle, name: &str) -> Result<Index, Status> {
-    let application = handle.application().await;
-    let application = application.map_err(|error| failure::status(failure::request_error(&error)))?;
-    application.consumers.get(name).copied().ok_or_else(|| {
-        let message = format!("no consumer '{name}' is registered: register it first");
-        failure::status(failure::rejected(Reason::UnknownConsumer, message))
-    })
+async fn position_of(handle: &Handle, name: &str) -> Result<Index> {
+    let index = handle.application().await?.consumers.get(name).copied();
+    Ok(index.ok_or_else(|| failure::unknown_consumer(name))?)
 }
 
 /// The reason for ending the stream of a reader that does not read.

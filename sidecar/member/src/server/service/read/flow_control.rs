@@ -4,6 +4,7 @@
 //! until the reader polls. When the stream ends, the reader's resources (its subscriber permit, files) are
 //! released, even if its connection stays open.
 
+use crate::server::failure::Result;
 use futures::{Stream, StreamExt};
 use std::future::ready;
 use std::sync::Arc;
@@ -11,7 +12,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use synod_proto::v1::Failure;
 use tokio::sync::{Notify, Semaphore, SemaphorePermit, mpsc, oneshot};
-use tonic::Status;
 
 /// How long a reader may leave an available item unread.
 pub(crate) const SLOW_READER_TIMEOUT: Duration = Duration::from_secs(60);
@@ -25,13 +25,13 @@ pub(crate) fn with_flow_control<T, S>(
     items: S,
     timeout: Duration,
     slow: impl Fn(&T) -> Failure + Send + 'static,
-) -> impl Stream<Item = Result<T, Status>> + Send
+) -> impl Stream<Item = Result<T>> + Send
 where
     T: Send + 'static,
-    S: Stream<Item = Result<T, Status>> + Send + 'static,
+    S: Stream<Item = Result<T>> + Send + 'static,
 {
     let (sender, receiver) = mpsc::channel(1);
-    let (final_status, ended) = oneshot::channel();
+    let (final_error, ended) = oneshot::channel();
     let demand = Arc::<Demand>::default();
     let reader = demand.clone();
     tokio::spawn(async move {
@@ -61,9 +61,9 @@ where
                 Err(_) => None,
             };
             let Some(permit) = permit else {
-                let status = item.map_or_else(|status| status, |item| slow(&item).to_status());
+                let failure = item.map_or_else(|failure| failure, |item| slow(&item).into());
                 // The reader may be gone.
-                drop(final_status.send(status));
+                drop(final_error.send(failure));
                 return;
             };
             demand.set(false);
@@ -71,15 +71,15 @@ where
         }
     });
     let received = receive(receiver, reader);
-    let last = futures::stream::once(ended).filter_map(|status| ready(status.ok().map(Err)));
+    let last = futures::stream::once(ended).filter_map(|failure| ready(failure.ok().map(Err)));
     received.chain(last)
 }
 
 /// The reader's end of the stream, which signals its demand.
 fn receive<T>(
-    mut receiver: mpsc::Receiver<(Result<T, Status>, Option<SemaphorePermit<'static>>)>,
+    mut receiver: mpsc::Receiver<(Result<T>, Option<SemaphorePermit<'static>>)>,
     demand: Arc<Demand>,
-) -> impl Stream<Item = Result<T, Status>> {
+) -> impl Stream<Item = Result<T>> {
     futures::stream::poll_fn(move |context| {
         let polled = receiver.poll_recv(context);
         demand.set(polled.is_pending());
@@ -126,7 +126,7 @@ mod tests {
         let permit = permits.clone().try_acquire_owned().unwrap();
         let items = futures::stream::iter(1..).map(move |n| {
             let _held = &permit;
-            Ok::<u64, Status>(n)
+            Ok(n)
         });
         let slow = |n: &u64| Failure { next: Some(*n), ..Failure::new(Reason::SlowReader, "slow") };
         let mut reader = std::pin::pin!(with_flow_control(items, Duration::from_millis(20), slow));
@@ -134,14 +134,13 @@ mod tests {
         // The reader stalls until its permit is released.
         drop(permits.acquire().await.unwrap());
         let mut expected = 2;
-        let status = loop {
+        let failure = loop {
             match reader.next().await.unwrap() {
                 Ok(n) => assert_eq!(n, expected),
-                Err(status) => break status,
+                Err(failure) => break failure,
             }
             expected += 1;
         };
-        let failure = Failure::from_status(&status).unwrap();
         assert_eq!((failure.reason(), failure.next), (Reason::SlowReader, Some(expected)));
         assert!(reader.next().await.is_none());
     }
@@ -154,11 +153,11 @@ mod tests {
         let permit = permits.clone().try_acquire_owned().unwrap();
         let items = futures::stream::iter(1..).map(move |n| {
             let _held = &permit;
-            Ok::<u64, Status>(n)
+            Ok(n)
         });
         let hour = Duration::from_secs(3_600);
         let mut reader =
-            Box::pin(with_flow_control(items, hour, |_| Failure::new(Reason::SlowReader, "slow")));
+            Box::pin(with_flow_control(items, hour, |_: &u64| Failure::new(Reason::SlowReader, "slow")));
         assert_eq!(reader.next().await.unwrap().unwrap(), 1);
         drop(reader);
         drop(tokio::time::timeout(hour / 60, permits.acquire()).await.unwrap());

@@ -1,14 +1,13 @@
 //! The requested freshness of a response (docs: protocol.md, "Leases and reads").
 
 use crate::driver::Handle;
-use crate::server::{ensure_active, failure};
+use crate::server::failure::{self, Result, ensure_active};
 use crate::shared::Shared;
 use std::time::Duration;
 use synod_paxos::{Consistency as Freshness, Index};
 use synod_proto::v1::consistency::Kind;
 use synod_proto::v1::{Consistency, Reason, Sequential, StaleBounded};
 use tokio::time::Instant;
-use tonic::Status;
 
 /// Upper limit for the staleness that a caller may allow.
 const MAX_STALENESS: Duration = Duration::from_secs(30 * 24 * 3_600);
@@ -19,7 +18,7 @@ pub(crate) async fn read_point(
     shared: &Shared,
     consistency: Option<Consistency>,
     deadline: Instant,
-) -> Result<(Handle, Index), Status> {
+) -> Result<(Handle, Index)> {
     ensure_active(shared)?;
     let handle = shared.handle();
     let point = match consistency.and_then(|consistency| consistency.kind) {
@@ -28,12 +27,12 @@ pub(crate) async fn read_point(
         Some(Kind::StaleBounded(StaleBounded { max })) => {
             let Some(bound) = max.as_ref().and_then(synod_proto::span) else {
                 let message = "stale-bounded needs `max`: how old the answer may be, a positive duration";
-                return Err(failure::status(failure::rejected(Reason::Consistency, message)));
+                return Err(failure::rejected(Reason::Consistency, message).into());
             };
             let bound = Freshness::StaleBounded(bound.min(MAX_STALENESS));
             handle.read_point(bound, deadline).await
         }
     };
-    let last = point.map_err(|error| failure::status(failure::request_error(&error)))?;
+    let last = point?;
     Ok((handle, last))
 }

@@ -1,22 +1,8 @@
-//! Deadlines of callers.
+//! gRPC's `grpc-timeout` header.
 
 use std::time::Duration;
 use tokio::time::Instant;
 use tonic::codegen::http::HeaderMap;
-use tonic::metadata::MetadataMap;
-
-/// Time limit of a call without a deadline.
-const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// The deadline for responding: slightly before the caller's own (`grpc-timeout`), because an error with details is more
-/// useful than the transport's bare "deadline exceeded". On a busy machine either side may be some tens of milliseconds late.
-pub(super) fn of(metadata: &MetadataMap) -> Instant {
-    let span = match requested_timeout(metadata.as_ref()) {
-        Some(span) => span - (span / 10).min(Duration::from_millis(100)),
-        None => DEFAULT_TIMEOUT,
-    };
-    Instant::now() + span
-}
 
 /// The hard deadline for a response, after which the transport ends the call without error details; `None` if
 /// the call has no deadline.
@@ -24,7 +10,7 @@ pub(super) fn hard_deadline(headers: &HeaderMap) -> Option<Instant> {
     requested_timeout(headers).map(|span| Instant::now() + span - (span / 40).min(Duration::from_millis(25)))
 }
 
-fn requested_timeout(headers: &HeaderMap) -> Option<Duration> {
+pub(super) fn requested_timeout(headers: &HeaderMap) -> Option<Duration> {
     headers.get("grpc-timeout").and_then(|value| value.to_str().ok()).and_then(parse)
 }
 

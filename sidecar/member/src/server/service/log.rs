@@ -1,0 +1,201 @@
+//! Appends, sessions, reads and subscriptions.
+
+use super::read::consistency;
+use super::read::flow_control::{SLOW_READER_TIMEOUT, with_flow_control};
+use super::read::pages::{self, PAGE, PagePermit, PageReader};
+use super::read::subscription::{self, Subscription};
+use super::{RequestContext, ResponseStream, Service, trace_headers};
+use crate::connections::ResponseMemory;
+use crate::driver::Handle;
+use crate::server::convert;
+use crate::server::failure::{self, Result, ensure_active};
+use futures::TryStreamExt;
+use std::sync::Arc;
+use synod_paxos::system::Reply;
+use synod_paxos::value::{Identity, Operation};
+use synod_paxos::{Index, SessionId};
+use synod_proto::v1::{
+    AppendRequest, AppendResponse, CloseSessionRequest, CloseSessionResponse, Entry, OpenSessionRequest,
+    OpenSessionResponse, ReadRequest, ReadResponse, Reason, SubscribeRequest, SubscribeResponse, TailRequest,
+    TailResponse,
+};
+
+/// Approximate limits of the largest page that can be requested: entries and bytes.
+const MAX_PAGE: (usize, usize) = (4_096, 1 << 20);
+/// Approximate memory that an entry or a header takes besides its own bytes.
+const ITEM_OVERHEAD: usize = 96;
+
+/// An append that has passed validation and admission control.
+pub(in crate::server) enum PreparedAppend {
+    /// It must be proposed.
+    New(Operation),
+    /// It is a duplicate of one in the log, which had this response.
+    Duplicate(AppendResponse),
+}
+
+/// A page, with the permits that bound the memory of pages.
+pub(in crate::server) struct Page {
+    pub(in crate::server) response: ReadResponse,
+    /// To be held until the client has read the page.
+    pub(in crate::server) memory: ResponseMemory,
+    /// To be held until the page counts against the response budget.
+    pub(in crate::server) permit: Option<PagePermit>,
+}
+
+impl Service {
+    /// Validates and admits an append.
+    pub(in crate::server) async fn prepare_append(
+        &self,
+        handle: &Handle,
+        request: AppendRequest,
+    ) -> Result<PreparedAppend> {
+        ensure_active(&self.shared)?;
+        let operation = convert::append(request)?;
+        match self.ensure_space() {
+            Ok(()) => Ok(PreparedAppend::New(operation)),
+            // Recognizing a duplicate needs no space, so a retry gets its response even on a full disk.
+            Err(full) => {
+                duplicate_response(handle, &operation).await.map(PreparedAppend::Duplicate).ok_or(full)
+            }
+        }
+    }
+
+    pub(in crate::server) async fn append(
+        &self,
+        context: &RequestContext,
+        request: AppendRequest,
+    ) -> Result<AppendResponse> {
+        let handle = self.shared.handle();
+        let operation =
+            match self.prepare_append(&handle, request).await.map_err(|failure| failure.of_append())? {
+                PreparedAppend::New(operation) => operation,
+                PreparedAppend::Duplicate(response) => return Ok(response),
+            };
+        let operation =
+            trace_headers::inject(operation, context.trace.as_ref(), handle.summary().settings.as_ref());
+        let outcome = handle.call_and_wait(operation, Some(context.deadline)).await;
+        Ok(convert::appended(outcome.map_err(|error| failure::append_error(&error))?))
+    }
+
+    async fn execute(&self, context: &RequestContext, operation: Operation) -> Result<Reply> {
+        ensure_active(&self.shared)?;
+        self.ensure_space()?;
+        Ok(self.shared.handle().call_and_wait(operation, Some(context.deadline)).await?)
+    }
+
+    pub(in crate::server) async fn open_session(
+        &self,
+        context: &RequestContext,
+        _: OpenSessionRequest,
+    ) -> Result<OpenSessionResponse> {
+        if let Some(settings) = &self.shared.handle().status().await?.status.settings {
+            self.sessions.may_open(context.uid, settings)?;
+        }
+        match self.execute(context, Operation::OpenSession).await? {
+            Reply::SessionOpened(session) => {
+                self.sessions.opened(context.uid, session);
+                Ok(OpenSessionResponse { session: session.0 })
+            }
+            other => unreachable!("the core opened a session with {other:?}"),
+        }
+    }
+
+    pub(in crate::server) async fn close_session(
+        &self,
+        context: &RequestContext,
+        request: CloseSessionRequest,
+    ) -> Result<CloseSessionResponse> {
+        let session = SessionId(request.session);
+        self.execute(context, Operation::CloseSession { session }).await?;
+        self.sessions.closed(session);
+        Ok(CloseSessionResponse {})
+    }
+
+    pub(in crate::server) async fn read(
+        &self,
+        context: &RequestContext,
+        request: ReadRequest,
+    ) -> Result<Page> {
+        let ReadRequest { from, limit, max_bytes, reverse, consistency } = request;
+        let read_permit = self.read_permit()?;
+        if from == 0 && !reverse {
+            let message = "indexes begin at 1: read from 1 for the whole log";
+            return Err(failure::rejected(Reason::Index, message).into());
+        }
+        let (handle, last) = consistency::read_point(&self.shared, consistency, context.deadline).await?;
+        let clamp = |wanted: u64, default: usize, max: usize| match wanted {
+            0 => default,
+            wanted => usize::try_from(wanted).unwrap_or(max).min(max),
+        };
+        let bounds = (clamp(limit, PAGE.0, MAX_PAGE.0), clamp(u64::from(max_bytes), PAGE.1, MAX_PAGE.1));
+        let permit = pages::acquire_permit().await;
+        let (entries, next) = if reverse {
+            let newest = if from == 0 { last } else { last.min(Index(from)) };
+            let entries = match newest < handle.first_index() {
+                true => Vec::new(),
+                false => PageReader::page_backwards(&handle, newest, bounds).await?,
+            };
+            // When reading backwards, nothing follows the first retained entry.
+            let next = entries.last().map_or(0, |oldest| oldest.index - 1);
+            (entries, if Index(next) < handle.first_index() { 0 } else { next })
+        } else {
+            let mut reader = PageReader { handle: handle.clone(), next: Index(from) };
+            reader.check_retained()?;
+            let entries = match reader.next > last {
+                true => Vec::new(),
+                false => reader.page(last, bounds).await?,
+            };
+            (entries, reader.next.0)
+        };
+        let bytes = entries.iter().map(memory_size).sum();
+        Ok(Page {
+            response: ReadResponse { entries, next, first_index: handle.first_index().0, last_index: last.0 },
+            memory: ResponseMemory { bytes, read_permit: Some(Arc::new(read_permit)) },
+            permit,
+        })
+    }
+
+    pub(in crate::server) async fn subscribe(
+        &self,
+        context: &RequestContext,
+        request: SubscribeRequest,
+    ) -> Result<ResponseStream<SubscribeResponse>> {
+        let permit = self.subscriber_permit()?;
+        let subscription =
+            Subscription::begin(self.shared.clone(), request, permit, context.deadline).await?;
+        let state = (subscription, context.trace.clone());
+        let messages = futures::stream::try_unfold(state, |(mut subscription, trace)| async move {
+            let message = subscription.message().await?;
+            if let Some((message, _)) = &message {
+                trace_headers::delivered(message, trace.as_ref());
+            }
+            Ok(message.map(|message| (message, (subscription, trace))))
+        });
+        let messages = with_flow_control(messages, SLOW_READER_TIMEOUT, subscription::slow_reader);
+        Ok(Box::pin(messages.map_ok(|(message, _page_permit)| message)))
+    }
+
+    pub(in crate::server) async fn tail(
+        &self,
+        context: &RequestContext,
+        request: TailRequest,
+    ) -> Result<TailResponse> {
+        let _permit = self.read_permit()?;
+        let (handle, last) =
+            consistency::read_point(&self.shared, request.consistency, context.deadline).await?;
+        Ok(TailResponse { last_index: last.0, first_index: handle.first_index().0 })
+    }
+}
+
+/// The original response, if the append is a duplicate of one in the log.
+async fn duplicate_response(handle: &Handle, operation: &Operation) -> Option<AppendResponse> {
+    let append = operation.as_append().filter(|append| append.identity != Identity::None)?;
+    handle.duplicate_reply(append.clone()).await.map(convert::appended)
+}
+
+/// Approximate memory that an entry of a page takes, in bytes.
+fn memory_size(entry: &Entry) -> usize {
+    let headers: usize =
+        entry.headers.iter().map(|(name, value)| name.len() + value.len() + ITEM_OVERHEAD).sum();
+    entry.payload.len() + ITEM_OVERHEAD + headers
+}

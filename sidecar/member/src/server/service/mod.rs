@@ -1,0 +1,109 @@
+//! The client API, independent of the protocol.
+//!
+//! Each request is a method of [`Service`] that takes a [`RequestContext`] and the request's message. Limits, admission
+//! control and errors are decided here, so they are the same over gRPC and HTTP.
+
+pub(super) mod checkpoints;
+pub(super) mod cluster;
+mod consumers;
+pub(super) mod log;
+mod read;
+mod session_quota;
+mod trace_headers;
+
+use super::failure::{self, Result};
+use crate::checkpoints::Checkpoints;
+use crate::connections::Caller;
+use crate::shared::Shared;
+use crate::spans::Trace;
+use futures::Stream;
+use session_quota::SessionQuotas;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+use synod_proto::v1::Reason;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
+use tonic::Extensions;
+
+/// Largest number of subscriptions and role watches of one member (docs: reliability.md, "Bounds").
+const MAX_SUBSCRIBERS: usize = 1_024;
+/// Largest number of concurrent reads at one member. Each holds up to two pages that its client has not read yet, or
+/// waits for a read point.
+const MAX_READS: usize = 1_024;
+/// Timeout of a request that sets none.
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The messages of a streaming response. An error is the last item.
+pub(super) type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T>> + Send>>;
+
+/// What the service knows about a request besides its message.
+#[derive(Clone, Debug)]
+pub(super) struct RequestContext {
+    /// When to stop waiting and respond with an error.
+    pub(super) deadline: Instant,
+    /// The trace that the request belongs to.
+    trace: Option<Trace>,
+    /// The client's user id, if the system reports it.
+    uid: Option<u32>,
+}
+
+impl RequestContext {
+    /// The context of a request with these extensions and the client's `timeout`.
+    ///
+    /// The deadline is slightly before the client's own, because an error with a reason is more useful than a bare
+    /// "deadline exceeded". On a busy machine either side may be some tens of milliseconds late.
+    pub(super) fn new(extensions: &Extensions, timeout: Option<Duration>) -> RequestContext {
+        let with_margin = |timeout: Duration| timeout - (timeout / 10).min(Duration::from_millis(100));
+        RequestContext {
+            deadline: Instant::now() + timeout.map_or(DEFAULT_TIMEOUT, with_margin),
+            trace: extensions.get().cloned(),
+            uid: extensions.get().and_then(Caller::uid),
+        }
+    }
+}
+
+/// The client API of one member. All its listeners share it, and therefore its limits.
+pub(crate) struct Service {
+    pub(super) shared: Arc<Shared>,
+    checkpoints: Checkpoints,
+    subscribers: Arc<Semaphore>,
+    reads: Arc<Semaphore>,
+    fetches: Arc<Semaphore>,
+    sessions: SessionQuotas,
+}
+
+impl Service {
+    /// The service of the member that `checkpoints` belongs to.
+    pub(crate) fn new(checkpoints: Checkpoints) -> Service {
+        Service {
+            shared: checkpoints.shared().clone(),
+            checkpoints,
+            subscribers: Arc::new(Semaphore::new(MAX_SUBSCRIBERS)),
+            reads: Arc::new(Semaphore::new(MAX_READS)),
+            fetches: Arc::new(Semaphore::new(checkpoints::MAX_FETCHES)),
+            sessions: SessionQuotas::default(),
+        }
+    }
+
+    /// Fails with `DISK_FULL` if the log must not grow.
+    fn ensure_space(&self) -> Result<()> {
+        self.shared.space().rejection_reason().map_or(Ok(()), |why| Err(failure::disk_full(why).into()))
+    }
+
+    /// Acquires a permit to read or to wait for a read point.
+    fn read_permit(&self) -> Result<OwnedSemaphorePermit> {
+        self.reads.clone().try_acquire_owned().map_err(|_| {
+            let message = format!("{MAX_READS} reads are already in flight: read their responses, or retry");
+            failure::rejected(Reason::Backpressure, message).retry_after(failure::RETRY_BACKPRESSURE).into()
+        })
+    }
+
+    fn subscriber_permit(&self) -> Result<OwnedSemaphorePermit> {
+        self.subscribers.clone().try_acquire_owned().map_err(|_| {
+            let message =
+                format!("{MAX_SUBSCRIBERS} subscriptions and role watches are open already: close some, or use another member");
+            failure::rejected(Reason::Subscribers, message).into()
+        })
+    }
+}
