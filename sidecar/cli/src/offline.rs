@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 use synod_member::entry_json::JsonEntry;
-use synod_paxos::system::SystemState;
+use synod_paxos::state_machine::SystemState;
 use synod_paxos::{Ballot, DurableState, Index};
 
 use synod_member::checkpoints::{self, Integrity};

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::{Command, Output};
 use synod_member::storage::{DIRECTORY, IndexExtent, LEGACY, Options, open, open_with};
-use synod_paxos::value::{Append, Call, Fields, Operation, Origin, Value};
+use synod_paxos::value::{self, Append, Fields, Operation, Origin, Value};
 use synod_paxos::{Ballot, ClusterId, Genesis, MemberId, Row, Slot, Storage, SystemState, Write, row};
 use synod_paxos::{Incarnation, Index, RequestId};
 
@@ -39,9 +39,10 @@ fn batch(slot: u64, entry: &str) -> Row {
     let ballot = Ballot { round: 1, member: MemberId(1) };
     let origin = Origin { member: MemberId(1), incarnation: Incarnation(1), request: RequestId(slot) };
     let append = Append::plain(vec![Bytes::from(entry.to_owned())]);
-    let calls = vec![Call { origin, operation: Operation::Append(append) }];
+    let calls = vec![value::Command { origin, operation: Operation::Append(append) }];
     let value =
-        Value::Batch { ballot, advance: std::time::Duration::ZERO, fields: Fields::NONE, calls }.encode();
+        Value::Batch { ballot, advance: std::time::Duration::ZERO, fields: Fields::NONE, commands: calls }
+            .encode();
     let checksum = row::checksum(CLUSTER, Slot(slot), ballot, &value);
     Row { slot: Slot(slot), ballot, chosen: true, value, checksum }
 }

@@ -10,8 +10,8 @@ use crate::transport::wire;
 use bytes::Bytes;
 use prost::Message as _;
 use synod_paxos::messages::{Accept, Forward, Learned, Promise, SnapshotChunk, Welcome};
-use synod_paxos::system::SystemState;
-use synod_paxos::value::{self, Call, Value};
+use synod_paxos::state_machine::SystemState;
+use synod_paxos::value::{self, Command, Value};
 use synod_paxos::{Genesis, Message, Slot};
 use synod_proto::peer::v1 as peer;
 
@@ -45,7 +45,7 @@ pub fn peer_message(bytes: &[u8]) {
             rows.iter().for_each(|row| value(&row.value));
         }
         Message::Accept(Accept { value: bytes, .. }) => value(&bytes),
-        Message::Forward(Forward { call: bytes, .. }) => call(&bytes),
+        Message::Forward(Forward { command: bytes, .. }) => call(&bytes),
         Message::SnapshotChunk(SnapshotChunk { bytes, .. }) => snapshot(&bytes),
         _ => {}
     }
@@ -78,7 +78,7 @@ pub fn value(bytes: &[u8]) {
 /// If a decoder breaks a rule.
 pub fn call(bytes: &[u8]) {
     let bytes = Bytes::copy_from_slice(bytes);
-    let Ok(call) = Call::decode(bytes.clone()) else { return };
+    let Ok(call) = Command::decode(bytes.clone()) else { return };
     assert_eq!(call.encode(), bytes, "{call:?}");
 }
 

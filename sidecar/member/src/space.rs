@@ -15,8 +15,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use synod_paxos::MemberId;
+pub use synod_paxos::space::{DiskFull, SpaceLevel};
 use synod_paxos::space::{LOW, Volume};
-pub use synod_paxos::space::{NoRoom, Room};
 use synod_storage::inodes;
 
 /// The default reserve in bytes, on all but small disks: 64 MiB.
@@ -61,7 +61,7 @@ impl Space {
             reserve,
             free: AtomicU64::new(u64::MAX),
             total: AtomicU64::new(0),
-            room: AtomicU8::new(Room::Plenty as u8),
+            room: AtomicU8::new(SpaceLevel::Plenty as u8),
             others: AtomicU8::new(0),
             few_inodes: AtomicBool::new(false),
             peers: Mutex::default(),
@@ -74,8 +74,8 @@ impl Space {
     }
 
     /// The level at the last check.
-    pub fn room(&self) -> Room {
-        Room::ALL[usize::from(self.0.room.load(Ordering::Relaxed)).min(Room::ALL.len() - 1)]
+    pub fn room(&self) -> SpaceLevel {
+        SpaceLevel::ALL[usize::from(self.0.room.load(Ordering::Relaxed)).min(SpaceLevel::ALL.len() - 1)]
     }
 
     /// Free bytes at the last check.
@@ -94,14 +94,14 @@ impl Space {
     }
 
     /// Why appends are rejected now; `None` if they are accepted.
-    pub fn rejection_reason(&self) -> Option<NoRoom> {
-        if self.room() >= Room::Full {
-            return Some(NoRoom::Own);
+    pub fn rejection_reason(&self) -> Option<DiskFull> {
+        if self.room() >= SpaceLevel::Full {
+            return Some(DiskFull::Own);
         }
         match self.0.others.load(Ordering::Relaxed) {
             0 => None,
-            1 => Some(NoRoom::Leader),
-            _ => Some(NoRoom::Quorum),
+            1 => Some(DiskFull::Leader),
+            _ => Some(DiskFull::Quorum),
         }
     }
 
@@ -111,7 +111,7 @@ impl Space {
         self.0.free.store(free, Ordering::Relaxed);
         self.0.total.store(total, Ordering::Relaxed);
         let before = self.room();
-        let now = Room::of(free, self.0.reserve, before);
+        let now = SpaceLevel::of(free, self.0.reserve, before);
         self.0.room.store(now as u8, Ordering::Relaxed);
         if now != before {
             log_level_change(before, now, free, &self.0);
@@ -145,16 +145,16 @@ impl Space {
     /// The last measurement, for the core.
     pub(crate) fn volume(&self) -> Volume {
         let (free, size) = self.bytes();
-        Volume { room: self.room(), free, size }
+        Volume { level: self.room(), free, size }
     }
 
     /// Records the core's decision on whether appends are rejected.
-    pub(crate) fn note_decision(&self, why: Option<NoRoom>) {
+    pub(crate) fn note_decision(&self, why: Option<DiskFull>) {
         let others = match why {
             // This disk's own level is newer than the core's copy of it.
-            None | Some(NoRoom::Own) => 0,
-            Some(NoRoom::Leader) => 1,
-            Some(NoRoom::Quorum) => 2,
+            None | Some(DiskFull::Own) => 0,
+            Some(DiskFull::Leader) => 1,
+            Some(DiskFull::Quorum) => 2,
         };
         self.0.others.store(others, Ordering::Relaxed);
     }
@@ -195,7 +195,7 @@ impl Space {
     /// # Errors
     /// If the log cannot be removed.
     pub fn remove_former_log(&self) -> io::Result<bool> {
-        if self.room() < Room::Full {
+        if self.room() < SpaceLevel::Full {
             return Ok(false);
         }
         let Some(oldest) = synod_storage::former_logs(&self.0.dir)?.into_iter().next() else {
@@ -258,20 +258,22 @@ fn allocate(path: &Path, size: u64) -> io::Result<()> {
     }
 }
 
-fn log_level_change(before: Room, now: Room, free: u64, inner: &Inner) {
+fn log_level_change(before: SpaceLevel, now: SpaceLevel, free: u64, inner: &Inner) {
     let Inner { dir, reserve, .. } = inner;
     let dir = dir.display();
     match now {
-        Room::Plenty => tracing::info!(%dir, free, "the disk has space again"),
-        Room::Low if before < Room::Low => tracing::warn!(
+        SpaceLevel::Plenty => tracing::info!(%dir, free, "the disk has space again"),
+        SpaceLevel::Low if before < SpaceLevel::Low => tracing::warn!(
             %dir, free, reserve, "the disk is getting full: make the volume larger or keep less of the log"
         ),
-        Room::Low => tracing::info!(%dir, free, "the disk has space again: appends are taken"),
-        Room::Full if before < Room::Full => {
+        SpaceLevel::Low => tracing::info!(%dir, free, "the disk has space again: appends are taken"),
+        SpaceLevel::Full if before < SpaceLevel::Full => {
             tracing::error!(%dir, free, reserve, "the disk is almost full: appends are refused");
         }
-        Room::Full => tracing::info!(%dir, free, "the disk has some space again: peers' entries are taken"),
-        Room::Spent => tracing::error!(
+        SpaceLevel::Full => {
+            tracing::info!(%dir, free, "the disk has some space again: peers' entries are taken")
+        }
+        SpaceLevel::Spent => tracing::error!(
             %dir, free, reserve, "half of the reserve is used up: entries from peers are stored only if the quorum needs this member"
         ),
     }
@@ -296,25 +298,25 @@ mod tests {
 
     #[test]
     fn levels_have_hysteresis() {
-        let mut room = Room::Plenty;
+        let mut room = SpaceLevel::Plenty;
         let mut seen = Vec::new();
         for free in [900, 399, 400, 449, 99, 110, 49, 56, 57, 100, 112, 113, 440, 450, 451] {
-            let now = Room::of(free, 100, room);
+            let now = SpaceLevel::of(free, 100, room);
             if now != room {
                 seen.push((free, now));
             }
             room = now;
         }
         let expected = [
-            (399, Room::Low),
-            (99, Room::Full),
-            (49, Room::Spent),
-            (56, Room::Full),
-            (112, Room::Low),
-            (450, Room::Plenty),
+            (399, SpaceLevel::Low),
+            (99, SpaceLevel::Full),
+            (49, SpaceLevel::Spent),
+            (56, SpaceLevel::Full),
+            (112, SpaceLevel::Low),
+            (450, SpaceLevel::Plenty),
         ];
         assert_eq!(seen, expected);
-        assert_eq!(Room::of(0, 0, Room::Plenty), Room::Plenty);
+        assert_eq!(SpaceLevel::of(0, 0, SpaceLevel::Plenty), SpaceLevel::Plenty);
     }
 
     /// Every volume that a PaxosCluster may ask for takes appends and has a ballast, also if its file system keeps a
@@ -324,7 +326,11 @@ mod tests {
         for size in (64..=1_024).map(|mebibytes: u64| (mebibytes << 20) / 5 * 4) {
             let reserve = reserve_for(size);
             assert!(size >= 2 * reserve, "no ballast on {size} bytes");
-            assert!(Room::of(size - reserve / BALLAST_DIVISOR, reserve, Room::Plenty) < Room::Full, "{size}");
+            assert!(
+                SpaceLevel::of(size - reserve / BALLAST_DIVISOR, reserve, SpaceLevel::Plenty)
+                    < SpaceLevel::Full,
+                "{size}"
+            );
         }
         assert_eq!(reserve_for(10 << 30), DISK_RESERVE);
     }
@@ -364,7 +370,7 @@ mod tests {
         assert!(!space.release_ballast().unwrap() && path.exists());
         let huge = Space::new(dir.path(), u64::MAX);
         huge.refresh();
-        assert_eq!((huge.room(), huge.rejection_reason()), (Room::Spent, Some(NoRoom::Own)));
+        assert_eq!((huge.room(), huge.rejection_reason()), (SpaceLevel::Spent, Some(DiskFull::Own)));
         assert!(huge.release_ballast().unwrap() && !path.exists());
         assert!(!huge.ensure_ballast() && !path.exists() && !huge.release_ballast().unwrap());
     }

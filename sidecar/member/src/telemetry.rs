@@ -4,7 +4,7 @@ use crate::connections::{CallMetrics, SocketMetrics};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
-use synod_paxos::system::Reply;
+use synod_paxos::state_machine::Reply;
 use synod_paxos::{Notice, Rejection};
 
 /// Counters of a running member. Positions are not among them: they are read from the core at each scrape.
@@ -111,7 +111,7 @@ impl Metrics {
 
     /// Counts the response to an append.
     pub(crate) fn count_append(&self, outcome: &Result<Reply, Rejection>) {
-        if matches!(outcome, Ok(Reply::Appended { repeat: true, .. })) {
+        if matches!(outcome, Ok(Reply::Appended { duplicate: true, .. })) {
             self.append_duplicates.inc();
         }
         match outcome {

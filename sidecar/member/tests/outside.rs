@@ -49,13 +49,13 @@ fn nothing_from_outside_makes_a_decoder_panic() {
 #[test]
 fn level_1_keeps_its_bytes() {
     use bytes::Bytes;
-    use synod_paxos::system::SystemState;
-    use synod_paxos::value::{Call, Value};
+    use synod_paxos::state_machine::SystemState;
+    use synod_paxos::value::{Command, Value};
     let mut read = 0;
     for (target, again) in [
         ("snapshot", (|b| SystemState::decode(b).map(|state| state.encode())) as fn(Bytes) -> _),
         ("value", |b| Value::decode(b).map(|value| value.encode())),
-        ("call", |b| Call::decode(b).map(|call| call.encode())),
+        ("call", |b| Command::decode(b).map(|call| call.encode())),
     ] {
         for (path, bytes) in files(target) {
             if path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("level-1-")) {

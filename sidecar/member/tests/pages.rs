@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 use synod_member::storage::{IndexExtent, Opened, Options, StorageError, open_on};
-use synod_paxos::value::{Append, Call, Entry, Fields, LogEntry, Operation, Origin, Value};
+use synod_paxos::value::{Append, Command, Entry, Fields, LogEntry, Operation, Origin, Value};
 use synod_paxos::{
     Ballot, ClusterId, DurableState, Genesis, Incarnation, Index, MemberId, RequestId, Row, Slot,
     SnapshotChunk, Storage, Time, Write, row,
@@ -40,8 +40,8 @@ fn batch(slot: u64, chosen: u64) -> Row {
     let headed = Entry::new(entry(2 * slot), &headers).unwrap();
     let append = Append { entries: vec![entry(2 * slot - 1).into(), headed], ..Append::plain(Vec::new()) };
     let fields = Fields::timed(Some(Time(slot)));
-    let calls = vec![Call { origin, operation: Operation::Append(append) }];
-    let value = Value::Batch { ballot, advance: Duration::ZERO, fields, calls }.encode();
+    let calls = vec![Command { origin, operation: Operation::Append(append) }];
+    let value = Value::Batch { ballot, advance: Duration::ZERO, fields, commands: calls }.encode();
     let checksum = row::checksum(CLUSTER, Slot(slot), ballot, &value);
     Row { slot: Slot(slot), ballot, chosen: slot <= chosen, value, checksum }
 }

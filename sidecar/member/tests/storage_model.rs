@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 use synod_member::storage::{DIRECTORY, IndexExtent, LEGACY, Opened, Options, StorageError, open, open_with};
 use synod_paxos::messages::Counters;
-use synod_paxos::value::{Append, Call, Fields, Operation, Origin, Value};
+use synod_paxos::value::{Append, Command, Fields, Operation, Origin, Value};
 use synod_paxos::{
     Ballot, ClusterId, Digest, DurableState, Genesis, Incarnation, Index, MemberId, RequestId, Row, Slot,
     SnapshotChunk, Storage, Write, WriteCounter, row,
@@ -143,11 +143,12 @@ fn batch(slot: u64, expected: Option<u64>, entries: &[&str]) -> Row {
     let (slot, ballot) = (Slot(slot), Ballot { round: 1, member: MemberId(1) });
     let origin = Origin { member: MemberId(1), incarnation: Incarnation(1), request: RequestId(1) };
     let entries = entries.iter().map(|entry| Bytes::copy_from_slice(entry.as_bytes())).collect();
-    let call = |append| Call { origin, operation: Operation::Append(append) };
+    let call = |append| Command { origin, operation: Operation::Append(append) };
     let rejected = Append { expected_index: Some(Index(99)), ..Append::plain(vec![Bytes::from("never")]) };
     let added = Append { expected_index: expected.map(Index), ..Append::plain(entries) };
     let calls = vec![call(rejected), call(added)];
-    let value = Value::Batch { ballot, advance: Duration::ZERO, fields: Fields::NONE, calls }.encode();
+    let value =
+        Value::Batch { ballot, advance: Duration::ZERO, fields: Fields::NONE, commands: calls }.encode();
     let checksum = row::checksum(CLUSTER, slot, ballot, &value);
     Row { slot, ballot, chosen: true, value, checksum }
 }

@@ -4,14 +4,14 @@ use crate::configuration::{Change, ChangeRejected, Configuration, OperationId};
 use crate::genesis::{Genesis, GenesisError};
 use crate::messages::{Incoming, Outgoing, ViewId};
 use crate::row::Row;
-use crate::sessions::IdentityRejected;
 use crate::settings::SettingsError;
 use crate::space::{SpaceEvent, Volume};
+use crate::state_machine::sessions::IdentityRejected;
+use crate::state_machine::{ApplyError, Reply};
 use crate::status::MemberState;
 use crate::storage::{Completed, WriteBatch};
-use crate::system::{CallRejected, Reply};
 use crate::types::{Ballot, ClusterId, Digest, Incarnation, Index, MemberId, RequestId, Slot, Time};
-use crate::value::{CallError, Entry, Operation};
+use crate::value::{CommandError, Entry, Operation};
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -66,8 +66,8 @@ pub enum Input {
     FullDisks(BTreeSet<MemberId>),
     /// This member's volume, at the start and whenever its level of free space or its size has changed.
     Volume(Volume),
-    /// A client's call, answered by [`Output::CallReply`].
-    Call {
+    /// A client's call, answered by [`Output::CommandReply`].
+    Command {
         /// Chosen by the driver, unique while this incarnation lives.
         request: RequestId,
         /// The operation that the client asks for.
@@ -197,7 +197,7 @@ pub enum Rejection {
     QuorumFull,
     /// Not appended: the call exceeds a limit.
     #[error(transparent)]
-    Call(#[from] CallError),
+    Invalid(#[from] CommandError),
     /// Not appended: its session or idempotency key is rejected.
     #[error(transparent)]
     Identity(#[from] IdentityRejected),
@@ -206,7 +206,7 @@ pub enum Rejection {
     Settings(#[from] SettingsError),
     /// A change of a consumer is rejected.
     #[error("{0}")]
-    Consumer(CallRejected),
+    Consumer(ApplyError),
     /// This member belongs to no cluster, or is not active in it.
     #[error("{}", .0.explanation())]
     NotActive(MemberState),
@@ -274,18 +274,18 @@ pub enum Rejection {
     NotTransferred,
 }
 
-impl From<CallRejected> for Rejection {
-    fn from(rejected: CallRejected) -> Rejection {
+impl From<ApplyError> for Rejection {
+    fn from(rejected: ApplyError) -> Rejection {
         match rejected {
-            CallRejected::UnexpectedIndex { tail } => Rejection::UnexpectedIndex { tail },
-            CallRejected::Fenced { epoch } => Rejection::Fenced { epoch },
-            CallRejected::Identity(why) => Rejection::Identity(why),
-            CallRejected::Call(why) => Rejection::Call(why),
-            CallRejected::Settings(why) => Rejection::Settings(why),
-            CallRejected::Compacted { .. }
-            | CallRejected::BeyondTail { .. }
-            | CallRejected::TooManyConsumers
-            | CallRejected::NoSuchConsumer { .. } => Rejection::Consumer(rejected),
+            ApplyError::UnexpectedIndex { tail } => Rejection::UnexpectedIndex { tail },
+            ApplyError::Fenced { epoch } => Rejection::Fenced { epoch },
+            ApplyError::Identity(why) => Rejection::Identity(why),
+            ApplyError::Invalid(why) => Rejection::Invalid(why),
+            ApplyError::Settings(why) => Rejection::Settings(why),
+            ApplyError::Compacted { .. }
+            | ApplyError::BeyondTail { .. }
+            | ApplyError::TooManyConsumers
+            | ApplyError::NoSuchConsumer { .. } => Rejection::Consumer(rejected),
         }
     }
 }
@@ -336,8 +336,8 @@ pub enum Output {
         /// The last index that was trimmed.
         index: Index,
     },
-    /// The response to [`Input::Call`].
-    CallReply {
+    /// The response to [`Input::Command`].
+    CommandReply {
         /// The call that is answered.
         request: RequestId,
         /// Its result.

@@ -75,9 +75,9 @@ impl Value {
             | Value::SnapshotPoint
             | Value::Trim { .. }
             | Value::Recovered { .. } => 1,
-            Value::Batch { fields, calls, .. } => {
-                let calls = calls.iter().map(|call| of(&call.operation)).max().unwrap_or(1);
-                if fields.is_empty() { calls } else { calls.max(Settings::TIMES) }
+            Value::Batch { fields, commands, .. } => {
+                let commands = commands.iter().map(|command| of(&command.operation)).max().unwrap_or(1);
+                if fields.is_empty() { commands } else { commands.max(Settings::TIMES) }
             }
             Value::Configuration(entry) => entry.change.level(),
         }

@@ -49,12 +49,11 @@ pub mod names;
 mod node;
 pub mod recovery;
 pub mod row;
-pub mod sessions;
 pub mod settings;
 pub mod space;
+pub mod state_machine;
 pub mod status;
 pub mod storage;
-pub mod system;
 pub mod value;
 
 pub use genesis::Genesis;
@@ -63,10 +62,10 @@ pub use messages::{Incoming, Message, Outgoing, SnapshotChunk};
 pub use node::Node;
 pub use row::Row;
 pub use settings::{ElectionSettings, Settings};
+pub use state_machine::{ApplyError, Reply, SystemState};
 pub use status::Status;
 pub use storage::{Completed, DurableState, Storage, Write, WriteBatch};
 pub use synod_types as types;
-pub use system::{CallRejected, Reply, SystemState};
 pub use types::{
     Ballot, ClusterId, Digest, Incarnation, Index, Instant, MemberId, RequestId, SessionId, Slot, Time,
     WriteCounter,

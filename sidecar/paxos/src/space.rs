@@ -13,7 +13,7 @@ pub const LOW: u64 = 4;
 /// Levels of free space.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
-pub enum Room {
+pub enum SpaceLevel {
     /// Enough.
     #[default]
     Plenty,
@@ -26,21 +26,22 @@ pub enum Room {
     Spent,
 }
 
-impl Room {
+impl SpaceLevel {
     /// All levels, in the order of their numbers.
-    pub const ALL: [Room; 4] = [Room::Plenty, Room::Low, Room::Full, Room::Spent];
+    pub const ALL: [SpaceLevel; 4] =
+        [SpaceLevel::Plenty, SpaceLevel::Low, SpaceLevel::Full, SpaceLevel::Spent];
 
     /// The level for `free` bytes. Leaving a level takes an eighth more free space than entering it, so that
     /// a disk close to a bound is reported once.
-    pub fn of(free: u64, reserve: u64, before: Room) -> Room {
-        let below = |bound: u64, room: Room| {
-            free < if before >= room { bound.saturating_add(bound / 8) } else { bound }
+    pub fn of(free: u64, reserve: u64, before: SpaceLevel) -> SpaceLevel {
+        let below = |bound: u64, level: SpaceLevel| {
+            free < if before >= level { bound.saturating_add(bound / 8) } else { bound }
         };
         match () {
-            () if below(reserve / 2, Room::Spent) => Room::Spent,
-            () if below(reserve, Room::Full) => Room::Full,
-            () if below(reserve.saturating_mul(LOW), Room::Low) => Room::Low,
-            () => Room::Plenty,
+            () if below(reserve / 2, SpaceLevel::Spent) => SpaceLevel::Spent,
+            () if below(reserve, SpaceLevel::Full) => SpaceLevel::Full,
+            () if below(reserve.saturating_mul(LOW), SpaceLevel::Low) => SpaceLevel::Low,
+            () => SpaceLevel::Plenty,
         }
     }
 }
@@ -49,7 +50,7 @@ impl Room {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Volume {
     /// The level of free space.
-    pub room: Room,
+    pub level: SpaceLevel,
     /// Free bytes.
     pub free: u64,
     /// Size of the file system in bytes; 0 if it is unknown.
@@ -58,7 +59,7 @@ pub struct Volume {
 
 /// Reasons why appends are rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NoRoom {
+pub enum DiskFull {
     /// This member's disk is full.
     Own,
     /// The leader's disk is full.

@@ -30,7 +30,7 @@ pub enum Write {
     Row(Row),
     /// Every slot up to this one is chosen, and its row is stored.
     ChosenThrough(Slot),
-    /// The encoded [`crate::system::SystemState`].
+    /// The encoded [`crate::state_machine::SystemState`].
     System {
         /// The last slot that is applied in `state`.
         applied: Slot,

@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_paxos::configuration::{Change, ConfigurationEntry};
 use synod_paxos::settings::{ElectionSettings, Limits, Retention};
-use synod_paxos::system::SystemState;
+use synod_paxos::state_machine::SystemState;
 use synod_paxos::value::{
-    Append, Call, Checkpoint, Entry, Fields, HeaderError, Identity, Operation, Origin, Value,
+    Append, Checkpoint, Command, Entry, Fields, HeaderError, Identity, Operation, Origin, Value,
 };
 use synod_paxos::{
     Ballot, ClusterId, Digest, Genesis, Incarnation, Index, MemberId, RequestId, SessionId, Settings, Slot,
@@ -24,13 +24,13 @@ fn genesis() -> Genesis {
     Genesis::new(ClusterId([7; 16]), members)
 }
 
-fn call(operation: Operation) -> Call {
+fn command(operation: Operation) -> Command {
     let origin = Origin {
         member: MemberId(u64::MAX),
         incarnation: Incarnation(u64::MAX),
         request: RequestId(u64::MAX),
     };
-    Call { origin, operation }
+    Command { origin, operation }
 }
 
 /// Reads a value back, applies it in the slot in which a leader would have proposed it, and reads the state
@@ -43,15 +43,15 @@ fn goes_through(value: &Value) {
 }
 
 fn goes_through_if_accepted(operation: Operation) -> bool {
-    let call = call(operation);
-    let accepted = call.validate().is_ok();
+    let command = command(operation);
+    let accepted = command.validate().is_ok();
     if accepted {
-        assert_eq!(Call::decode(call.encode()).as_ref(), Ok(&call));
+        assert_eq!(Command::decode(command.encode()).as_ref(), Ok(&command));
         goes_through(&Value::Batch {
             ballot: BALLOT,
             advance: Duration::from_nanos(u64::MAX),
             fields: Fields::timed(Some(Time(u64::MAX))),
-            calls: vec![call],
+            commands: vec![command],
         });
     }
     accepted
@@ -222,7 +222,7 @@ fn headers_are_bounded_in_each_field() {
 fn any_time_goes_through_within_the_calendar() {
     for number in around(&[Time::LATEST.0]) {
         let fields = Fields::timed(Some(Time(number)));
-        let value = Value::Batch { ballot: BALLOT, advance: Duration::ZERO, fields, calls: Vec::new() };
+        let value = Value::Batch { ballot: BALLOT, advance: Duration::ZERO, fields, commands: Vec::new() };
         goes_through(&value);
         let kept = (number > 0).then(|| Time(number).min(Time::LATEST));
         assert_eq!(value.time(), kept);
@@ -320,16 +320,17 @@ fn settings_are_bounded_in_each_field() {
 #[test]
 fn a_full_batch_with_the_longest_names_goes_through() {
     let name = "x".repeat(limits::NAME_BYTES);
-    let mut calls = vec![call(Operation::Append(Append::plain(vec![vec![7; limits::BATCH_BYTES].into()])))];
-    calls.resize(
+    let mut commands =
+        vec![command(Operation::Append(Append::plain(vec![vec![7; limits::BATCH_BYTES].into()])))];
+    commands.resize(
         limits::BATCH_ENTRIES,
-        call(Operation::SetConsumer { name: name.clone(), index: Index(u64::MAX) }),
+        command(Operation::SetConsumer { name: name.clone(), index: Index(u64::MAX) }),
     );
     goes_through(&Value::Batch {
         ballot: BALLOT,
         advance: Duration::ZERO,
         fields: Fields::timed(Some(Time::LATEST)),
-        calls,
+        commands,
     });
     let member = |n| (MemberId(n), name.clone());
     goes_through(&Value::Recovered { members: (1..=limits::MEMBERS as u64).map(member).collect() });
@@ -350,8 +351,11 @@ fn full_tables_take_more_after_a_removal() {
         state.apply(state.applied.next(), &value.encode()).unwrap();
     }
     fn run(state: &mut SystemState, operation: Operation) {
-        let calls = vec![call(operation)];
-        apply(state, &Value::Batch { ballot: BALLOT, advance: Duration::ZERO, fields: Fields::NONE, calls });
+        let commands = vec![command(operation)];
+        apply(
+            state,
+            &Value::Batch { ballot: BALLOT, advance: Duration::ZERO, fields: Fields::NONE, commands },
+        );
     }
     fn change(state: &mut SystemState, change: Change) {
         let expected_version = state.configurations.latest().version;

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_paxos::configuration::{Change, ConfigurationEntry};
 use synod_paxos::settings::{Limits, Retention};
-use synod_paxos::system::SystemState;
-use synod_paxos::value::{Append, Call, Checkpoint, Entry, Fields, Identity, Operation, Origin, Value};
+use synod_paxos::state_machine::SystemState;
+use synod_paxos::value::{Append, Checkpoint, Command, Entry, Fields, Identity, Operation, Origin, Value};
 use synod_paxos::{
     Ballot, ClusterId, Digest, Genesis, Incarnation, Index, MemberId, RequestId, SessionId, Settings, Slot,
     Time, limits, row,
@@ -86,8 +86,8 @@ fn operation() -> impl Strategy<Value = Operation> {
     ]
 }
 
-fn call() -> impl Strategy<Value = Call> {
-    (any::<[u64; 3]>(), operation()).prop_map(|([m, i, r], operation)| Call {
+fn command() -> impl Strategy<Value = Command> {
+    (any::<[u64; 3]>(), operation()).prop_map(|([m, i, r], operation)| Command {
         origin: Origin { member: MemberId(m), incarnation: Incarnation(i), request: RequestId(r) },
         operation,
     })
@@ -110,13 +110,13 @@ fn value() -> impl Strategy<Value = Value> {
     prop_oneof![
         Just(Value::NoOp),
         ballot().prop_map(|ballot| Value::LeaderStart { ballot }),
-        (ballot(), any::<u64>(), time(), prop::collection::vec(call(), 0..4)).prop_map(
-            |(ballot, nanos, time, calls)| {
+        (ballot(), any::<u64>(), time(), prop::collection::vec(command(), 0..4)).prop_map(
+            |(ballot, nanos, time, commands)| {
                 Value::Batch {
                     ballot,
                     advance: Duration::from_nanos(nanos),
                     fields: Fields::timed(time),
-                    calls,
+                    commands,
                 }
             }
         ),
@@ -183,18 +183,20 @@ proptest! {
 
 #[test]
 fn an_empty_entry_is_valid_and_a_large_one_is_not() {
-    let call = |entries: Vec<Bytes>| Call {
+    let command = |entries: Vec<Bytes>| Command {
         origin: Origin { member: MemberId(1), incarnation: Incarnation(1), request: RequestId(1) },
         operation: Operation::Append(Append::plain(entries)),
     };
-    assert_eq!(call(vec![Bytes::new()]).validate(), Ok(()));
-    assert!(call(Vec::new()).validate().is_err());
-    assert_eq!(call(vec![Bytes::from(vec![0; limits::ENTRY_BYTES])]).validate(), Ok(()));
-    assert!(call(vec![Bytes::from(vec![0; limits::ENTRY_BYTES + 1])]).validate().is_err());
+    assert_eq!(command(vec![Bytes::new()]).validate(), Ok(()));
+    assert!(command(Vec::new()).validate().is_err());
+    assert_eq!(command(vec![Bytes::from(vec![0; limits::ENTRY_BYTES])]).validate(), Ok(()));
+    assert!(command(vec![Bytes::from(vec![0; limits::ENTRY_BYTES + 1])]).validate().is_err());
     assert!(
-        call(vec![Bytes::from(vec![0; limits::ENTRY_BYTES]), Bytes::from_static(b"x")]).validate().is_err()
+        command(vec![Bytes::from(vec![0; limits::ENTRY_BYTES]), Bytes::from_static(b"x")])
+            .validate()
+            .is_err()
     );
-    assert!(call(vec![Bytes::new(); limits::BATCH_ENTRIES + 1]).validate().is_err());
+    assert!(command(vec![Bytes::new(); limits::BATCH_ENTRIES + 1]).validate().is_err());
 }
 
 #[test]
@@ -213,21 +215,21 @@ fn genesis_is_read_back_and_bounded() {
     }
 }
 
-fn plain(entries: Vec<Entry>) -> Call {
+fn plain(entries: Vec<Entry>) -> Command {
     let origin =
         Origin { member: MemberId(u64::MAX), incarnation: Incarnation(40), request: RequestId(70_000) };
-    Call { origin, operation: Operation::Append(Append { entries, ..Append::plain(Vec::new()) }) }
+    Command { origin, operation: Operation::Append(Append { entries, ..Append::plain(Vec::new()) }) }
 }
 
 /// docs: decisions/0040: its time makes an entry without headers at most 3 % larger.
 #[test]
 fn a_time_costs_next_to_nothing() {
     let now = Some(Time(1_900_000_000_000_000));
-    for (bytes, calls) in [(0, 1), (0, 64), (16, 1), (100, 1), (256, 1), (256, 64), (65_536, 1)] {
-        let calls = vec![plain(vec![Bytes::from(vec![7; bytes]).into()]); calls];
+    for (bytes, commands) in [(0, 1), (0, 64), (16, 1), (100, 1), (256, 1), (256, 64), (65_536, 1)] {
+        let commands = vec![plain(vec![Bytes::from(vec![7; bytes]).into()]); commands];
         let batch = |round, advance, fields| {
             let ballot = Ballot { round, member: MemberId(u64::MAX) };
-            Value::Batch { ballot, advance, fields, calls: calls.clone() }.encode().len()
+            Value::Batch { ballot, advance, fields, commands: commands.clone() }.encode().len()
         };
         for (round, advance) in [(1, Duration::from_micros(80)), (1 << 20, Duration::from_secs(3_600))] {
             let (before, after) =
@@ -247,9 +249,9 @@ fn an_unknown_field_is_kept() {
     let tag = bytes.len() - 5;
     assert_eq!(&bytes[tag - 1..], [5, 1, 3, 1, b'a', 0], "the fields of the last entry");
     bytes[tag] = 9;
-    let unknown = Call::decode(bytes.clone().into()).unwrap();
+    let unknown = Command::decode(bytes.clone().into()).unwrap();
     assert_eq!(unknown.encode(), bytes);
-    let append = |call: &Call| call.operation.as_append().unwrap().clone();
+    let append = |command: &Command| command.operation.as_append().unwrap().clone();
     let entry = append(&unknown).entries[1].clone();
     assert!(entry.headers().is_empty() && entry.has_fields());
     assert_eq!((entry.size(), unknown.operation.level()), (6, 4));

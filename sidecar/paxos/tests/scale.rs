@@ -24,7 +24,7 @@ fn size() -> u64 {
 
 fn append(request: u64) -> Input {
     let operation = Operation::Append(Append::plain(vec![Bytes::from_static(b"x")]));
-    Input::Call { request: RequestId(request), operation }
+    Input::Command { request: RequestId(request), operation }
 }
 
 fn read(request: u64) -> Input {
@@ -51,7 +51,7 @@ fn submit(lab: &mut Lab, n: u64, requests: impl Iterator<Item = u64>, input: fn(
 
 fn responses(lab: &mut Lab, n: u64) -> u64 {
     let is_response =
-        |output: &&Output| matches!(output, Output::CallReply { .. } | Output::ReadReady { .. });
+        |output: &&Output| matches!(output, Output::CommandReply { .. } | Output::ReadReady { .. });
     lab.seat(n).other.iter().filter(is_response).count() as u64
 }
 

@@ -232,7 +232,7 @@ impl Member {
             Event::Append(bytes) => {
                 let request = self.next_request();
                 let entries = vec![Bytes::from(vec![b'x'; *bytes])];
-                self.input(Input::Call { request, operation: Operation::Append(Append::plain(entries)) });
+                self.input(Input::Command { request, operation: Operation::Append(Append::plain(entries)) });
             }
             Event::Promote(member) => self.change(Change::Promote { member: *member }),
             Event::AddLearner(member) => {

@@ -13,7 +13,7 @@ use crate::model::{Model, State};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use synod_paxos::configuration::Change;
-use synod_paxos::system::SystemState;
+use synod_paxos::state_machine::SystemState;
 use synod_paxos::value::{Operation, Value};
 use synod_paxos::{Ballot, MemberId, Slot};
 
@@ -137,7 +137,7 @@ fn validity(state: &State) -> bool {
     state.votes().all(|(_, _, ballot, value)| match Value::decode(value.clone()) {
         Ok(Value::NoOp | Value::Configuration(_)) => true,
         Ok(Value::LeaderStart { ballot: started }) => started <= ballot,
-        Ok(Value::Batch { calls, .. }) => calls.iter().all(|call| match &call.operation {
+        Ok(Value::Batch { commands: calls, .. }) => calls.iter().all(|call| match &call.operation {
             Operation::Append(append) => {
                 append.entries.iter().all(|e| e.payload.len() as u64 == call.origin.member.0)
             }

@@ -8,7 +8,7 @@ use crate::oracle::{Outcome, Violation};
 use crate::world::{Effect, World};
 use bytes::Bytes;
 use std::time::Duration;
-use synod_paxos::sessions::IdentityRejected;
+use synod_paxos::state_machine::sessions::IdentityRejected;
 use synod_paxos::value::{self, Append, Entry};
 use synod_paxos::{
     Consistency, Digest, Index, Input, MemberId, Rejection, RequestId, SessionId, Settings, limits,
@@ -78,7 +78,7 @@ impl PendingCall {
                 return Input::Read { request, consistency };
             }
         };
-        Input::Call { request, operation }
+        Input::Command { request, operation }
     }
 
     /// Whether the operation is safe to retry.
@@ -137,7 +137,7 @@ fn is_settled(outcome: &Outcome) -> bool {
         Outcome::Rejected(rejection) => {
             matches!(
                 rejection,
-                Rejection::UnexpectedIndex { .. } | Rejection::Identity(_) | Rejection::Call(_)
+                Rejection::UnexpectedIndex { .. } | Rejection::Identity(_) | Rejection::Invalid(_)
             )
         }
         Outcome::Unknown => false,
@@ -307,7 +307,7 @@ impl World {
             Outcome::Settings(_) => Rule::SettingsChanged,
             Outcome::Rejected(Rejection::NotEveryMember { .. }) => Rule::LevelHeldBack,
             Outcome::Rejected(Rejection::Settings(_)) => Rule::SettingsMoved,
-            Outcome::Rejected(Rejection::Call(_)) => Rule::OutOfBounds,
+            Outcome::Rejected(Rejection::Invalid(_)) => Rule::OutOfBounds,
             Outcome::Rejected(_) | Outcome::Unknown if read => Rule::ReadRejected,
             Outcome::Rejected(Rejection::UnexpectedIndex { .. }) => Rule::AppendUnexpected,
             Outcome::Rejected(Rejection::NotActive(_)) => Rule::AppendNotActive,

@@ -13,7 +13,7 @@ use crate::wal::{Undo, WalDamage};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 use synod_paxos::messages::ViewId;
-use synod_paxos::system::SystemState;
+use synod_paxos::state_machine::SystemState;
 use synod_paxos::{
     Applied, ClusterId, DurableState, Incarnation, MemberId, Row, Slot, Storage, Write, WriteBatch,
     WriteCounter, row,

@@ -9,7 +9,7 @@ use crate::action::Operation;
 use crate::client::PendingCall;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
-use synod_paxos::sessions::IdentityRejected;
+use synod_paxos::state_machine::sessions::IdentityRejected;
 use synod_paxos::value::Entry;
 use synod_paxos::{Applied, Index, MemberId, Rejection, Slot, Time};
 

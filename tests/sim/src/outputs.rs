@@ -150,7 +150,7 @@ impl World {
                     );
                 }
             }
-            Output::CallReply { request, outcome } => {
+            Output::CommandReply { request, outcome } => {
                 let outcome = match outcome {
                     Ok(Reply::Appended { first, last, .. }) => Outcome::Appended(first, last),
                     Ok(Reply::SessionOpened(session)) => Outcome::Session(session.0),

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use synod_paxos::space::Volume;
-use synod_paxos::system::Reply;
+use synod_paxos::state_machine::Reply;
 use synod_paxos::value::{Append, Checkpoint, LogEntry, Operation};
 use synod_paxos::{
     AdminCommand, AdminOutcome, Consistency, Incarnation, Incoming, Index, MemberId, Rejection, RequestId,

@@ -36,7 +36,7 @@ use std::sync::{Arc, mpsc as blocking};
 use std::thread::JoinHandle;
 use std::time::Duration;
 use synod_paxos::codec::DecodeError;
-use synod_paxos::system::SystemState;
+use synod_paxos::state_machine::SystemState;
 use synod_paxos::value::{Checkpoint, Operation};
 use synod_paxos::{
     Applied, ElectionSettings, Incoming, Input, Instant, MemberId, Node, Notice, Output, RequestId,
@@ -325,7 +325,7 @@ impl Driver {
                 };
                 self.pending.insert(request, Pending::Call(reply, appends, permit));
                 let operation = self.with_random_session_id(operation);
-                self.handle(Input::Call { request, operation });
+                self.handle(Input::Command { request, operation });
             }
             Command::Read(request, consistency, reply) => {
                 self.pending.insert(request, Pending::Read(reply));
@@ -427,7 +427,7 @@ impl Driver {
                     self.extents.record(&slot);
                     applied.push(slot);
                 }
-                Output::CallReply { request, outcome } => replies.push((request, Reply::Call(outcome))),
+                Output::CommandReply { request, outcome } => replies.push((request, Reply::Call(outcome))),
                 Output::Installed { slot, index } => {
                     // The snapshot contains what was applied before; the log continues after it.
                     applied.clear();

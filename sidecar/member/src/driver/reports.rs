@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_paxos::configuration::Configuration;
-use synod_paxos::space::NoRoom;
+use synod_paxos::space::DiskFull;
 use synod_paxos::status::{MemberState, Role};
 use synod_paxos::value::Checkpoint;
 use synod_paxos::{Ballot, Index, MemberId, Node, Settings, Slot, Status};
@@ -48,7 +48,7 @@ pub struct StatusSummary {
     /// The settings in force; `None` if the member does not know them yet.
     pub settings: Option<Settings>,
     /// Why appends are rejected for lack of disk space; `None` if they are accepted.
-    pub no_room: Option<NoRoom>,
+    pub no_room: Option<DiskFull>,
 }
 
 impl StatusSummary {
@@ -64,7 +64,7 @@ impl StatusSummary {
             leader: node.leader().map(|ballot| ballot.member),
             recoveries: system.map_or(0, |system| system.recoveries),
             settings: system.map(|system| system.settings),
-            no_room: node.no_room(),
+            no_room: node.disk_full(),
         }
     }
 

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_paxos::configuration::{Change, ConfigurationEntry};
 use synod_paxos::settings::{ElectionSettings, Limits, Retention};
-use synod_paxos::system::SystemState;
-use synod_paxos::value::{Append, Call, Checkpoint, Entry, Fields, Identity, Operation, Origin, Value};
+use synod_paxos::state_machine::SystemState;
+use synod_paxos::value::{Append, Checkpoint, Command, Entry, Fields, Identity, Operation, Origin, Value};
 use synod_paxos::{
     Ballot, ClusterId, Digest, Genesis, Incarnation, Index, MemberId, RequestId, SessionId, Settings, Time,
 };
@@ -171,12 +171,12 @@ impl RequestGenerator {
                 request: RequestId(self.number()),
             };
             let calls =
-                (0..self.byte() % 4).map(|_| Call { origin, operation: self.operation(state.settings) });
+                (0..self.byte() % 4).map(|_| Command { origin, operation: self.operation(state.settings) });
             let calls = calls.filter(|call| call.validate().is_ok()).collect();
             let ballot = Ballot { round: u64::MAX, member: MemberId(u64::MAX) };
             let fields = Fields::timed(self.maybe().map(Time));
             let advance = Duration::from_nanos(self.number());
-            values.push(Value::Batch { ballot, advance, fields, calls });
+            values.push(Value::Batch { ballot, advance, fields, commands: calls });
         }
         values
     }

@@ -8,7 +8,7 @@ use crate::server::admin::Access;
 use crate::server::health::Health;
 use crate::server::listen;
 use crate::shared::Shared;
-use crate::space::{self, Room, Space};
+use crate::space::{self, Space, SpaceLevel};
 use crate::storage::{Opened, StorageError, inodes};
 use crate::tls::Tls;
 use std::sync::Arc;
@@ -104,7 +104,7 @@ impl DiskOpener<'_> {
 /// Measures the free space, and removes a former member's log if the disk is full.
 async fn check_space(space: &Space) {
     space.refresh();
-    if space.room() >= Room::Full {
+    if space.room() >= SpaceLevel::Full {
         let space = space.clone();
         if let Err(error) = blocking(move || space.remove_former_log()).await {
             tracing::warn!(%error, "the log of a former member cannot be removed");
@@ -126,7 +126,7 @@ pub(super) async fn watch(shared: Arc<Shared>) {
             let identity = identity.borrow();
             (identity.member, identity.incarnation)
         };
-        let current = Some((core, volume.room, volume.size, full_peers.clone()));
+        let current = Some((core, volume.level, volume.size, full_peers.clone()));
         if current != reported {
             handle.space(volume, full_peers);
             reported = current;

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use synod_paxos::configuration::Change;
 use synod_paxos::settings::SettingsError;
-use synod_paxos::system::Reply;
+use synod_paxos::state_machine::Reply;
 use synod_paxos::value::Operation;
 use synod_paxos::{AdminCommand, AdminOutcome, ClusterId, Genesis, MemberId, Rejection};
 use synod_proto::admin::v1::admin_server::{Admin, AdminServer};

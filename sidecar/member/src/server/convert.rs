@@ -2,15 +2,15 @@
 
 use super::failure;
 use crate::driver::{History, Identity, StatusReport};
-use crate::space::{Room, Space};
+use crate::space::{Space, SpaceLevel};
 use crate::transport::wire::ballot_out;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_paxos::configuration::Configuration;
 use synod_paxos::settings::{ElectionSettings, Limits, Retention, Settings};
+use synod_paxos::state_machine::Reply;
 use synod_paxos::status::{MemberState, Role};
-use synod_paxos::system::Reply;
 use synod_paxos::value::{self, Append, Entry, HeaderError, LogEntry, Operation};
 use synod_paxos::{Index, MemberId, SessionId, Slot, Status, limits};
 use synod_proto::v1::{self, Failure, Reason, append_request};
@@ -141,10 +141,10 @@ pub(super) fn status(report: &StatusReport, identity: &Identity, space: &Space) 
 
 fn disk(space: &Space, hangs: bool) -> v1::Disk {
     let room = match space.room() {
-        Room::Plenty => v1::Room::Plenty,
-        Room::Low => v1::Room::Low,
-        Room::Full => v1::Room::Full,
-        Room::Spent => v1::Room::Spent,
+        SpaceLevel::Plenty => v1::Room::Plenty,
+        SpaceLevel::Low => v1::Room::Low,
+        SpaceLevel::Full => v1::Room::Full,
+        SpaceLevel::Spent => v1::Room::Spent,
     };
     let (free_bytes, total_bytes) = space.bytes();
     v1::Disk { free_bytes, reserve_bytes: space.reserve(), room: room.into(), total_bytes, hangs }
@@ -274,7 +274,7 @@ pub(super) fn append(request: v1::AppendRequest) -> Result<Operation, Box<Failur
 
 /// The response to an append.
 pub(super) fn appended(reply: Reply) -> v1::AppendResponse {
-    let Reply::Appended { first, last, repeat } = reply else {
+    let Reply::Appended { first, last, duplicate: repeat } = reply else {
         unreachable!("the core replied to an append with {reply:?}")
     };
     v1::AppendResponse { first_index: first.0, last_index: last.0, repeated: repeat }

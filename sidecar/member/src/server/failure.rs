@@ -4,15 +4,15 @@
 use crate::connections::SocketRejection;
 use crate::driver::RequestError;
 use crate::shared::Shared;
-use crate::space::NoRoom;
+use crate::space::DiskFull;
 use crate::storage::StorageError;
 use std::time::Duration;
 use synod_paxos::configuration::ChangeRejected;
-use synod_paxos::sessions::IdentityRejected;
 use synod_paxos::settings::SettingsError;
+use synod_paxos::state_machine::sessions::IdentityRejected;
 use synod_paxos::status::MemberState;
-use synod_paxos::value::CallError;
-use synod_paxos::{CallRejected, Index, Rejection};
+use synod_paxos::value::CommandError;
+use synod_paxos::{ApplyError, Index, Rejection};
 use synod_proto::v1::{self, Failure, Outcome, Reason};
 use tonic::Status;
 
@@ -88,28 +88,28 @@ pub fn not_active(state: &MemberState, why: &str) -> Failure {
 }
 
 /// Too little disk space for appends.
-pub fn disk_full(why: NoRoom) -> Failure {
+pub fn disk_full(why: DiskFull) -> Failure {
     let whose = match why {
-        NoRoom::Own => "this member",
-        NoRoom::Leader => "the leader",
-        NoRoom::Quorum => return rejected(Reason::DiskFull, Rejection::QuorumFull),
+        DiskFull::Own => "this member",
+        DiskFull::Leader => "the leader",
+        DiskFull::Quorum => return rejected(Reason::DiskFull, Rejection::QuorumFull),
     };
     let message = format!("the disk of {whose} is almost full: make the volume larger or trim the log");
     rejected(Reason::DiskFull, message)
 }
 
 /// A call that exceeds its bounds.
-fn call(error: &CallError) -> Failure {
+fn call(error: &CommandError) -> Failure {
     match error {
-        CallError::Empty => rejected(Reason::EmptyCall, error),
-        CallError::Key { .. }
-        | CallError::Sequence
-        | CallError::Name(_)
-        | CallError::Header(_)
-        | CallError::Expiry => rejected(Reason::Invalid, error),
-        CallError::Settings(_) => rejected(Reason::InvalidSettings, error),
-        CallError::EntryTooLarge { .. } => rejected(Reason::EntryTooLarge, error),
-        CallError::CallTooLarge { .. } => rejected(Reason::CallTooLarge, error),
+        CommandError::Empty => rejected(Reason::EmptyCall, error),
+        CommandError::Key { .. }
+        | CommandError::Sequence
+        | CommandError::Name(_)
+        | CommandError::Header(_)
+        | CommandError::Expiry => rejected(Reason::Invalid, error),
+        CommandError::Settings(_) => rejected(Reason::InvalidSettings, error),
+        CommandError::EntryTooLarge { .. } => rejected(Reason::EntryTooLarge, error),
+        CommandError::TooLarge { .. } => rejected(Reason::CallTooLarge, error),
     }
 }
 
@@ -159,15 +159,15 @@ pub fn rejection(rejection: &Rejection) -> Failure {
         }
         Rejection::Backpressure => with_reason(Reason::Backpressure).retry_after(RETRY_BACKPRESSURE),
         Rejection::QuorumFull => with_reason(Reason::DiskFull),
-        Rejection::Call(error) => call(error),
+        Rejection::Invalid(error) => call(error),
         Rejection::Identity(error) => identity(error),
         Rejection::Settings(SettingsError::VersionMoved { .. }) => with_reason(Reason::VersionMoved),
         Rejection::Settings(_) => with_reason(Reason::InvalidSettings),
-        Rejection::Consumer(CallRejected::Compacted { first }) => compacted(*first, None),
-        Rejection::Consumer(CallRejected::BeyondTail { tail }) => {
+        Rejection::Consumer(ApplyError::Compacted { first }) => compacted(*first, None),
+        Rejection::Consumer(ApplyError::BeyondTail { tail }) => {
             Failure { tail: Some(tail.0), ..with_reason(Reason::BeyondTail) }
         }
-        Rejection::Consumer(CallRejected::NoSuchConsumer { .. }) => with_reason(Reason::UnknownConsumer),
+        Rejection::Consumer(ApplyError::NoSuchConsumer { .. }) => with_reason(Reason::UnknownConsumer),
         Rejection::Consumer(_) => with_reason(Reason::TooManyConsumers),
         Rejection::NotActive(state) => not_active(state, state.explanation()),
         Rejection::Change(error) => change(error),

@@ -3,7 +3,7 @@
 use super::admin::genesis;
 use super::convert;
 use prost::Message as _;
-use synod_paxos::value::{Call, Operation, Origin};
+use synod_paxos::value::{Command, Operation, Origin};
 use synod_paxos::{Genesis, Incarnation, Index, MemberId, RequestId, Settings};
 use synod_proto::admin::v1::{ChangeSettingsRequest, InitializeRequest};
 use synod_proto::v1;
@@ -46,8 +46,8 @@ pub(crate) fn check_request(bytes: &[u8]) {
 /// Checks that every member decodes an accepted call as it was encoded.
 fn check_call(operation: Operation) {
     let origin = Origin { member: MemberId(1), incarnation: Incarnation(1), request: RequestId(1) };
-    let call = Call { origin, operation };
+    let call = Command { origin, operation };
     if call.validate().is_ok() {
-        assert_eq!(Call::decode(call.encode()).as_ref(), Ok(&call));
+        assert_eq!(Command::decode(call.encode()).as_ref(), Ok(&call));
     }
 }

@@ -2,7 +2,7 @@
 
 use super::wire;
 use crate::driver;
-use crate::space::{Room, Space};
+use crate::space::{Space, SpaceLevel};
 use parking_lot::Mutex;
 use prost::Message as _;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -126,7 +126,7 @@ impl driver::Link for Link {
             Lane::Data => &self.data,
             Lane::Bulk => &self.bulk,
         };
-        let disk_full = self.space.room() >= Room::Full;
+        let disk_full = self.space.room() >= SpaceLevel::Full;
         let envelope = Envelope { disk_full, ..wire::encode(message) };
         if !queue.send(PeerFrame { frame: Some(Frame::Envelope(envelope)) }) {
             self.outbox.dropped.fetch_add(1, Ordering::Relaxed);

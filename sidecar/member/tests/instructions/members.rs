@@ -73,7 +73,7 @@ impl Member {
                 Output::Send(message) => self.sent.push(message),
                 Output::Persist(batch) => self.writes.push(batch),
                 Output::Applied(slot) => self.note(slot),
-                Output::CallReply { outcome, .. } => {
+                Output::CommandReply { outcome, .. } => {
                     outcome.unwrap();
                     self.answered += 1;
                 }

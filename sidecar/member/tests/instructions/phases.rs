@@ -16,7 +16,7 @@ pub(crate) const ALL: [&str; 7] = ["propose", "encode", "decode", "accept", "rec
 pub(crate) fn propose(leader: &mut Member, calls: Vec<(RequestId, Bytes)>) {
     for (request, entry) in calls {
         let operation = Operation::Append(Append::plain(vec![entry]));
-        leader.handle(Input::Call { request, operation });
+        leader.handle(Input::Command { request, operation });
     }
     leader.settle();
 }

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_paxos::configuration::{Change, ConfigurationEntry};
 use synod_paxos::settings::Settings;
-use synod_paxos::system::SystemState;
-use synod_paxos::value::{Append, Call, Entry, Fields, Identity, Operation, Origin, Value};
+use synod_paxos::state_machine::SystemState;
+use synod_paxos::value::{Append, Command, Entry, Fields, Identity, Operation, Origin, Value};
 use synod_paxos::{
     AdminCommand, Ballot, ClusterId, DurableState, Genesis, Incarnation, Index, Input, Instant, MemberId,
     Node, Output, RequestId, SessionId, Slot, Time, WriteBatch,
@@ -65,9 +65,9 @@ fn genesis() -> Genesis {
     Genesis::new(CLUSTER, (1..=3).map(|n| (MemberId(n), format!("log-{n}"))).collect())
 }
 
-fn call(operation: Operation) -> Call {
+fn call(operation: Operation) -> Command {
     let origin = Origin { member: MemberId(1), incarnation: Incarnation(2), request: RequestId(3) };
-    Call { origin, operation }
+    Command { origin, operation }
 }
 
 fn operations() -> Vec<Operation> {
@@ -122,12 +122,12 @@ fn values() -> Vec<Value> {
             ballot,
             advance: Duration::from_millis(5),
             fields: Fields::NONE,
-            calls: vec![call(operation)],
+            commands: vec![call(operation)],
         });
     }
-    let both: Vec<Call> = operations().into_iter().map(call).collect();
+    let both: Vec<Command> = operations().into_iter().map(call).collect();
     for fields in [Fields::NONE, Fields::timed(Some(Time(1_900_000_000_000_000)))] {
-        values.push(Value::Batch { ballot, advance: Duration::ZERO, fields, calls: both.clone() });
+        values.push(Value::Batch { ballot, advance: Duration::ZERO, fields, commands: both.clone() });
     }
     values.extend((0..64).map(|_| Value::NoOp));
     values.extend([
@@ -267,7 +267,7 @@ impl Talk {
         self.admin(1, command);
         for (n, operation) in operations().into_iter().enumerate() {
             let request = RequestId(n as u64 + 10);
-            self.input(n as u64 % 3 + 1, Input::Call { request, operation });
+            self.input(n as u64 % 3 + 1, Input::Command { request, operation });
             self.beats(1);
         }
         let consistency = synod_paxos::io::Consistency::Linearizable;

@@ -15,7 +15,7 @@ pub struct Forward {
     /// With it the leader takes a call only once, even if it is sent again after a broken connection.
     pub sequence: u64,
     /// The encoded [`crate::value::Call`].
-    pub call: Bytes,
+    pub command: Bytes,
 }
 
 /// The outcome of a forwarded call.
@@ -42,7 +42,7 @@ pub enum ForwardOutcome {
         /// The index of the last entry.
         last: Index,
         /// Whether the call is a duplicate of an earlier one, whose indexes these are.
-        repeat: bool,
+        duplicate: bool,
     },
     /// The call was applied and opened this session.
     SessionOpened(SessionId),

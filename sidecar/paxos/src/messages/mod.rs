@@ -86,7 +86,7 @@ impl Message {
                 rows.iter().map(|row: &Row| row.value.len()).sum()
             }
             Message::SnapshotChunk(chunk) => chunk.bytes.len(),
-            Message::Forward(forward) => forward.call.len(),
+            Message::Forward(forward) => forward.command.len(),
             _ => 0,
         }
     }

@@ -133,7 +133,7 @@ impl Node {
         if self.rows.get(slot).is_some_and(|held| held.chosen && held.value != row.value) {
             return self.send_chosen_position(from);
         }
-        if self.has_room_for_vote(now, &row, chosen_through) && self.can_read(from, &row) {
+        if self.has_space_for_vote(now, &row, chosen_through) && self.can_read(from, &row) {
             if ballot > self.promised {
                 self.promise(now, ballot);
             }

@@ -17,16 +17,16 @@ mod forwarding;
 pub(super) use forwarding::ReceivedForwards;
 
 use super::Node;
-use super::batches::{Queue, QueuedCall};
+use super::batches::{Queue, QueuedCommand};
 use super::shared::Shared;
 use crate::io::{Notice, Output, Rejection};
 use crate::limits::{Bounds, REQUEST_ITEMS};
 use crate::messages::{ForwardOutcome, ForwardReply};
 use crate::settings::SettingsError;
+use crate::state_machine::{ApplyError, CommandOutcome, Reply};
 use crate::status::MemberState;
-use crate::system::{CallOutcome, CallRejected, Reply};
 use crate::types::{Ballot, Instant, MemberId, RequestId, Slot};
-use crate::value::{Call, Operation, Origin};
+use crate::value::{Command, Operation, Origin};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::string::ToString;
 use alloc::vec::Vec;
@@ -50,8 +50,8 @@ enum Stage {
 }
 
 #[derive(Debug)]
-struct OwnCall {
-    call: Call,
+struct OwnCommand {
+    command: Command,
     stage: Stage,
 }
 
@@ -66,7 +66,7 @@ struct InFlight {
 /// All unanswered calls of this member's clients.
 #[derive(Debug, Default)]
 pub(super) struct Appends {
-    calls: BTreeMap<RequestId, OwnCall>,
+    commands: BTreeMap<RequestId, OwnCommand>,
     /// Requests in stage Queued, oldest first. Cancelled ones are skipped when they reach the front.
     queued: VecDeque<RequestId>,
     /// The ballot under which calls are forwarded, and how many were.
@@ -84,38 +84,38 @@ pub(super) struct Appends {
 
 impl Appends {
     pub(super) fn len(&self) -> usize {
-        self.calls.len()
+        self.commands.len()
     }
 
     pub(super) fn note_proposed(&mut self, request: RequestId, ballot: Ballot) {
-        if let Some(own) = self.calls.get_mut(&request) {
+        if let Some(own) = self.commands.get_mut(&request) {
             own.stage = Stage::Proposed(ballot);
         }
     }
 
     /// Records that a client cancelled a forwarded call, which is still resent if later calls may depend on
     /// it.
-    fn abandon(&mut self, request: RequestId, own: &OwnCall) {
+    fn abandon(&mut self, request: RequestId, own: &OwnCommand) {
         if let Stage::Forwarded { ballot, sequence } = own.stage
             && self.forwarded.is_some_and(|(under, _)| under == ballot)
             && !mutant!(GivenUpBlocks)
         {
-            let call = own.call.encode();
-            self.abandoned_bytes += call.len();
-            self.abandoned.insert(sequence, (request, call));
+            let command = own.command.encode();
+            self.abandoned_bytes += command.len();
+            self.abandoned.insert(sequence, (request, command));
             self.abandoned_sequences.insert(request, sequence);
         }
     }
 
     /// Records that the leader has taken the call with this sequence number, and so all earlier ones.
     fn note_taken(&mut self, sequence: u64) {
-        while let Some(taken) = self.in_flight.pop_front_if(|call| call.sequence <= sequence) {
+        while let Some(taken) = self.in_flight.pop_front_if(|command| command.sequence <= sequence) {
             self.in_flight_bytes -= taken.bytes;
         }
         while let Some(first) = self.abandoned.first_entry().filter(|first| *first.key() <= sequence) {
-            let (request, call) = first.remove();
+            let (request, command) = first.remove();
             self.abandoned_sequences.remove(&request);
-            self.abandoned_bytes -= call.len();
+            self.abandoned_bytes -= command.len();
         }
     }
 
@@ -125,7 +125,7 @@ impl Appends {
             return;
         }
         let abandoned = self.abandoned_sequences.get(&request).copied();
-        let own = self.calls.get(&request).and_then(|own| match own.stage {
+        let own = self.commands.get(&request).and_then(|own| match own.stage {
             Stage::Forwarded { ballot, sequence } => Some((ballot, sequence)),
             _ => None,
         });
@@ -137,11 +137,11 @@ impl Appends {
     }
 
     /// Whether the link to the leader has room for another call now.
-    fn has_room(&self, request: RequestId, leader: Ballot, bounds: &Bounds) -> bool {
+    fn has_capacity(&self, request: RequestId, leader: Ballot, bounds: &Bounds) -> bool {
         if self.forwarded.is_none_or(|(ballot, _)| ballot != leader) {
             return true;
         }
-        let bytes = self.calls.get(&request).map_or(0, |own| own.call.payload_bytes());
+        let bytes = self.commands.get(&request).map_or(0, |own| own.command.payload_bytes());
         let overhead = self.in_flight.len() * REQUEST_ITEMS * bounds.item;
         self.in_flight.is_empty() || self.in_flight_bytes + overhead + bytes <= bounds.pipeline
     }
@@ -149,11 +149,11 @@ impl Appends {
     /// Answers forwarded and proposed calls with `rejection`, because a snapshot replaced the slots that may
     /// contain them.
     pub(super) fn reject_in_flight(&mut self, shared: &mut Shared, rejection: &Rejection) {
-        let in_flight = |own: &OwnCall| matches!(own.stage, Stage::Forwarded { .. } | Stage::Proposed(_));
+        let in_flight = |own: &OwnCommand| matches!(own.stage, Stage::Forwarded { .. } | Stage::Proposed(_));
         let requests: Vec<RequestId> =
-            self.calls.iter().filter(|(_, own)| in_flight(own)).map(|(r, _)| *r).collect();
+            self.commands.iter().filter(|(_, own)| in_flight(own)).map(|(r, _)| *r).collect();
         for request in requests {
-            if let Some(own) = self.calls.remove(&request) {
+            if let Some(own) = self.commands.remove(&request) {
                 self.abandon(request, &own);
             }
             reply(shared, request, Err(rejection.clone()));
@@ -164,14 +164,14 @@ impl Appends {
     /// applied. Those that are not applied by now never will be. They are answered as not appended, and Synod
     /// does not send them again.
     pub(super) fn settle_before(&mut self, shared: &mut Shared, ballot: Ballot) {
-        let settled = |own: &OwnCall| match own.stage {
+        let settled = |own: &OwnCommand| match own.stage {
             Stage::Queued | Stage::Waiting(_) => false,
             Stage::Forwarded { ballot: under, .. } | Stage::Proposed(under) => under < ballot,
         };
         let requests: Vec<RequestId> =
-            self.calls.iter().filter(|(_, own)| settled(own)).map(|(request, _)| *request).collect();
+            self.commands.iter().filter(|(_, own)| settled(own)).map(|(request, _)| *request).collect();
         for request in requests {
-            self.calls.remove(&request);
+            self.commands.remove(&request);
             reply(shared, request, Err(Rejection::NoLeader));
         }
     }
@@ -179,7 +179,7 @@ impl Appends {
     /// Answers all calls, because this member is no longer active.
     pub(super) fn reject_all(&mut self, shared: &mut Shared, lifecycle: &MemberState) {
         self.queued.clear();
-        for (request, own) in core::mem::take(&mut self.calls) {
+        for (request, own) in core::mem::take(&mut self.commands) {
             let rejection = match own.stage {
                 Stage::Queued | Stage::Waiting(_) => Rejection::NotActive(lifecycle.clone()),
                 Stage::Forwarded { .. } | Stage::Proposed(_) => Rejection::OutcomeUnknown,
@@ -190,7 +190,7 @@ impl Appends {
 
     /// Puts a call that was never proposed back into the queue, for the next leader.
     fn requeue(&mut self, request: RequestId) {
-        if let Some(own) = self.calls.get_mut(&request) {
+        if let Some(own) = self.commands.get_mut(&request) {
             own.stage = Stage::Queued;
             self.queued.push_back(request);
         }
@@ -198,14 +198,14 @@ impl Appends {
 
     /// Removes cancelled requests from the queue once they are the majority, which is amortized constant work for each.
     fn compact_queue(&mut self) {
-        if self.queued.len() > 2 * self.calls.len() {
-            self.queued.retain(|request| self.calls.contains_key(request));
+        if self.queued.len() > 2 * self.commands.len() {
+            self.queued.retain(|request| self.commands.contains_key(request));
         }
     }
 
     /// Answers a call, if it is not answered yet.
     fn complete(&mut self, shared: &mut Shared, request: RequestId, outcome: Result<Reply, Rejection>) {
-        if self.calls.remove(&request).is_some() {
+        if self.commands.remove(&request).is_some() {
             reply(shared, request, outcome);
         }
     }
@@ -213,7 +213,7 @@ impl Appends {
     /// Only for a mutant: sends a call that may have been proposed to another leader.
     #[cfg_attr(not(feature = "mutants"), allow(dead_code))]
     fn requeue_forwarded(&mut self, leader: Ballot) {
-        for (request, own) in &mut self.calls {
+        for (request, own) in &mut self.commands {
             if matches!(own.stage, Stage::Forwarded { ballot, .. } if ballot != leader) {
                 own.stage = Stage::Queued;
                 self.queued.push_back(*request);
@@ -223,28 +223,28 @@ impl Appends {
 }
 
 fn reply(shared: &mut Shared, request: RequestId, outcome: Result<Reply, Rejection>) {
-    shared.output(Output::CallReply { request, outcome });
+    shared.output(Output::CommandReply { request, outcome });
 }
 
 impl Node {
-    pub(super) fn handle_call(&mut self, now: Instant, request: RequestId, operation: Operation) {
+    pub(super) fn handle_command(&mut self, now: Instant, request: RequestId, operation: Operation) {
         let origin = Origin { member: self.shared.me, incarnation: self.shared.incarnation, request };
-        let call = Call { origin, operation };
+        let command = Command { origin, operation };
         let within = match &self.shared.system {
-            Some(system) => system.check_call(&call),
-            None => call.validate(),
+            Some(system) => system.check_command(&command),
+            None => command.validate(),
         };
         if let Err(error) = within {
-            return reply(&mut self.shared, request, Err(Rejection::Call(error)));
+            return reply(&mut self.shared, request, Err(Rejection::Invalid(error)));
         }
         // While it joins or recovers, calls wait for their deadline.
         if !matches!(self.lifecycle, MemberState::Joining | MemberState::Recovering | MemberState::Active) {
             return reply(&mut self.shared, request, Err(Rejection::NotActive(self.lifecycle.clone())));
         }
-        if let Some(rejection) = self.check_format_level(now, &call.operation) {
+        if let Some(rejection) = self.check_format_level(now, &command.operation) {
             return reply(&mut self.shared, request, Err(rejection));
         }
-        self.appends.calls.insert(request, OwnCall { call, stage: Stage::Queued });
+        self.appends.commands.insert(request, OwnCommand { command, stage: Stage::Queued });
         self.appends.queued.push_back(request);
     }
 
@@ -305,31 +305,31 @@ impl Node {
             .queued
             .front()
             .copied()
-            .filter(|r| leader.member == me || self.appends.has_room(*r, leader, &bounds))
+            .filter(|r| leader.member == me || self.appends.has_capacity(*r, leader, &bounds))
         {
             self.appends.queued.pop_front();
             if leader.member != me {
                 self.appends.forward(&mut self.shared, now, request, leader);
                 continue;
             }
-            let Some(own) = self.appends.calls.get_mut(&request) else { continue };
+            let Some(own) = self.appends.commands.get_mut(&request) else { continue };
             own.stage = Stage::Waiting(leader);
-            let call = own.call.clone();
-            if !self.enqueue(QueuedCall { call, forwarded: false }) {
+            let command = own.command.clone();
+            if !self.enqueue(QueuedCommand { command, forwarded: false }) {
                 self.appends.complete(&mut self.shared, request, Err(Rejection::Backpressure));
             }
         }
     }
 
     /// Adds a call to the leader's queue. Returns false if the queue is full or this member does not lead.
-    fn enqueue(&mut self, queued: QueuedCall) -> bool {
+    fn enqueue(&mut self, queued: QueuedCommand) -> bool {
         self.proposer.as_mut().filter(|p| p.is_leading()).is_some_and(|p| p.queue.add(queued))
     }
 
     /// Rejects calls that could not be read back unchanged from a batch, so that none of them reaches the
     /// log.
-    pub(super) fn reject_unreadable(&mut self, slot: Slot, calls: Vec<Call>) {
-        for Call { origin, .. } in calls {
+    pub(super) fn reject_unreadable(&mut self, slot: Slot, commands: Vec<Command>) {
+        for Command { origin, .. } in commands {
             self.shared.notice(Notice::NotProposed { slot });
             self.reject_queued(origin, Rejection::Unreadable);
         }
@@ -347,18 +347,18 @@ impl Node {
 
     /// Answers an applied call. The member that took it from its client does so. The leader also tells a
     /// forwarding follower at once, before that one applies the slot.
-    pub(super) fn complete_call(&mut self, outcome: CallOutcome) {
-        let CallOutcome { origin, result } = outcome;
+    pub(super) fn complete_command(&mut self, outcome: CommandOutcome) {
+        let CommandOutcome { origin, result } = outcome;
         if origin.member != self.shared.me {
             let Some(ballot) = self.proposer.as_ref().filter(|p| p.is_leading()).map(|p| p.ballot) else {
                 return;
             };
             let outcome = match result {
-                Ok(Reply::Appended { first, last, repeat }) => {
-                    ForwardOutcome::Appended { first, last, repeat }
+                Ok(Reply::Appended { first, last, duplicate }) => {
+                    ForwardOutcome::Appended { first, last, duplicate }
                 }
                 Ok(Reply::SessionOpened(session)) => ForwardOutcome::SessionOpened(session),
-                Err(CallRejected::UnexpectedIndex { tail }) => ForwardOutcome::UnexpectedIndex { tail },
+                Err(ApplyError::UnexpectedIndex { tail }) => ForwardOutcome::UnexpectedIndex { tail },
                 // The member that took the call answers it when it applies the slot.
                 Ok(_) | Err(_) => return,
             };
@@ -373,11 +373,11 @@ impl Node {
 
     /// Returns the queue of an ended leadership to its senders, since it was never proposed.
     pub(super) fn return_queue(&mut self, ballot: Ballot, queue: Queue) {
-        for QueuedCall { call, forwarded } in queue.into_calls() {
+        for QueuedCommand { command, forwarded } in queue.into_commands() {
             if forwarded {
-                self.reject_forward(call.origin, ballot, "leadership moved");
+                self.reject_forward(command.origin, ballot, "leadership moved");
             } else {
-                self.appends.requeue(call.origin.request);
+                self.appends.requeue(command.origin.request);
             }
         }
     }
@@ -386,7 +386,7 @@ impl Node {
     /// otherwise the outcome is unknown.
     pub(super) fn handle_cancel(&mut self, request: RequestId) {
         self.reads.cancel(&mut self.shared, request, self.election.leader);
-        let Some(own) = self.appends.calls.remove(&request) else { return };
+        let Some(own) = self.appends.commands.remove(&request) else { return };
         let outcome = match own.stage {
             Stage::Queued => {
                 self.appends.compact_queue();
@@ -394,7 +394,7 @@ impl Node {
             }
             Stage::Waiting(_) => {
                 if let Some(proposer) = self.proposer.as_mut() {
-                    proposer.queue.cancel(&own.call);
+                    proposer.queue.cancel(&own.command);
                 }
                 Rejection::NoLeader
             }

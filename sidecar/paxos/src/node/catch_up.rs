@@ -253,7 +253,7 @@ impl Node {
                 gained = false;
                 break;
             }
-            if !self.has_room_to_learn(&row) {
+            if !self.has_space_to_learn(&row) {
                 gained = false;
                 break;
             }

@@ -1,7 +1,7 @@
 //! This member's chain at recent slots, and whether it matches the leader's (docs: protocol.md, "Integrity").
 
 use crate::messages::ChainPoint;
-use crate::system::SystemState;
+use crate::state_machine::SystemState;
 use crate::types::{Index, Slot};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;

@@ -3,8 +3,8 @@
 
 use crate::limits::Bounds;
 use crate::messages::{Accepted, Counters};
+use crate::state_machine::SystemState;
 use crate::storage::{DurableState, Gated, Write, WriteBatch};
-use crate::system::SystemState;
 use crate::types::{Ballot, Instant, MemberId, Slot, WriteCounter};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;

@@ -35,7 +35,7 @@ impl Node {
             }
             Input::FullDisks(members) => self.shared.space.full_peers = members,
             Input::Volume(volume) => self.shared.space.note_volume(volume),
-            Input::Call { request, operation } => self.handle_call(now, request, operation),
+            Input::Command { request, operation } => self.handle_command(now, request, operation),
             Input::Cancel(request) => self.handle_cancel(request),
             Input::Read { request, consistency } => self.handle_read(now, request, consistency),
             Input::Admin { request, command } => self.handle_admin(now, request, command),
@@ -174,8 +174,8 @@ impl Node {
     fn reject_halted(&mut self, input: Input) {
         let why = || Rejection::NotActive(self.lifecycle.clone());
         match input {
-            Input::Call { request, .. } => {
-                self.shared.output(Output::CallReply { request, outcome: Err(why()) });
+            Input::Command { request, .. } => {
+                self.shared.output(Output::CommandReply { request, outcome: Err(why()) });
             }
             Input::Read { request, .. } => {
                 self.shared.output(Output::ReadReady { request, outcome: Err(why()) })

@@ -3,8 +3,8 @@
 use super::Node;
 use super::proposer::Phase;
 use crate::io::{Applied, Notice, Output};
+use crate::state_machine::Effect;
 use crate::status::MemberState;
-use crate::system::Effect;
 use crate::types::{Ballot, Index, Slot};
 use alloc::vec::Vec;
 use bytes::Bytes;
@@ -59,12 +59,12 @@ impl Node {
         match effect {
             Effect::None => {}
             Effect::LeaderStart(ballot) => self.apply_leader_start(slot, ballot),
-            Effect::Batch { first: index, time: at, entries: added, skipped: not_added, calls } => {
+            Effect::Batch { first: index, time: at, entries: added, skipped: not_added, commands } => {
                 self.log_time_seen = Some(self.clock);
                 self.shared.disk.note_applied(added.len());
                 (first, time, entries, skipped) = (index, at, added, not_added);
-                for call in calls {
-                    self.complete_call(call);
+                for command in commands {
+                    self.complete_command(command);
                 }
             }
             Effect::Configuration { operation, result } => self.apply_configuration(operation, result),

@@ -335,8 +335,8 @@ impl Node {
             }
             return true;
         }
-        let room = proposer.in_flight_bytes < self.shared.bounds.proposed;
-        if !proposer.queue.is_empty() && self.shared.disk.is_idle() && room && !transferring {
+        let fits = proposer.in_flight_bytes < self.shared.bounds.proposed;
+        if !proposer.queue.is_empty() && self.shared.disk.is_idle() && fits && !transferring {
             if let Some(value) = self.form_batch(now, slot) {
                 self.propose(now, value);
             }

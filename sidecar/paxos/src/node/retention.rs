@@ -6,7 +6,7 @@ use super::heartbeat::PeerProgress;
 use super::proposer::Proposer;
 use super::shared::Shared;
 use crate::settings::Retention;
-use crate::system::{SnapshotPoint, SystemState};
+use crate::state_machine::{SnapshotPoint, SystemState};
 use crate::types::{Instant, MemberId, Slot};
 use crate::value::{Fields, Value};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -178,7 +178,7 @@ impl Proposer {
             return None;
         }
         let advance = self.advance(now, system);
-        Some(Value::Batch { ballot: self.ballot, advance, fields: Fields::NONE, calls: Vec::new() })
+        Some(Value::Batch { ballot: self.ballot, advance, fields: Fields::NONE, commands: Vec::new() })
     }
 }
 

@@ -10,8 +10,8 @@ use crate::io::{Notice, Output};
 use crate::limits::Bounds;
 use crate::messages::{Counters, Message, Outgoing};
 use crate::settings::ElectionSettings;
+use crate::state_machine::SystemState;
 use crate::storage::DurableState;
-use crate::system::SystemState;
 use crate::types::{ClusterId, Incarnation, MemberId, Slot};
 use alloc::collections::{BTreeSet, VecDeque};
 

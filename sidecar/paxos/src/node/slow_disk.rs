@@ -42,9 +42,9 @@ impl DiskMonitor {
     }
 
     /// Records that the disk is idle. The time counts only if calls waited for it.
-    fn note_idle(&mut self, now: Instant, calls_wait: bool) {
+    fn note_idle(&mut self, now: Instant, commands_wait: bool) {
         let Some((since, votes)) = self.blocked_since.take() else { return };
-        if calls_wait {
+        if commands_wait {
             self.lost += now.since(since);
             self.faster = votes;
         }

@@ -11,8 +11,8 @@ use super::shared::Shared;
 use crate::io::{Notice, Output, Rejection};
 use crate::limits;
 use crate::messages::{SnapshotChunk, SnapshotRequest};
+use crate::state_machine::{SnapshotPoint, SystemState};
 use crate::storage::{Gated, Write};
-use crate::system::{SnapshotPoint, SystemState};
 use crate::types::{Instant, MemberId, Slot};
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -402,7 +402,7 @@ impl Node {
         // A leader must not continue if a snapshot goes past what it knows to be chosen.
         self.step_down("a snapshot shows that the log went on without this leader");
         if mutant!(SnapshotWithoutSessions) {
-            system.sessions = crate::sessions::Sessions::default();
+            system.sessions = crate::state_machine::sessions::Sessions::default();
         }
         if mutant!(SnapshotWithoutConfiguration) {
             system.configurations.forget_pending(slot);

@@ -7,7 +7,7 @@ use super::Node;
 use crate::io::Notice;
 use crate::limits::Bounds;
 use crate::row::Row;
-use crate::space::{NoRoom, Room, SpaceEvent, Volume};
+use crate::space::{DiskFull, SpaceEvent, SpaceLevel, Volume};
 use crate::types::{Instant, MemberId, Slot};
 use crate::value::Value;
 use alloc::collections::BTreeSet;
@@ -23,7 +23,7 @@ const ROW_ITEMS: usize = 4;
 /// What a member knows about free space.
 #[derive(Debug, Default)]
 pub(super) struct Space {
-    room: Room,
+    level: SpaceLevel,
     /// Size of this member's volume in bytes; 0 if it is unknown.
     pub(super) size: u64,
     /// Peers whose disks are too full for appends.
@@ -39,11 +39,11 @@ pub(super) struct Space {
 }
 
 impl Space {
-    pub(super) fn note_volume(&mut self, Volume { room, free, size }: Volume) {
-        if room != self.room {
+    pub(super) fn note_volume(&mut self, Volume { level, free, size }: Volume) {
+        if level != self.level {
             (self.budget, self.dropped) = (free / CATCH_UP_PARTS, None);
         }
-        (self.room, self.size) = (room, size);
+        (self.level, self.size) = (level, size);
     }
 
     /// Takes the space for a learnt row from the budget. Returns false if too little is left.
@@ -57,7 +57,9 @@ impl Space {
 /// Whether a row carries entries of clients. Trims, snapshot points and configurations are needed on a full disk, too.
 fn has_entries(row: &Row) -> bool {
     match Value::decode(row.value.clone()) {
-        Ok(Value::Batch { calls, .. }) => calls.iter().any(|call| call.operation.as_append().is_some()),
+        Ok(Value::Batch { commands, .. }) => {
+            commands.iter().any(|command| command.operation.as_append().is_some())
+        }
         // The acceptor decides about a value that cannot be decoded.
         Ok(_) | Err(_) => false,
     }
@@ -66,21 +68,21 @@ fn has_entries(row: &Row) -> bool {
 impl Node {
     /// Why this member's clients must not append now; `None` if they may. The driver checks it before it passes an
     /// append on. Other requests need no check.
-    pub fn no_room(&self) -> Option<NoRoom> {
+    pub fn disk_full(&self) -> Option<DiskFull> {
         let space = &self.shared.space;
-        if space.room >= Room::Full {
-            return Some(NoRoom::Own);
+        if space.level >= SpaceLevel::Full {
+            return Some(DiskFull::Own);
         }
         let leader = self.election.leader?.member;
         if space.quorum_full {
-            return Some(NoRoom::Quorum);
+            return Some(DiskFull::Quorum);
         }
-        space.full_peers.contains(&leader).then_some(NoRoom::Leader)
+        space.full_peers.contains(&leader).then_some(DiskFull::Leader)
     }
 
     /// Whether this member drops entries for lack of space. A proposer needs every value.
     fn is_spent(&self) -> bool {
-        self.shared.space.room == Room::Spent && self.proposer.is_none()
+        self.shared.space.level == SpaceLevel::Spent && self.proposer.is_none()
     }
 
     /// Whether this member votes for a proposal, as far as its window and its free space decide. `chosen` is the end of
@@ -88,7 +90,7 @@ impl Node {
     ///
     /// A spent member votes for entries only if the quorum needs it. Then it also votes beyond its window, since it has
     /// no space to catch up; its free space bounds the number of such votes.
-    pub(super) fn has_room_for_vote(&mut self, now: Instant, row: &Row, chosen: Slot) -> bool {
+    pub(super) fn has_space_for_vote(&mut self, now: Instant, row: &Row, chosen: Slot) -> bool {
         let in_window = row.slot <= self.shared.chosen_through.plus(self.shared.window());
         if !self.is_spent() {
             return in_window;
@@ -108,7 +110,7 @@ impl Node {
 
     /// Whether this member stores a learnt row, as far as its free space decides. A spent member closes a small gap if the
     /// others need it: so it applies trims and takes snapshots, and can lead.
-    pub(super) fn has_room_to_learn(&mut self, row: &Row) -> bool {
+    pub(super) fn has_space_to_learn(&mut self, row: &Row) -> bool {
         if !self.is_spent() || !has_entries(row) {
             return true;
         }
@@ -135,7 +137,7 @@ impl Node {
             let event = if quorum_full { SpaceEvent::QuorumFull } else { SpaceEvent::QuorumHasSpace };
             self.shared.notice(Notice::Space(event));
         }
-        if self.shared.space.room >= Room::Full && !quorum_full {
+        if self.shared.space.level >= SpaceLevel::Full && !quorum_full {
             self.transfer_from_full_disk(now);
         }
     }
@@ -145,7 +147,7 @@ impl Node {
         let (shared, space) = (&self.shared, &self.shared.space);
         let Some(proposer) = &self.proposer else { return false };
         let mut full: BTreeSet<MemberId> = space.full_peers.clone();
-        full.extend((space.room >= Room::Full).then_some(shared.me));
+        full.extend((space.level >= SpaceLevel::Full).then_some(shared.me));
         if full.is_empty() {
             return false;
         }

@@ -27,7 +27,7 @@ pub struct Origin {
 
 /// A client's call.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Call {
+pub struct Command {
     /// The member and request that answer it.
     pub origin: Origin,
     /// The requested operation.
@@ -213,29 +213,29 @@ impl Append {
         hash.digest128()
     }
 
-    fn validate(&self) -> Result<(), CallError> {
+    fn validate(&self) -> Result<(), CommandError> {
         if self.entries.is_empty() {
-            return Err(CallError::Empty);
+            return Err(CommandError::Empty);
         }
         if let Some(bytes) = self.entries.iter().map(Entry::size).find(|&n| n > limits::ENTRY_BYTES) {
-            return Err(CallError::EntryTooLarge { bytes, limit: limits::ENTRY_BYTES });
+            return Err(CommandError::EntryTooLarge { bytes, limit: limits::ENTRY_BYTES });
         }
         let bytes = self.size();
         if bytes > limits::BATCH_BYTES || self.entries.len() > limits::BATCH_ENTRIES {
             let limit = limits::BATCH_BYTES;
-            return Err(CallError::CallTooLarge { bytes, entries: self.entries.len(), limit });
+            return Err(CommandError::TooLarge { bytes, entries: self.entries.len(), limit });
         }
         match &self.identity {
             Identity::Key { key, .. } if key.is_empty() || key.len() > limits::KEY_BYTES => {
-                Err(CallError::Key { bytes: key.len() })
+                Err(CommandError::Key { bytes: key.len() })
             }
-            Identity::Session { sequence: 0, .. } => Err(CallError::Sequence),
+            Identity::Session { sequence: 0, .. } => Err(CommandError::Sequence),
             _ => Ok(()),
         }
     }
 }
 
-impl Call {
+impl Command {
     /// Total size of the call's entries, in bytes.
     pub fn payload_bytes(&self) -> usize {
         let append = self.operation.as_append();
@@ -265,13 +265,13 @@ impl Call {
     ///
     /// # Errors
     /// Returns the first limit that is exceeded, or that there is no entry.
-    pub fn validate(&self) -> Result<(), CallError> {
+    pub fn validate(&self) -> Result<(), CommandError> {
         match &self.operation {
             Operation::SetConsumer { name, .. } => names::check(name)?,
             Operation::LeaseConsumer { name, expiry, .. } => {
                 names::check(name)?;
                 if !expiry.is_zero() && !limits::CONSUMER_EXPIRY.contains(expiry) {
-                    return Err(CallError::Expiry);
+                    return Err(CommandError::Expiry);
                 }
             }
             Operation::ChangeSettings { settings, .. } => settings.validate()?,
@@ -290,7 +290,7 @@ impl Call {
 
     /// Checks the bounds that all versions have in common: every version can read back a call within them. So
     /// a consumer that was registered under a name that is now rejected can still be moved and removed.
-    fn check_readable(&self) -> Result<(), CallError> {
+    fn check_readable(&self) -> Result<(), CommandError> {
         match &self.operation {
             Operation::Append(append) | Operation::FencedAppend { append, .. } => append.validate(),
             Operation::SetConsumer { name, .. }
@@ -312,13 +312,13 @@ impl Call {
 
     /// Whether every member can read back this call unchanged.
     pub(crate) fn is_readable(&self) -> bool {
-        Call::decode(self.encode()).is_ok_and(|read| read == *self)
+        Command::decode(self.encode()).is_ok_and(|read| read == *self)
     }
 }
 
 /// Why a call is rejected before it reaches the log.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum CallError {
+pub enum CommandError {
     /// The call has no entries.
     #[error("a call needs at least one entry (an empty entry is fine)")]
     Empty,
@@ -337,7 +337,7 @@ pub enum CallError {
         "the call is over its limits, {} entries and {limit} bytes, with {entries} and {bytes}: send several calls",
         limits::BATCH_ENTRIES
     )]
-    CallTooLarge {
+    TooLarge {
         /// Its size in bytes.
         bytes: usize,
         /// Its number of entries.

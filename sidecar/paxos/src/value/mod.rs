@@ -4,7 +4,7 @@ mod call;
 mod entry;
 mod fields;
 
-pub use call::{Append, Call, CallError, Checkpoint, Identity, Operation, Origin};
+pub use call::{Append, Checkpoint, Command, CommandError, Identity, Operation, Origin};
 pub use entry::{Entry, HeaderError, LogEntry, TRACE};
 pub use fields::Fields;
 
@@ -56,7 +56,7 @@ pub enum Value {
         /// Optional fields, see [`Value::time`]; since level 4.
         fields: Fields,
         /// The calls.
-        calls: Vec<Call>,
+        commands: Vec<Command>,
     },
     /// A membership change.
     Configuration(ConfigurationEntry),
@@ -79,7 +79,7 @@ impl Value {
     /// Encodes the value as it is proposed, stored and chained.
     pub fn encode(&self) -> Bytes {
         let payload = match self {
-            Value::Batch { calls, .. } => calls.iter().map(Call::encoded_bytes).sum(),
+            Value::Batch { commands, .. } => commands.iter().map(Command::encoded_bytes).sum(),
             _ => 64,
         };
         let mut w = Writer::with_capacity(64 + payload);
@@ -94,22 +94,22 @@ impl Value {
                 w.u64(ballot.round);
                 w.u64(ballot.member.0);
             }
-            Value::Batch { ballot, advance, fields, calls } if !fields.is_empty() => {
+            Value::Batch { ballot, advance, fields, commands } if !fields.is_empty() => {
                 w.u8(BATCH);
                 w.varint(ballot.round);
                 w.u64(ballot.member.0);
                 w.varint(crate::settings::nanos(*advance));
                 fields.write(&mut w);
-                w.varint(calls.len() as u64);
-                calls.iter().for_each(|call| call.write(&mut w));
+                w.varint(commands.len() as u64);
+                commands.iter().for_each(|command| command.write(&mut w));
             }
-            Value::Batch { ballot, advance, fields: _, calls } => {
+            Value::Batch { ballot, advance, fields: _, commands } => {
                 w.u8(BATCH);
                 w.u64(ballot.round);
                 w.u64(ballot.member.0);
                 w.u64(crate::settings::nanos(*advance));
-                w.length(calls.len());
-                calls.iter().for_each(|call| call.write(&mut w));
+                w.length(commands.len());
+                commands.iter().for_each(|command| command.write(&mut w));
             }
             Value::Configuration(entry) => {
                 w.u8(CONFIGURATION);
@@ -184,7 +184,7 @@ impl Value {
                 let ballot = Ballot { round: r.u64()?, member: MemberId(r.u64()?) };
                 let advance = Duration::from_nanos(r.u64()?);
                 let count = r.length("calls", limits::BATCH_ENTRIES, 25)?;
-                Value::Batch { ballot, advance, fields: Fields::NONE, calls: read_calls(r, count)? }
+                Value::Batch { ballot, advance, fields: Fields::NONE, commands: read_commands(r, count)? }
             }
             CONFIGURATION => {
                 let expected_version = r.u64()?;
@@ -229,7 +229,7 @@ impl Value {
                 let advance = Duration::from_nanos(r.varint()?);
                 let fields = entry::read_batch_fields(r)?;
                 let count = r.short_length("calls", limits::BATCH_ENTRIES, 25)?;
-                Ok(Value::Batch { ballot, advance, fields, calls: read_calls(r, count)? })
+                Ok(Value::Batch { ballot, advance, fields, commands: read_commands(r, count)? })
             }
             found => Err(DecodeError::Unknown { what: "entry kind", found: u64::from(found) }),
         }
@@ -244,12 +244,12 @@ impl Value {
     }
 }
 
-fn read_calls(r: &mut Reader, count: usize) -> Result<Vec<Call>, DecodeError> {
-    let mut calls = Vec::with_capacity(count);
+fn read_commands(r: &mut Reader, count: usize) -> Result<Vec<Command>, DecodeError> {
+    let mut commands = Vec::with_capacity(count);
     for _ in 0..count {
-        calls.push(Call::read(r)?);
+        commands.push(Command::read(r)?);
     }
-    Ok(calls)
+    Ok(commands)
 }
 
 /// Returns the entries that a batch added to the log: all but those of the calls in `skipped`, which are
@@ -260,10 +260,10 @@ fn read_calls(r: &mut Reader, count: usize) -> Result<Vec<Call>, DecodeError> {
 pub fn entries_added(value: Bytes, skipped: &[u32]) -> Result<Vec<LogEntry>, DecodeError> {
     let value = Value::decode(value)?;
     let time = value.time();
-    let Value::Batch { calls, .. } = value else { return Ok(Vec::new()) };
+    let Value::Batch { commands, .. } = value else { return Ok(Vec::new()) };
     let mut entries = Vec::new();
-    for (position, call) in (0..).zip(calls) {
-        if let Operation::Append(append) | Operation::FencedAppend { append, .. } = call.operation
+    for (position, command) in (0..).zip(commands) {
+        if let Operation::Append(append) | Operation::FencedAppend { append, .. } = command.operation
             && !skipped.contains(&position)
         {
             entries.extend(append.entries.into_iter().map(|entry| LogEntry { time, entry }));

@@ -12,7 +12,7 @@ use synod_paxos::messages::{
     LeaderTransfer, LearnRequest, Learned, Nack, PreVote, PreVoteReply, Prepare, Promise, PromiseMore,
     ReadPoint, ReadPointRequest, Retire, SnapshotChunk, SnapshotRequest, Welcome,
 };
-use synod_paxos::value::{Call, Entry, Operation, Value};
+use synod_paxos::value::{Command, Entry, Operation, Value};
 use synod_paxos::{Ballot, Incoming, Message, Notice, Output, Reply, Row, Write};
 
 /// `1>2 Prepare b1.1 from s1`
@@ -111,8 +111,8 @@ fn value(bytes: &bytes::Bytes, under: Ballot) -> String {
     match Value::decode(bytes.clone()) {
         Ok(Value::NoOp) => "no-op".into(),
         Ok(Value::LeaderStart { ballot, .. }) => format!("start {ballot:?}"),
-        Ok(Value::Batch { ballot, calls, .. }) => {
-            let texts: Vec<_> = calls.iter().flat_map(entries).map(|e| text(&e.payload)).collect();
+        Ok(Value::Batch { ballot, commands, .. }) => {
+            let texts: Vec<_> = commands.iter().flat_map(entries).map(|e| text(&e.payload)).collect();
             let of = if ballot == under { String::new() } else { format!(" of {ballot:?}") };
             format!("[{}]{of}", texts.join(" "))
         }
@@ -130,8 +130,8 @@ fn value(bytes: &bytes::Bytes, under: Ballot) -> String {
 }
 
 /// Returns the entries of a call.
-fn entries(call: &Call) -> &[Entry] {
-    match &call.operation {
+fn entries(command: &Command) -> &[Entry] {
+    match &command.operation {
         Operation::Append(append) => &append.entries,
         _ => &[],
     }
@@ -161,13 +161,13 @@ pub(crate) fn output(member: u64, output: &Output) -> Option<String> {
             let texts: Vec<_> = entries.iter().map(|e| text(&e.payload)).collect();
             format!("{member} applies {slot:?}: {first:?} [{}]", texts.join(" "))
         }
-        Output::CallReply { request, outcome: Ok(Reply::Appended { first, last, .. }) } => {
+        Output::CommandReply { request, outcome: Ok(Reply::Appended { first, last, .. }) } => {
             format!("{member} answers {request:?}: appended {first:?}..{last:?}")
         }
-        Output::CallReply { request, outcome: Ok(reply) } => {
+        Output::CommandReply { request, outcome: Ok(reply) } => {
             format!("{member} answers {request:?}: {reply:?}")
         }
-        Output::CallReply { request, outcome: Err(rejection) } => {
+        Output::CommandReply { request, outcome: Err(rejection) } => {
             format!("{member} answers {request:?}: {rejection}")
         }
         Output::ReadReady { request, outcome: Ok(index), .. } => {

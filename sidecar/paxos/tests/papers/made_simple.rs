@@ -3,8 +3,8 @@
 use super::{accept, answer, append, batch, elect, held, prepare, proposals, settle_among, tell, texts};
 use crate::common::lab::{CLUSTER, Lab, accepted, ballot, m};
 use synod_paxos::messages::Promise;
+use synod_paxos::state_machine::SystemState;
 use synod_paxos::status::Role;
-use synod_paxos::system::SystemState;
 use synod_paxos::value::Value;
 use synod_paxos::{Message, Row, Slot, row};
 

@@ -11,19 +11,19 @@ mod window;
 
 use crate::common::lab::{CLUSTER, Lab, ballot, m};
 use synod_paxos::messages::{Accept, Counters, Prepare};
-use synod_paxos::value::{Append, Call, Fields, Operation, Origin, Value};
+use synod_paxos::value::{Append, Command, Fields, Operation, Origin, Value};
 use synod_paxos::{Ballot, Incarnation, Incoming, Input, Message, RequestId, Slot, row};
 
 /// A batch with one entry, as the leader of `under` took it.
 fn batch(text: &str, under: Ballot) -> Value {
     let origin = Origin { member: under.member, incarnation: Incarnation(1), request: RequestId(1) };
     let entries = vec![bytes::Bytes::from(text.to_string())];
-    let call = Call { origin, operation: Operation::Append(Append::plain(entries)) };
+    let command = Command { origin, operation: Operation::Append(Append::plain(entries)) };
     Value::Batch {
         ballot: under,
         advance: std::time::Duration::ZERO,
         fields: Fields::NONE,
-        calls: vec![call],
+        commands: vec![command],
     }
 }
 
@@ -47,7 +47,7 @@ fn accept(ballot: Ballot, slot: u64, value: &Value) -> Message {
 fn append(lab: &mut Lab, at: u64, request: u64, text: &str) {
     let entries = vec![bytes::Bytes::from(text.to_string())];
     let operation = Operation::Append(Append::plain(entries));
-    lab.input(at, Input::Call { request: RequestId(request), operation });
+    lab.input(at, Input::Command { request: RequestId(request), operation });
 }
 
 /// Returns the kind of a member's last undelivered message, and removes its messages from the queue.

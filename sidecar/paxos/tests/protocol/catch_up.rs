@@ -23,7 +23,7 @@ fn led(members: u64) -> Lab {
 fn fill(lab: &mut Lab, requests: std::ops::Range<u64>, size: usize, without: u64) {
     for request in requests {
         let append = Append::plain(vec![Bytes::from(vec![7; size])]);
-        lab.input(1, Input::Call { request: RequestId(request), operation: Operation::Append(append) });
+        lab.input(1, Input::Command { request: RequestId(request), operation: Operation::Append(append) });
         lab.settle_without(without);
     }
 }

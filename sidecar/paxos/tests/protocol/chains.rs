@@ -5,8 +5,8 @@ use super::append;
 use crate::common::lab::Lab;
 use std::time::Duration;
 
+use synod_paxos::state_machine::SystemState;
 use synod_paxos::status::{MemberState, Role};
-use synod_paxos::system::SystemState;
 use synod_paxos::{Consistency, Input, Message, Output, RequestId};
 
 /// Bootstrap members that compare chains every four slots. The members in `differing` have a state that does not match

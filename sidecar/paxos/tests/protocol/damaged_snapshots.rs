@@ -34,7 +34,7 @@ fn a_damaged_snapshot_that_is_not_served_heals_from_a_peer() {
     let mut lab = trimming();
     fill(&mut lab, 1..10, None);
     let consumer = Operation::SetConsumer { name: "forgotten".into(), index: lab.status(1).first_index };
-    lab.input(1, Input::Call { request: RequestId(90), operation: consumer });
+    lab.input(1, Input::Command { request: RequestId(90), operation: consumer });
     lab.settle();
     fill(&mut lab, 100..140, None);
     let last = *lab.seat(2).disk.snapshots.keys().next_back().unwrap();

@@ -23,7 +23,7 @@ fn a_forwarded_call_that_was_given_up_holds_up_nobody() {
         lab.settle();
     }
     let acknowledged =
-        |output: &Output| matches!(output, Output::CallReply { request: RequestId(2), outcome: Ok(_) });
+        |output: &Output| matches!(output, Output::CommandReply { request: RequestId(2), outcome: Ok(_) });
     assert!(lab.seat(2).other.iter().any(acknowledged), "the call behind the lost one is answered");
     assert_eq!(texts(&mut lab, 1), ["lost", "behind"], "each once, in the order of the calls");
     let before = lab.mail_of(|_| true);

@@ -4,7 +4,7 @@ use super::append;
 use crate::common::lab::{CLUSTER, Lab, m};
 use std::time::Duration;
 use synod_paxos::configuration::Change;
-use synod_paxos::space::{NoRoom, Room, SpaceEvent, Volume};
+use synod_paxos::space::{DiskFull, SpaceEvent, SpaceLevel, Volume};
 use synod_paxos::status::Role;
 use synod_paxos::value::Operation;
 use synod_paxos::{AdminCommand, Index, Input, Notice, Output, Rejection, Reply, RequestId};
@@ -21,13 +21,13 @@ fn with_leader(members: u64) -> Lab {
 }
 
 /// Sets the free space of the members in `which`, and tells the others. All volumes have 64 KiB.
-fn set_space(lab: &mut Lab, which: &[u64], room: Room, free: u64) {
+fn set_space(lab: &mut Lab, which: &[u64], level: SpaceLevel, free: u64) {
     for n in lab.running() {
-        let (room, free) = if which.contains(&n) { (room, free) } else { (Room::Plenty, 1 << 16) };
-        lab.input(n, Input::Volume(Volume { room, free, size: 1 << 16 }));
+        let (level, free) = if which.contains(&n) { (level, free) } else { (SpaceLevel::Plenty, 1 << 16) };
+        lab.input(n, Input::Volume(Volume { level, free, size: 1 << 16 }));
     }
     for n in lab.running() {
-        let full = which.iter().filter(|other| **other != n && room >= Room::Full);
+        let full = which.iter().filter(|other| **other != n && level >= SpaceLevel::Full);
         lab.input(n, Input::FullDisks(full.map(|other| m(*other)).collect()));
     }
 }
@@ -43,7 +43,7 @@ fn append_each(lab: &mut Lab, requests: std::ops::Range<u64>) {
 
 fn response(lab: &mut Lab, n: u64, to: u64) -> Option<Result<Reply, Rejection>> {
     lab.seat(n).other.iter().find_map(|output| match output {
-        Output::CallReply { request, outcome } if request.0 == to => Some(outcome.clone()),
+        Output::CommandReply { request, outcome } if request.0 == to => Some(outcome.clone()),
         _ => None,
     })
 }
@@ -52,7 +52,7 @@ fn retain_one_entry(lab: &mut Lab) {
     let mut settings = lab.status(1).settings.unwrap();
     settings.retention.entries = Some(1);
     let operation = Operation::ChangeSettings { expected_version: settings.version, settings };
-    lab.input(1, Input::Call { request: RequestId(9_000), operation });
+    lab.input(1, Input::Command { request: RequestId(9_000), operation });
     lab.quiet(5 * SECOND);
     assert!(matches!(response(lab, 1, 9_000), Some(Ok(_))), "the settings are changed");
 }
@@ -60,12 +60,12 @@ fn retain_one_entry(lab: &mut Lab) {
 #[test]
 fn spent_member_stores_no_entries_while_a_quorum_has_space() {
     let mut lab = with_leader(3);
-    set_space(&mut lab, &[3], Room::Spent, 1 << 20);
+    set_space(&mut lab, &[3], SpaceLevel::Spent, 1 << 20);
     append_each(&mut lab, 0..50);
     assert_eq!([1, 2, 3].map(|n| lab.status(n).last_index.0), [50, 50, 0]);
     assert!(lab.seat(3).disk.rows.len() < 10, "only marks are stored");
-    assert_eq!([1, 2, 3].map(|n| lab.seat(n).node.no_room()), [None, None, Some(NoRoom::Own)]);
-    set_space(&mut lab, &[], Room::Plenty, 0);
+    assert_eq!([1, 2, 3].map(|n| lab.seat(n).node.disk_full()), [None, None, Some(DiskFull::Own)]);
+    set_space(&mut lab, &[], SpaceLevel::Plenty, 0);
     lab.quiet(SECOND);
     assert_eq!(lab.status(3).last_index.0, 50);
 }
@@ -75,13 +75,13 @@ fn spent_member_stores_no_entries_while_a_quorum_has_space() {
 fn repair_is_possible_with_one_member_spent_and_one_down() {
     for behind in [0, 300] {
         let mut lab = with_leader(3);
-        set_space(&mut lab, &[3], Room::Spent, 0);
+        set_space(&mut lab, &[3], SpaceLevel::Spent, 0);
         append_each(&mut lab, 0..behind);
         lab.crash(2);
         lab.input(1, append(1_000, None, "in flight"));
         lab.quiet(SECOND);
         assert!(matches!(response(&mut lab, 1, 1_000), Some(Ok(_))), "{behind} behind");
-        assert_eq!(lab.seat(1).node.no_room(), Some(NoRoom::Quorum));
+        assert_eq!(lab.seat(1).node.disk_full(), Some(DiskFull::Quorum));
         let is_logged = |o: &Output| matches!(o, Output::Notice(Notice::Space(SpaceEvent::QuorumFull)));
         assert_eq!(lab.seat(1).other.iter().filter(|o| is_logged(o)).count(), 1);
         lab.input(1, append(1_001, None, "rejected"));
@@ -99,9 +99,9 @@ fn repair_is_possible_with_one_member_spent_and_one_down() {
         assert!([1, 3].iter().any(|n| lab.status(*n).role == Role::Leader), "{behind} behind");
         let system = lab.seat(1).node.system().unwrap();
         assert_eq!(system.configurations.at(system.applied).version, 2);
-        set_space(&mut lab, &[], Room::Plenty, 0);
+        set_space(&mut lab, &[], SpaceLevel::Plenty, 0);
         lab.quiet(5 * SECOND);
-        assert_eq!(lab.seat(1).node.no_room(), None);
+        assert_eq!(lab.seat(1).node.disk_full(), None);
         assert_eq!(lab.status(3).chain, lab.status(1).chain);
     }
 }
@@ -110,7 +110,7 @@ fn repair_is_possible_with_one_member_spent_and_one_down() {
 #[test]
 fn spent_member_votes_for_a_proposal_that_stalls() {
     let mut lab = with_leader(3);
-    set_space(&mut lab, &[3], Room::Spent, 0);
+    set_space(&mut lab, &[3], SpaceLevel::Spent, 0);
     lab.input(1, append(1, None, "x"));
     for _ in 0..40 {
         lab.pass(SECOND / 10);
@@ -120,33 +120,33 @@ fn spent_member_votes_for_a_proposal_that_stalls() {
         } {}
     }
     assert!(matches!(response(&mut lab, 1, 1), Some(Ok(_))));
-    assert_eq!(lab.seat(1).node.no_room(), Some(NoRoom::Quorum));
+    assert_eq!(lab.seat(1).node.disk_full(), Some(DiskFull::Quorum));
 }
 
 /// Followers exchange no messages, so each knows only of its own disk and the leader's.
 #[test]
 fn followers_learn_from_the_leader_that_no_quorum_has_space() {
     let mut lab = with_leader(5);
-    set_space(&mut lab, &[3, 4, 5], Room::Spent, 0);
+    set_space(&mut lab, &[3, 4, 5], SpaceLevel::Spent, 0);
     (2..=5).for_each(|n| lab.input(n, Input::FullDisks([].into())));
     lab.quiet(SECOND / 2);
-    assert_eq!(lab.seat(2).node.no_room(), Some(NoRoom::Quorum));
+    assert_eq!(lab.seat(2).node.disk_full(), Some(DiskFull::Quorum));
     lab.input(2, append(1, None, "x"));
     lab.settle();
     assert_eq!(response(&mut lab, 2, 1), Some(Err(Rejection::QuorumFull)));
-    set_space(&mut lab, &[4, 5], Room::Spent, 0);
+    set_space(&mut lab, &[4, 5], SpaceLevel::Spent, 0);
     lab.input(2, Input::FullDisks([m(3), m(4), m(5)].into()));
     lab.quiet(SECOND / 2);
-    assert_eq!(lab.seat(2).node.no_room(), None, "an outdated report of a follower decides nothing");
+    assert_eq!(lab.seat(2).node.disk_full(), None, "an outdated report of a follower decides nothing");
 }
 
 /// The trim comes after an entry that the member without space has dropped.
 #[test]
 fn spent_member_trims_without_catching_up() {
     let mut lab = with_leader(3);
-    set_space(&mut lab, &[], Room::Plenty, 0);
+    set_space(&mut lab, &[], SpaceLevel::Plenty, 0);
     append_each(&mut lab, 0..60);
-    set_space(&mut lab, &[3], Room::Spent, 0);
+    set_space(&mut lab, &[3], SpaceLevel::Spent, 0);
     append_each(&mut lab, 60..61);
     retain_one_entry(&mut lab);
     let first = lab.status(1).first_index;
@@ -163,7 +163,7 @@ fn spent_member_trims_without_catching_up() {
 fn needed_member_catches_up_within_a_quarter_of_its_free_space() {
     for (free, expected) in [(1 << 20, 20..=20), (8 << 10, 1..=8)] {
         let mut lab = with_leader(3);
-        set_space(&mut lab, &[3], Room::Spent, free);
+        set_space(&mut lab, &[3], SpaceLevel::Spent, free);
         append_each(&mut lab, 0..20);
         lab.crash(2);
         lab.quiet(5 * SECOND);
@@ -175,8 +175,8 @@ fn needed_member_catches_up_within_a_quarter_of_its_free_space() {
 #[test]
 fn full_leader_transfers_leadership_to_a_member_with_space() {
     let mut lab = with_leader(5);
-    set_space(&mut lab, &[1, 5], Room::Full, 0);
+    set_space(&mut lab, &[1, 5], SpaceLevel::Full, 0);
     lab.quiet(SECOND);
     assert!((2..=4).any(|n| lab.status(n).role == Role::Leader));
-    assert_eq!(lab.seat(2).node.no_room(), None);
+    assert_eq!(lab.seat(2).node.disk_full(), None);
 }

@@ -18,7 +18,7 @@ fn led(leader: u64) -> Lab {
 
 fn answer(lab: &mut Lab, n: u64, wanted: u64) -> Option<Result<Reply, Rejection>> {
     lab.seat(n).other.iter().find_map(|output| match output {
-        Output::CallReply { request, outcome } if *request == RequestId(wanted) => Some(outcome.clone()),
+        Output::CommandReply { request, outcome } if *request == RequestId(wanted) => Some(outcome.clone()),
         _ => None,
     })
 }

@@ -40,10 +40,10 @@ fn raise(lab: &mut Lab, n: u64, level: u32) -> Option<Result<u32, Rejection>> {
         settings: Settings { format_level: level, ..now },
     };
     lab.seat(n).other.clear();
-    lab.input(n, Input::Call { request: RequestId(700), operation });
+    lab.input(n, Input::Command { request: RequestId(700), operation });
     lab.settle();
     lab.seat(n).other.iter().find_map(|output| match output {
-        Output::CallReply { request: RequestId(700), outcome } => Some(match outcome {
+        Output::CommandReply { request: RequestId(700), outcome } => Some(match outcome {
             Ok(Reply::SettingsChanged(settings)) => Ok(settings.format_level),
             Ok(other) => panic!("{other:?}"),
             Err(rejection) => Err(rejection.clone()),
@@ -69,7 +69,7 @@ fn the_level_rises_when_every_member_reads_the_next() {
     assert_eq!(raise(&mut lab, 2, 2), Some(Err(Rejection::NotLeader { leader: m(1) })));
     assert_eq!(
         raise(&mut lab, 1, Settings::FORMAT_LEVEL + 1),
-        Some(Err(Rejection::Call(SettingsError::FormatLevel { actual: Settings::FORMAT_LEVEL }.into())))
+        Some(Err(Rejection::Invalid(SettingsError::FormatLevel { actual: Settings::FORMAT_LEVEL }.into())))
     );
     assert_eq!(raise(&mut lab, 1, 2), Some(Ok(2)));
     lab.input(1, append(1, None, "after"));
@@ -126,10 +126,10 @@ fn append_with_headers(lab: &mut Lab, n: u64) -> Result<Reply, Rejection> {
     let entries = vec![Entry::new("headed".into(), &headers).expect("within its bounds")];
     let append = Append { entries, ..Append::plain(Vec::new()) };
     lab.seat(n).other.clear();
-    lab.input(n, Input::Call { request: RequestId(701), operation: Operation::Append(append) });
+    lab.input(n, Input::Command { request: RequestId(701), operation: Operation::Append(append) });
     beat(lab);
     let answer = lab.seat(n).other.iter().find_map(|output| match output {
-        Output::CallReply { request: RequestId(701), outcome } => Some(outcome.clone()),
+        Output::CommandReply { request: RequestId(701), outcome } => Some(outcome.clone()),
         _ => None,
     });
     answer.expect("every call is answered")

@@ -31,18 +31,18 @@ use bytes::Bytes;
 use std::time::Duration;
 use synod_paxos::messages::{Accept, Nack};
 use synod_paxos::status::{MemberState, Role};
-use synod_paxos::value::{Append, Call, Fields, Operation, Origin, Value};
+use synod_paxos::value::{Append, Command, Fields, Operation, Origin, Value};
 use synod_paxos::{Incarnation, Index, Input, Message, Output, Rejection, Reply, RequestId, Slot};
 
 fn batch(text: &'static str, round: u64, member: u64) -> Value {
     let origin = Origin { member: m(member), incarnation: Incarnation(1), request: RequestId(1) };
     let append = Append::plain(vec![Bytes::from_static(text.as_bytes())]);
-    let call = Call { origin, operation: Operation::Append(append) };
+    let command = Command { origin, operation: Operation::Append(append) };
     Value::Batch {
         ballot: ballot(round, member),
         advance: Duration::ZERO,
         fields: Fields::NONE,
-        calls: vec![call],
+        commands: vec![command],
     }
 }
 
@@ -50,7 +50,7 @@ fn batch(text: &'static str, round: u64, member: u64) -> Value {
 fn append(request: u64, expected: Option<u64>, text: &'static str) -> Input {
     let entries = vec![Bytes::from(text)];
     let append = Append { expected_index: expected.map(Index), ..Append::plain(entries) };
-    Input::Call { request: RequestId(request), operation: Operation::Append(append) }
+    Input::Command { request: RequestId(request), operation: Operation::Append(append) }
 }
 
 fn texts(lab: &mut Lab, n: u64) -> Vec<String> {
@@ -248,12 +248,12 @@ fn an_unexpected_index_is_rejected_at_apply() {
         .other
         .iter()
         .filter_map(|output| match output {
-            Output::CallReply { request, outcome } => Some((request.0, outcome.clone())),
+            Output::CommandReply { request, outcome } => Some((request.0, outcome.clone())),
             _ => None,
         })
         .collect();
     let rejected = Err(Rejection::UnexpectedIndex { tail: Index(1) });
-    let at = |index| Ok(Reply::Appended { first: Index(index), last: Index(index), repeat: false });
+    let at = |index| Ok(Reply::Appended { first: Index(index), last: Index(index), duplicate: false });
     assert_eq!(replies, [(1, at(1)), (2, rejected), (3, at(2))]);
 }
 

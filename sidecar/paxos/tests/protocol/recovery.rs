@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_paxos::configuration::Change;
 use synod_paxos::recovery::{LostSlot, Plan, RecoveryError, RecoveryOptions, plan, plan_with};
+use synod_paxos::state_machine::SystemState;
 use synod_paxos::status::Role;
-use synod_paxos::system::SystemState;
 use synod_paxos::value::{Append, Identity, Operation};
 use synod_paxos::{
     AdminCommand, ClusterId, Digest, DurableState, Index, Input, Output, Rejection, Reply, RequestId,
@@ -19,15 +19,15 @@ const NEW: ClusterId = ClusterId([8; 16]);
 fn in_session(request: u64, sequence: u64, text: &'static str) -> Input {
     let identity = Identity::Session { session: SessionId(1), sequence, acknowledged: 0 };
     let append = Append { identity, ..Append::plain(vec![text.into()]) };
-    Input::Call { request: RequestId(request), operation: Operation::Append(append) }
+    Input::Command { request: RequestId(request), operation: Operation::Append(append) }
 }
 
 fn appended(lab: &mut Lab, n: u64, request: u64) -> Option<(Index, bool)> {
     lab.seat(n).other.iter().find_map(|output| match output {
-        Output::CallReply { request: of, outcome: Ok(Reply::Appended { first, repeat, .. }) }
+        Output::CommandReply { request: of, outcome: Ok(Reply::Appended { first, duplicate, .. }) }
             if of.0 == request =>
         {
-            Some((*first, *repeat))
+            Some((*first, *duplicate))
         }
         _ => None,
     })
@@ -38,7 +38,7 @@ fn survivors() -> Vec<DurableState> {
     let mut lab = Lab::new(3, |_, _| {});
     lab.campaign(1);
     lab.settle();
-    lab.input(1, Input::Call { request: RequestId(1), operation: Operation::OpenSession });
+    lab.input(1, Input::Command { request: RequestId(1), operation: Operation::OpenSession });
     lab.settle();
     lab.input(1, in_session(2, 1, "a"));
     lab.settle();
@@ -235,10 +235,12 @@ fn fencing_epoch_grows_across_a_recovery() {
     assert_eq!(history, [Slot(1), epoch]);
     let mut fenced = |request: u64, fence: Slot| {
         let operation = Operation::FencedAppend { fence, append: Append::plain(vec!["x".into()]) };
-        lab.input(11, Input::Call { request: RequestId(request), operation });
+        lab.input(11, Input::Command { request: RequestId(request), operation });
         lab.settle();
         lab.seat(11).other.iter().find_map(|output| match output {
-            Output::CallReply { request: of, outcome } if of.0 == request => Some(outcome.clone().map(drop)),
+            Output::CommandReply { request: of, outcome } if of.0 == request => {
+                Some(outcome.clone().map(drop))
+            }
             _ => None,
         })
     };

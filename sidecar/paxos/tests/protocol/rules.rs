@@ -169,7 +169,7 @@ fn an_unknown_entry_kind_halts() {
         .seat(1)
         .other
         .iter()
-        .any(|output| matches!(output, Output::CallReply { request: RequestId(1), outcome: Err(_) }));
+        .any(|output| matches!(output, Output::CommandReply { request: RequestId(1), outcome: Err(_) }));
     assert!(rejected);
 }
 
@@ -189,7 +189,7 @@ fn settings_that_nobody_could_read_are_never_proposed() {
     bad[3].format_level = synod_paxos::Settings::FORMAT_LEVEL + 1;
     for (request, settings) in (1..).zip(bad) {
         let operation = Operation::ChangeSettings { expected_version: 1, settings };
-        lab.input(1, Input::Call { request: RequestId(request), operation });
+        lab.input(1, Input::Command { request: RequestId(request), operation });
         lab.settle();
     }
     assert_eq!(lab.status(1).chosen_through, before);

@@ -22,7 +22,7 @@ fn a_disk_that_stands_still_bounds_what_waits_for_it() {
     let mut most = 0;
     for request in 1..=100 {
         let append = Append::plain(vec![Bytes::from(vec![7; LARGE])]);
-        lab.input(1, Input::Call { request: RequestId(request), operation: Operation::Append(append) });
+        lab.input(1, Input::Command { request: RequestId(request), operation: Operation::Append(append) });
         loop {
             [1, 2].into_iter().for_each(|n| lab.sync(n));
             if !lab.deliver(|_| true) && [1, 2].into_iter().all(|n| lab.seat(n).writes.is_empty()) {
@@ -54,7 +54,7 @@ fn a_disk_that_hangs_is_reported() {
     lab.campaign(1);
     lab.settle();
     let append = Append::plain(vec![Bytes::from("one")]);
-    lab.input(1, Input::Call { request: RequestId(1), operation: Operation::Append(append) });
+    lab.input(1, Input::Command { request: RequestId(1), operation: Operation::Append(append) });
     for tenths in 0..60 {
         while {
             [1, 2].into_iter().for_each(|n| lab.sync(n));
@@ -84,11 +84,11 @@ fn accepts_that_nobody_bounds_are_dropped() {
     };
     accept(1, &Value::LeaderStart { ballot: leader });
     let large = {
-        let Value::Batch { ballot, advance, fields, mut calls } = super::batch("x", 1, 1) else {
+        let Value::Batch { ballot, advance, fields, mut commands } = super::batch("x", 1, 1) else {
             unreachable!("it is one")
         };
-        calls[0].operation = Operation::Append(Append::plain(vec![Bytes::from(vec![7; LARGE])]));
-        Value::Batch { ballot, advance, fields, calls }
+        commands[0].operation = Operation::Append(Append::plain(vec![Bytes::from(vec![7; LARGE])]));
+        Value::Batch { ballot, advance, fields, commands }
     };
     let most = (2..=100).map(|slot| accept(slot, &large)).max().unwrap();
     assert!(most > limits::ACCEPT_BACKLOG_BYTES / 2, "{most}");

@@ -77,12 +77,12 @@ fn appends_go_at_the_links_own_rate() {
     lab.log.clear();
     for request in 1..=32 {
         let append = Append::plain(vec![Bytes::from(vec![7; MEGABYTE])]);
-        lab.input(2, Input::Call { request: RequestId(request), operation: Operation::Append(append) });
+        lab.input(2, Input::Command { request: RequestId(request), operation: Operation::Append(append) });
     }
     let mut links = Links::default();
     let answered = |lab: &mut Lab| {
         let replies =
-            lab.seat(2).other.iter().filter(|o| matches!(o, Output::CallReply { outcome: Ok(_), .. }));
+            lab.seat(2).other.iter().filter(|o| matches!(o, Output::CommandReply { outcome: Ok(_), .. }));
         replies.count() == 32
     };
     let took = links.run(&mut lab, Duration::from_secs(120), answered);
@@ -99,11 +99,11 @@ fn appends_go_at_the_links_own_rate() {
 #[test]
 fn a_candidate_leads_behind_a_long_backlog() {
     let large = || {
-        let Value::Batch { ballot, advance, fields, mut calls } = batch("x", 1, 3) else {
+        let Value::Batch { ballot, advance, fields, mut commands } = batch("x", 1, 3) else {
             unreachable!("it is one")
         };
-        calls[0].operation = Operation::Append(Append::plain(vec![Bytes::from(vec![7; MEGABYTE])]));
-        Value::Batch { ballot, advance, fields, calls }
+        commands[0].operation = Operation::Append(Append::plain(vec![Bytes::from(vec![7; MEGABYTE])]));
+        Value::Batch { ballot, advance, fields, commands }
     };
     let mut lab = Lab::new(3, |member, disk| {
         disk.promised = ballot(1, 3);
@@ -142,7 +142,7 @@ fn a_member_catches_up_at_the_links_own_rate() {
     }
     for request in 1..=40 {
         let append = Append::plain(vec![Bytes::from(vec![7; MEGABYTE])]);
-        lab.input(1, Input::Call { request: RequestId(request), operation: Operation::Append(append) });
+        lab.input(1, Input::Command { request: RequestId(request), operation: Operation::Append(append) });
         lab.settle_without(3);
         lab.log.clear();
     }

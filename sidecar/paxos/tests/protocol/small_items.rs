@@ -14,7 +14,7 @@ fn with_leader(mut lab: Lab) -> Lab {
 }
 
 fn request(request: u64, append: Append) -> Input {
-    Input::Call { request: RequestId(request), operation: Operation::Append(append) }
+    Input::Command { request: RequestId(request), operation: Operation::Append(append) }
 }
 
 /// Delivers everything, while only the disks of `working` complete their writes.
@@ -111,7 +111,8 @@ fn leaders_queue_bounds_requests_without_a_payload() {
     for number in 1..=300 {
         lab.input(1, request(number, Append::plain(vec![Bytes::new(); limits::BATCH_ENTRIES])));
     }
-    let rejected = |o: &&Output| matches!(o, Output::CallReply { outcome: Err(Rejection::Backpressure), .. });
+    let rejected =
+        |o: &&Output| matches!(o, Output::CommandReply { outcome: Err(Rejection::Backpressure), .. });
     let queued = 300 - lab.seat(1).other.iter().filter(rejected).count();
     assert!(queued > 200 && queued * limits::BATCH_ENTRIES * 64 <= 64 << 20, "{queued} are queued");
 }

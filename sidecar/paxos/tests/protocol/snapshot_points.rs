@@ -3,12 +3,12 @@
 use super::snapshots::{beat, fill, trimming};
 use crate::common::lab::Lab;
 use bytes::Bytes;
-use synod_paxos::space::{Room, Volume};
+use synod_paxos::space::{SpaceLevel, Volume};
 use synod_paxos::value::{Append, Operation};
 use synod_paxos::{Index, Input, RequestId, limits};
 
 fn submit(lab: &mut Lab, request: u64, operation: Operation) {
-    lab.input(1, Input::Call { request: RequestId(request), operation });
+    lab.input(1, Input::Command { request: RequestId(request), operation });
     lab.settle();
     beat(lab, None);
     lab.log.clear();
@@ -18,7 +18,7 @@ fn submit(lab: &mut Lab, request: u64, operation: Operation) {
 #[test]
 fn removing_a_forgotten_consumer_frees_the_log() {
     let mut lab = trimming();
-    lab.input(1, Input::Volume(Volume { room: Room::Plenty, free: 1 << 20, size: 1 << 20 }));
+    lab.input(1, Input::Volume(Volume { level: SpaceLevel::Plenty, free: 1 << 20, size: 1 << 20 }));
     submit(&mut lab, 0, Operation::SetConsumer { name: "forgotten".into(), index: Index(0) });
     fill(&mut lab, 1..100, None);
     assert_eq!(lab.status(1).snapshot_points, limits::SNAPSHOT_POINTS / 2);
@@ -39,7 +39,7 @@ fn on_volumes_of(size: u64) -> Lab {
     let mut lab = Lab::new(3, |_, _| {});
     lab.campaign(1);
     lab.settle();
-    lab.input(1, Input::Volume(Volume { room: Room::Plenty, free: size, size }));
+    lab.input(1, Input::Volume(Volume { level: SpaceLevel::Plenty, free: size, size }));
     lab
 }
 

@@ -77,12 +77,12 @@ fn a_consumer_holds_the_trim_back() {
     fill(&mut lab, 1..6, None);
     let consumer = |index| Operation::SetConsumer { name: "reader".into(), index: Index(index) };
     let standing = lab.status(1).first_index;
-    lab.input(1, Input::Call { request: RequestId(90), operation: consumer(standing.0) });
+    lab.input(1, Input::Command { request: RequestId(90), operation: consumer(standing.0) });
     lab.settle();
     fill(&mut lab, 100..140, None);
     assert!(lab.status(1).first_index <= standing.next(), "{:?}", lab.status(1).first_index);
     let end = lab.status(1).last_index;
-    lab.input(1, Input::Call { request: RequestId(91), operation: consumer(end.0) });
+    lab.input(1, Input::Command { request: RequestId(91), operation: consumer(end.0) });
     lab.settle();
     fill(&mut lab, 140..150, None);
     assert!(lab.status(1).first_index > standing.plus(20));
@@ -107,7 +107,7 @@ fn a_log_without_a_retention_has_marks_to_trim_to() {
     let entries = |lab: &mut Lab, requests: std::ops::Range<u64>| {
         for request in requests {
             let operation = Operation::Append(Append::plain(vec![payload.clone()]));
-            lab.input(1, Input::Call { request: RequestId(request), operation });
+            lab.input(1, Input::Command { request: RequestId(request), operation });
             lab.settle();
             beat(lab, None);
         }
@@ -122,7 +122,7 @@ fn a_log_without_a_retention_has_marks_to_trim_to() {
     let mut settings = lab.seat(1).node.system().unwrap().settings;
     settings.retention.bytes = Some(5 << 20);
     let operation = Operation::ChangeSettings { expected_version: settings.version, settings };
-    lab.input(1, Input::Call { request: RequestId(900), operation });
+    lab.input(1, Input::Command { request: RequestId(900), operation });
     lab.settle();
     (0..4).for_each(|_| beat(&mut lab, None));
     for n in 1..=3 {
@@ -137,21 +137,23 @@ fn a_consumer_that_was_removed_is_not_moved_on() {
     let mut lab = trimming();
     fill(&mut lab, 1..4, None);
     let name = || "reader".to_owned();
-    let mut call = |request, operation| {
-        lab.input(1, Input::Call { request: RequestId(request), operation });
+    let mut command = |request, operation| {
+        lab.input(1, Input::Command { request: RequestId(request), operation });
         lab.settle();
         lab.seat(1).other.iter().rev().find_map(|output| match output {
-            Output::CallReply { request: of, outcome } if *of == RequestId(request) => Some(outcome.clone()),
+            Output::CommandReply { request: of, outcome } if *of == RequestId(request) => {
+                Some(outcome.clone())
+            }
             _ => None,
         })
     };
     let set =
         |reply: Option<Result<Reply, Rejection>>| matches!(reply, Some(Ok(Reply::ConsumerSet(Index(2)))));
-    call(90, Operation::SetConsumer { name: name(), index: Index(1) });
-    assert!(set(call(91, Operation::AdvanceConsumer { name: name(), index: Index(2) })));
-    call(92, Operation::RemoveConsumer { name: name() });
-    let late = call(93, Operation::AdvanceConsumer { name: name(), index: Index(3) });
-    let unknown = synod_paxos::system::CallRejected::NoSuchConsumer { name: name() };
+    command(90, Operation::SetConsumer { name: name(), index: Index(1) });
+    assert!(set(command(91, Operation::AdvanceConsumer { name: name(), index: Index(2) })));
+    command(92, Operation::RemoveConsumer { name: name() });
+    let late = command(93, Operation::AdvanceConsumer { name: name(), index: Index(3) });
+    let unknown = synod_paxos::state_machine::ApplyError::NoSuchConsumer { name: name() };
     assert_eq!(late, Some(Err(Rejection::Consumer(unknown))));
     assert!(lab.seat(1).node.system().unwrap().consumers.is_empty());
 }
@@ -165,10 +167,10 @@ fn a_checkpoint_is_for_what_is_applied_and_holds_the_trim_back() {
     let save = |lab: &mut Lab, request: u64, index: u64| {
         let checkpoint = Checkpoint { index: Index(index), length: 1, digest: Digest([1; 32]) };
         let operation = Operation::SaveCheckpoint(checkpoint);
-        lab.input(1, Input::Call { request: RequestId(request), operation });
+        lab.input(1, Input::Command { request: RequestId(request), operation });
         lab.settle();
         let answer = lab.seat(1).other.iter().find_map(|output| match output {
-            Output::CallReply { request: of, outcome } if of.0 == request => Some(outcome.clone()),
+            Output::CommandReply { request: of, outcome } if of.0 == request => Some(outcome.clone()),
             _ => None,
         });
         answer.unwrap()
@@ -312,18 +314,18 @@ fn an_install_keeps_what_was_promised_and_accepted_above() {
 #[test]
 fn an_installed_state_is_the_whole_state() {
     let mut lab = trimming();
-    let call = |lab: &mut Lab, request, operation| {
-        lab.input(1, Input::Call { request: RequestId(request), operation });
+    let command = |lab: &mut Lab, request, operation| {
+        lab.input(1, Input::Command { request: RequestId(request), operation });
         lab.settle();
     };
-    call(&mut lab, 80, Operation::OpenSession);
+    command(&mut lab, 80, Operation::OpenSession);
     let session = SessionId(1);
     for sequence in 1..4 {
         let identity = Identity::Session { session, sequence, acknowledged: 0 };
         let append = Append { identity, ..Append::plain(vec!["in a session".into()]) };
-        call(&mut lab, 80 + sequence, Operation::Append(append));
+        command(&mut lab, 80 + sequence, Operation::Append(append));
     }
-    call(&mut lab, 90, Operation::SetConsumer { name: "reader".into(), index: Index(2) });
+    command(&mut lab, 90, Operation::SetConsumer { name: "reader".into(), index: Index(2) });
     let mut state = lab.seat(1).node.system().unwrap().clone();
     // Chosen, but not in force for another alpha slots.
     let change = Change::AddLearner { member: m(9), name: "log-9".into() };
@@ -460,7 +462,7 @@ fn snapshots_are_on_the_disk_and_not_in_memory() {
     let mut lab = trimming();
     fill(&mut lab, 1..10, None);
     let consumer = Operation::SetConsumer { name: "forgotten".into(), index: lab.status(1).first_index };
-    lab.input(1, Input::Call { request: RequestId(90), operation: consumer });
+    lab.input(1, Input::Command { request: RequestId(90), operation: consumer });
     lab.settle();
     fill(&mut lab, 100..200, None);
     for n in 1..=3 {

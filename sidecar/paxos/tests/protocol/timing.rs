@@ -5,9 +5,9 @@ use crate::common::lab::{CLUSTER, Lab, m};
 use std::time::Duration;
 use synod_paxos::genesis::GenesisError;
 use synod_paxos::settings::SettingsError;
+use synod_paxos::state_machine::{ApplyError, Effect};
 use synod_paxos::status::Role;
-use synod_paxos::system::{CallRejected, Effect};
-use synod_paxos::value::{Call, Fields, Operation, Origin, Value};
+use synod_paxos::value::{Command, Fields, Operation, Origin, Value};
 use synod_paxos::{
     AdminCommand, Ballot, ElectionSettings, Genesis, Incarnation, Index, Input, RequestId, Settings, Slot,
     SystemState,
@@ -51,16 +51,16 @@ fn election_timing_has_bounds_that_a_slow_disk_survives() {
 #[test]
 fn the_bounds_are_judged_at_apply_from_level_2_on() {
     let unwise = timing(1, 5);
-    for (level, applied) in [(1, Ok(unwise)), (2, Err(CallRejected::Settings(SettingsError::Election)))] {
+    for (level, applied) in [(1, Ok(unwise)), (2, Err(ApplyError::Settings(SettingsError::Election)))] {
         let mut state = SystemState::new(&genesis(level, ElectionSettings::default()));
         let settings = Settings { election: unwise, ..state.settings };
         let origin = Origin { member: m(1), incarnation: Incarnation(1), request: RequestId(1) };
-        let calls = vec![Call { origin, operation: change(1, settings) }];
+        let commands = vec![Command { origin, operation: change(1, settings) }];
         let value =
-            Value::Batch { ballot: Ballot::ZERO, advance: Duration::ZERO, fields: Fields::NONE, calls };
+            Value::Batch { ballot: Ballot::ZERO, advance: Duration::ZERO, fields: Fields::NONE, commands };
         let effect = state.apply(Slot(1), &value.encode()).expect("both versions read it");
-        let Effect::Batch { calls, .. } = effect else { panic!("{effect:?}") };
-        let rejected = calls[0].result.clone().err();
+        let Effect::Batch { commands, .. } = effect else { panic!("{effect:?}") };
+        let rejected = commands[0].result.clone().err();
         assert_eq!(rejected.map_or(Ok(state.settings.election), Err), applied);
     }
 }
@@ -92,7 +92,7 @@ fn a_log_that_is_stuck_is_led_under_an_override() {
     lab.settle();
     assert_eq!(lab.status(1).role, Role::Leader);
     let settings = Settings { election: ElectionSettings::default(), ..genesis(2, stuck).settings };
-    lab.input(1, Input::Call { request: RequestId(1), operation: change(1, settings) });
+    lab.input(1, Input::Command { request: RequestId(1), operation: change(1, settings) });
     lab.settle();
     let in_force = lab.status(1).settings.map(|settings| settings.election);
     assert_eq!(in_force, Some(ElectionSettings::default()));
@@ -138,7 +138,7 @@ fn a_consumer_expires_in_a_quiet_log() {
     lab.campaign(1);
     lab.settle();
     let operation = Operation::LeaseConsumer { name: "reader".into(), index: Index(0), expiry };
-    lab.input(2, Input::Call { request: RequestId(1), operation });
+    lab.input(2, Input::Command { request: RequestId(1), operation });
     lab.settle();
     let stands = |lab: &mut Lab, n: u64| {
         let system = lab.seat(n).node.system().expect("it belongs to a cluster");
@@ -163,7 +163,7 @@ fn a_consumer_outlives_an_outage() {
     lab.campaign(1);
     lab.settle();
     let operation = Operation::LeaseConsumer { name: "reader".into(), index: Index(0), expiry };
-    lab.input(1, Input::Call { request: RequestId(1), operation });
+    lab.input(1, Input::Command { request: RequestId(1), operation });
     lab.settle();
     lab.quiet(Duration::from_secs(1));
     for n in [2, 3] {

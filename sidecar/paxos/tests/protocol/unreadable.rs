@@ -8,7 +8,7 @@ use synod_paxos::configuration::{Change, ChangeRejected};
 use synod_paxos::messages::Accept;
 use synod_paxos::names::NameError;
 use synod_paxos::status::{MemberState, Role};
-use synod_paxos::value::{CallError, Operation};
+use synod_paxos::value::{CommandError, Operation};
 use synod_paxos::{
     AdminCommand, Ballot, Index, Input, Message, Notice, Output, Rejection, Reply, RequestId, Row, Slot, row,
 };
@@ -78,15 +78,15 @@ fn a_consumers_name_is_under_the_same_rule() {
     lab.settle();
     let mut set = |request: u64, name: &str| {
         let operation = Operation::SetConsumer { name: name.into(), index: Index(0) };
-        lab.input(1, Input::Call { request: RequestId(request), operation });
+        lab.input(1, Input::Command { request: RequestId(request), operation });
         lab.settle();
         let mut outputs = lab.seat(1).other.iter();
         outputs.find_map(|output| match output {
-            Output::CallReply { request: of, outcome } if of.0 == request => Some(outcome.clone()),
+            Output::CommandReply { request: of, outcome } if of.0 == request => Some(outcome.clone()),
             _ => None,
         })
     };
-    let rejected = |why| Some(Err(Rejection::Call(CallError::Name(why))));
+    let rejected = |why| Some(Err(Rejection::Invalid(CommandError::Name(why))));
     assert_eq!(set(1, ""), rejected(NameError::Empty));
     assert_eq!(set(2, "a\tb"), rejected(NameError::Control { name: "a\tb".into() }));
     assert_eq!(set(3, &"x".repeat(254)), rejected(NameError::TooLong { bytes: 254 }));

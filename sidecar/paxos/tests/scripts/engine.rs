@@ -29,7 +29,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_paxos::configuration::Change;
 use synod_paxos::messages::LeaderTransfer;
-use synod_paxos::value::{Append, Call, Fields, Operation, Origin, Value};
+use synod_paxos::value::{Append, Command, Fields, Operation, Origin, Value};
 use synod_paxos::{
     AdminCommand, Ballot, Consistency, DurableState, Incarnation, Incoming, Index, Input, RequestId, Slot,
 };
@@ -180,7 +180,7 @@ impl Engine {
         let request = self.next_request();
         let entries = texts.iter().map(|text| bytes::Bytes::from(text.to_string())).collect();
         let append = Append { expected_index: expected.map(Index), ..Append::plain(entries) };
-        self.lab.input(at, Input::Call { request, operation: Operation::Append(append) });
+        self.lab.input(at, Input::Command { request, operation: Operation::Append(append) });
     }
 
     fn network(&mut self, verb: &str, rest: &[&str]) {
@@ -311,12 +311,12 @@ fn prepare(disk: &mut DurableState, fact: &str) {
 fn batch(text: &str, under: Ballot) -> Value {
     let origin = Origin { member: under.member, incarnation: Incarnation(1), request: RequestId(1) };
     let entries = vec![bytes::Bytes::from(text.to_string())];
-    let call = Call { origin, operation: Operation::Append(Append::plain(entries)) };
+    let command = Command { origin, operation: Operation::Append(Append::plain(entries)) };
     Value::Batch {
         ballot: under,
         advance: std::time::Duration::ZERO,
         fields: Fields::NONE,
-        calls: vec![call],
+        commands: vec![command],
     }
 }
 

@@ -1,9 +1,9 @@
 //! Consumers, which hold back a trim.
 
-use super::{append, apply, call, state};
+use super::{append, apply, command, state};
 use std::time::Duration;
 use synod_paxos::settings::Limits;
-use synod_paxos::system::{CallRejected, Reply};
+use synod_paxos::state_machine::{ApplyError, Reply};
 use synod_paxos::value::{Identity, Operation, Value};
 use synod_paxos::{Index, Slot, SystemState};
 
@@ -13,7 +13,7 @@ use synod_paxos::{Index, Slot, SystemState};
 fn a_consumer_expires_unless_its_owner_is_heard_of() {
     let mut state = state(Limits::default());
     for text in ["a", "b", "c"] {
-        call(&mut state, append(Identity::None, None, text)).0.unwrap();
+        command(&mut state, append(Identity::None, None, text)).0.unwrap();
     }
     let name = || "reader".to_owned();
     let lease = |seconds| Operation::LeaseConsumer {
@@ -25,7 +25,7 @@ fn a_consumer_expires_unless_its_owner_is_heard_of() {
         apply(state, Duration::from_secs(seconds), append(Identity::None, None, "later")).0.unwrap();
         state.consumers.contains_key("reader")
     };
-    assert_eq!(call(&mut state, lease(60)).0, Ok(Reply::ConsumerCreated(Index(1))));
+    assert_eq!(command(&mut state, lease(60)).0, Ok(Reply::ConsumerCreated(Index(1))));
     assert!(pass(&mut state, 59));
     // Each of these counts as activity of the owner.
     for heard in [
@@ -34,7 +34,10 @@ fn a_consumer_expires_unless_its_owner_is_heard_of() {
         Operation::SetConsumer { name: name(), index: Index(0) },
         lease(60),
     ] {
-        assert_eq!(call(&mut state, heard).0.map(|reply| matches!(reply, Reply::ConsumerSet(_))), Ok(true));
+        assert_eq!(
+            command(&mut state, heard).0.map(|reply| matches!(reply, Reply::ConsumerSet(_))),
+            Ok(true)
+        );
         assert!(pass(&mut state, 59));
         state = SystemState::decode(state.encode()).unwrap();
     }
@@ -43,13 +46,13 @@ fn a_consumer_expires_unless_its_owner_is_heard_of() {
     assert!(state.consumer_expiry.is_empty());
     assert_eq!(state.trim_limit(), Index(u64::MAX));
     // A consumer without an expiry stays, and so does one whose expiry was removed.
-    assert_eq!(call(&mut state, lease(60)).0, Ok(Reply::ConsumerCreated(Index(1))));
-    assert!(call(&mut state, lease(0)).0.is_ok());
+    assert_eq!(command(&mut state, lease(60)).0, Ok(Reply::ConsumerCreated(Index(1))));
+    assert!(command(&mut state, lease(0)).0.is_ok());
     assert!(pass(&mut state, 1_000_000));
     // A consumer that was removed and registered again does not keep its earlier expiry.
-    assert!(call(&mut state, lease(60)).0.is_ok());
-    assert!(call(&mut state, Operation::RemoveConsumer { name: name() }).0.is_ok());
-    assert!(call(&mut state, Operation::SetConsumer { name: name(), index: Index(1) }).0.is_ok());
+    assert!(command(&mut state, lease(60)).0.is_ok());
+    assert!(command(&mut state, Operation::RemoveConsumer { name: name() }).0.is_ok());
+    assert!(command(&mut state, Operation::SetConsumer { name: name(), index: Index(1) }).0.is_ok());
     assert!(pass(&mut state, 1_000_000));
 }
 
@@ -58,21 +61,21 @@ fn a_consumer_expires_unless_its_owner_is_heard_of() {
 fn a_consumer_is_put_anywhere_in_the_log() {
     let mut state = state(Limits::default());
     for text in ["a", "b", "c"] {
-        call(&mut state, append(Identity::None, None, text)).0.unwrap();
+        command(&mut state, append(Identity::None, None, text)).0.unwrap();
     }
     let seek = |index| Operation::SeekConsumer { name: "reader".into(), index: Index(index) };
-    let unknown = CallRejected::NoSuchConsumer { name: "reader".into() };
-    assert_eq!(call(&mut state, seek(1)).0, Err(unknown));
-    call(&mut state, Operation::SetConsumer { name: "reader".into(), index: Index(3) }).0.unwrap();
+    let unknown = ApplyError::NoSuchConsumer { name: "reader".into() };
+    assert_eq!(command(&mut state, seek(1)).0, Err(unknown));
+    command(&mut state, Operation::SetConsumer { name: "reader".into(), index: Index(3) }).0.unwrap();
     for index in [0, 3, 1] {
-        assert_eq!(call(&mut state, seek(index)).0, Ok(Reply::ConsumerSet(Index(index))));
+        assert_eq!(command(&mut state, seek(index)).0, Ok(Reply::ConsumerSet(Index(index))));
         assert_eq!(state.consumers["reader"], Index(index));
     }
-    assert_eq!(call(&mut state, seek(4)).0, Err(CallRejected::BeyondTail { tail: Index(3) }));
+    assert_eq!(command(&mut state, seek(4)).0, Err(ApplyError::BeyondTail { tail: Index(3) }));
     let slot = state.applied.next();
-    call(&mut state, Operation::SetConsumer { name: "reader".into(), index: Index(3) }).0.unwrap();
+    command(&mut state, Operation::SetConsumer { name: "reader".into(), index: Index(3) }).0.unwrap();
     state.apply(Slot(slot.0 + 1), &Value::SnapshotPoint.encode()).unwrap();
     state.apply(Slot(slot.0 + 2), &Value::Trim { through: Slot(slot.0 + 1) }.encode()).unwrap();
-    assert_eq!(call(&mut state, seek(2)).0, Err(CallRejected::Compacted { first: Index(4) }));
+    assert_eq!(command(&mut state, seek(2)).0, Err(ApplyError::Compacted { first: Index(4) }));
     assert_eq!(state.consumers["reader"], Index(3));
 }

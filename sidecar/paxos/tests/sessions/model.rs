@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_paxos::settings::Limits;
-use synod_paxos::system::Reply;
+use synod_paxos::state_machine::Reply;
 use synod_paxos::value::{Identity, Operation};
 use synod_paxos::{Index, SessionId, SystemState};
 
@@ -15,7 +15,7 @@ use synod_paxos::{Index, SessionId, SystemState};
 enum Act {
     Open,
     /// The next call of a session, or a retry of an earlier one, `back` calls ago.
-    Call {
+    Command {
         client: usize,
         back: u64,
         acknowledge: bool,
@@ -36,7 +36,7 @@ fn act() -> impl Strategy<Value = Act> {
     prop_oneof![
         1 => Just(Act::Open),
         6 => (0..4_usize, 0..4_u64, any::<bool>())
-            .prop_map(|(client, back, acknowledge)| Act::Call { client, back, acknowledge }),
+            .prop_map(|(client, back, acknowledge)| Act::Command { client, back, acknowledge }),
         4 => (0..40_u8, any::<bool>()).prop_map(|(key, fresh)| Act::Key { key, fresh }),
         1 => (0..8_u64).prop_map(|seconds| Act::Pass { seconds }),
         1 => Just(Act::Snapshot),
@@ -69,7 +69,7 @@ proptest! {
                     state = SystemState::decode(state.encode()).unwrap();
                     continue;
                 }
-                Act::Call { client, back, acknowledge } => {
+                Act::Command { client, back, acknowledge } => {
                     let Some((session, last)) = sessions.iter_mut().rev().nth(client) else { continue };
                     let sequence = (*last + 1).saturating_sub(back).max(1);
                     *last = (*last).max(sequence);
@@ -89,11 +89,11 @@ proptest! {
             let operation = append(identity, None, &text);
             let (reply, entries) = apply(&mut state, std::mem::take(&mut advance), operation);
             match reply {
-                Ok(Reply::Appended { first: index, repeat, .. }) => {
-                    prop_assert_eq!(entries.is_empty(), repeat);
+                Ok(Reply::Appended { first: index, duplicate, .. }) => {
+                    prop_assert_eq!(entries.is_empty(), duplicate);
                     let held = first.entry(text).or_insert(index);
                     prop_assert_eq!(*held, index, "appended twice");
-                    prop_assert!(repeat || index == state.last_index);
+                    prop_assert!(duplicate || index == state.last_index);
                 }
                 Ok(other) => prop_assert!(false, "{:?}", other),
                 Err(_) => prop_assert!(entries.is_empty()),

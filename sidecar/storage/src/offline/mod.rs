@@ -25,7 +25,7 @@ use redb::{ReadTransaction, ReadableTable, ReadableTableMetadata};
 use replace::{DRAFT, discard_draft, install_draft};
 use std::path::Path;
 use std::sync::{Arc, RwLock};
-use synod_paxos::system::SystemState;
+use synod_paxos::state_machine::SystemState;
 use synod_paxos::value::{Value, entries_added};
 use synod_paxos::{ClusterId, DurableState, Index, Row, Slot};
 

@@ -17,7 +17,7 @@ use crate::oracle::{Violation, violation};
 use crate::random::{Random, nanos};
 use crate::world::space::SpaceAction;
 use std::time::Duration;
-use synod_paxos::space::Room;
+use synod_paxos::space::SpaceLevel;
 use synod_paxos::status::MemberState;
 use synod_paxos::{MemberId, SystemState};
 
@@ -195,7 +195,7 @@ impl Director {
         for id in self.world.running() {
             let is_starting =
                 self.world.node(id).is_some_and(|n| *n.member_state() == MemberState::Recovering);
-            if is_starting && self.world.volumes.room(id) == Room::Spent {
+            if is_starting && self.world.volumes.room(id) == SpaceLevel::Spent {
                 self.space_action(id, SpaceAction::Grow)?;
             }
         }

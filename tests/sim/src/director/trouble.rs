@@ -9,8 +9,8 @@ use crate::oracle::Violation;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use synod_paxos::MemberId;
+use synod_paxos::state_machine::SystemState;
 use synod_paxos::status::MemberState;
-use synod_paxos::system::SystemState;
 
 impl Director {
     /// Causes a fault and schedules the next one.

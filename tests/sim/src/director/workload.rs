@@ -30,7 +30,7 @@ impl Director {
         };
         let operation = self.new_operation(client, at);
         let full = self.conditions.get(&at).is_some_and(|condition| condition.full)
-            || self.world.node(at).is_some_and(|node| node.no_room().is_some());
+            || self.world.node(at).is_some_and(|node| node.disk_full().is_some());
         if full && matches!(operation, Operation::Append { .. }) {
             // The call was rejected before it reached the core, so it had no effect.
             self.world.coverage.rule(Rule::AppendDiskFull);

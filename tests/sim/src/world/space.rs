@@ -7,7 +7,7 @@ use crate::coverage::Rule;
 use crate::oracle::{Violation, violation};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use synod_paxos::space::{Room, Volume};
+use synod_paxos::space::{SpaceLevel, Volume};
 use synod_paxos::value::Operation;
 use synod_paxos::{Index, Input, MemberId, RequestId, Slot};
 
@@ -52,11 +52,11 @@ struct Disk {
     /// Bytes that another program takes.
     foreign: u64,
     grown: bool,
-    room: Room,
+    room: SpaceLevel,
     /// The peers whose last message said that their disk is full.
     full_peers: BTreeSet<MemberId>,
     /// What the core was last told, with the number of its process.
-    reported: Option<(u64, Room, BTreeSet<MemberId>)>,
+    reported: Option<(u64, SpaceLevel, BTreeSet<MemberId>)>,
 }
 
 /// The volumes of all members.
@@ -81,14 +81,14 @@ impl Volumes {
         self.size.unwrap_or(0) / RESERVE_PARTS
     }
 
-    pub(crate) fn room(&self, id: MemberId) -> Room {
-        self.disks.get(&id).map_or(Room::Plenty, |disk| disk.room)
+    pub(crate) fn room(&self, id: MemberId) -> SpaceLevel {
+        self.disks.get(&id).map_or(SpaceLevel::Plenty, |disk| disk.room)
     }
 
     /// Records a delivered message, whose envelope says whether the sender's disk is full.
     pub(crate) fn delivered(&mut self, from: MemberId, to: MemberId) {
         if self.size.is_some() {
-            let full = self.room(from) >= Room::Full;
+            let full = self.room(from) >= SpaceLevel::Full;
             let peers = &mut self.disks.entry(to).or_default().full_peers;
             if full {
                 peers.insert(from)
@@ -150,7 +150,7 @@ impl World {
             }
         };
         self.trace.line(self.now, || format!("{id:?} is told {action:?}"));
-        self.input(id, Input::Call { request: RequestId(request), operation })?;
+        self.input(id, Input::Command { request: RequestId(request), operation })?;
         Ok(self.is_running(id))
     }
 
@@ -161,7 +161,7 @@ impl World {
         let (used, reserve) = (self.log_bytes(id), self.volumes.reserve());
         let disk = self.volumes.disks.entry(id).or_default();
         let free = if disk.grown { size } else { size.saturating_sub(used + disk.foreign) };
-        let room = Room::of(free, reserve, disk.room);
+        let room = SpaceLevel::of(free, reserve, disk.room);
         disk.room = room;
         let full_peers = disk.full_peers.clone();
         let current = Some((boot, room, full_peers.clone()));
@@ -172,7 +172,7 @@ impl World {
         self.trace.step(self.now, 40, id.0, room as u64);
         self.trace
             .line(self.now, || format!("{id:?} disk: {room:?}, {free} bytes free; full are {full_peers:?}"));
-        self.input(id, Input::Volume(Volume { room, free, size }))?;
+        self.input(id, Input::Volume(Volume { level: room, free, size }))?;
         self.input(id, Input::FullDisks(full_peers))?;
         Ok(true)
     }

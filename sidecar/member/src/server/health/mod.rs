@@ -7,7 +7,7 @@ use crate::connections::{Connection, Incoming, SocketMetrics};
 use crate::descriptors;
 use crate::driver::{ApplicationState, StatusReport};
 use crate::shared::Shared;
-use crate::space::{Room, Space};
+use crate::space::{Space, SpaceLevel};
 use crate::telemetry::Metrics;
 use crate::tls::{Tls, Validity};
 use crate::transport::{Context, Outbox};
@@ -456,12 +456,12 @@ fn disk(registry: &mut Registry, space: &Space) {
     gauge(
         "disk_low",
         "Whether less than four times the reserve is free",
-        u64::from(space.room() >= Room::Low),
+        u64::from(space.room() >= SpaceLevel::Low),
     );
     gauge(
         "disk_full",
         "Whether appends are refused because of this disk",
-        u64::from(space.room() >= Room::Full),
+        u64::from(space.room() >= SpaceLevel::Full),
     );
     let rejected = u64::from(space.rejection_reason().is_some());
     gauge("appends_refused_disk_full", "Whether appends are refused here because of any disk", rejected);

@@ -7,7 +7,7 @@ use super::{RequestContext, Service};
 use crate::driver::{ApplicationState, RequestError};
 use crate::server::failure::{self, Result};
 use std::time::Duration;
-use synod_paxos::system::{CallRejected, Reply};
+use synod_paxos::state_machine::{ApplyError, Reply};
 use synod_paxos::value::Operation;
 use synod_paxos::{Index, Rejection};
 use synod_proto::v1::{
@@ -62,7 +62,7 @@ impl Service {
             };
             match self.set_position(context, operation).await {
                 // The log was trimmed in the meantime. Its start only moves forward, so the loop ends.
-                Err(RequestError::Rejected(Rejection::Consumer(CallRejected::Compacted { first })))
+                Err(RequestError::Rejected(Rejection::Consumer(ApplyError::Compacted { first })))
                     if from_first_retained && first.previous() > index =>
                 {
                     index = first.previous();

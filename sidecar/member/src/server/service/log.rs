@@ -11,7 +11,7 @@ use crate::server::convert;
 use crate::server::failure::{self, Result, ensure_active};
 use futures::TryStreamExt;
 use std::sync::Arc;
-use synod_paxos::system::Reply;
+use synod_paxos::state_machine::Reply;
 use synod_paxos::value::{Identity, Operation};
 use synod_paxos::{Index, SessionId};
 use synod_proto::v1::{

@@ -17,7 +17,7 @@ impl OnWire for Forward {
             request: self.request.0,
             ballot: Some(ballot_out(self.ballot)),
             sequence: self.sequence,
-            call: self.call.clone(),
+            call: self.command.clone(),
         }
     }
 
@@ -26,7 +26,7 @@ impl OnWire for Forward {
             request: RequestId(m.request),
             ballot: ballot(m.ballot)?,
             sequence: m.sequence,
-            call: m.call,
+            command: m.call,
         })
     }
 }
@@ -111,7 +111,7 @@ impl OnWire for Retire {
 
 fn outcome_out(outcome: &ForwardOutcome) -> Outcome {
     match outcome {
-        ForwardOutcome::Appended { first, last, repeat } => {
+        ForwardOutcome::Appended { first, last, duplicate: repeat } => {
             Outcome::Appended(peer::Appended { first_index: first.0, last_index: last.0, repeat: *repeat })
         }
         ForwardOutcome::SessionOpened(session) => Outcome::SessionOpened(session.0),
@@ -125,7 +125,7 @@ fn outcome(wire: Outcome) -> Result<ForwardOutcome, Malformed> {
         Outcome::Appended(m) => ForwardOutcome::Appended {
             first: Index(count(m.first_index)?),
             last: Index(count(m.last_index)?),
-            repeat: m.repeat,
+            duplicate: m.repeat,
         },
         Outcome::SessionOpened(session) => ForwardOutcome::SessionOpened(SessionId(session)),
         Outcome::UnexpectedTail(tail) => ForwardOutcome::UnexpectedIndex { tail: Index(count(tail)?) },

@@ -4,11 +4,11 @@ use super::{ABANDONED_BYTES, Appends, InFlight, Node, Stage};
 use crate::io::Rejection;
 use crate::limits::{ITEM_BYTES, REQUEST_ITEMS};
 use crate::messages::{Forward, ForwardOutcome, ForwardReply};
-use crate::node::batches::QueuedCall;
+use crate::node::batches::QueuedCommand;
 use crate::node::shared::Shared;
-use crate::system::Reply;
+use crate::state_machine::Reply;
 use crate::types::{Ballot, Incarnation, Instant, MemberId, RequestId};
-use crate::value::{Call, Origin};
+use crate::value::{Command, Origin};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -40,17 +40,17 @@ impl Appends {
         if self.abandoned_bytes + self.abandoned.len() * REQUEST_ITEMS * ITEM_BYTES > ABANDONED_BYTES {
             return self.complete(shared, request, Err(Rejection::Backpressure));
         }
-        let Some(own) = self.calls.get_mut(&request) else { return };
+        let Some(own) = self.commands.get_mut(&request) else { return };
         let sequence = match self.forwarded {
             Some((ballot, sequence)) if ballot == leader => sequence + 1,
             _ => 1,
         };
         self.forwarded = Some((leader, sequence));
         own.stage = Stage::Forwarded { ballot: leader, sequence };
-        let call = own.call.encode();
-        self.in_flight.push_back(InFlight { sequence, bytes: call.len(), sent: now });
-        self.in_flight_bytes += call.len();
-        shared.send(leader.member, Forward { request, ballot: leader, sequence, call });
+        let command = own.command.encode();
+        self.in_flight.push_back(InFlight { sequence, bytes: command.len(), sent: now });
+        self.in_flight_bytes += command.len();
+        shared.send(leader.member, Forward { request, ballot: leader, sequence, command });
     }
 
     /// Resends calls on a timer, once the slowest link would have delivered them.
@@ -73,27 +73,27 @@ impl Appends {
             return;
         }
         let mut late = BTreeSet::new();
-        for call in self.in_flight.iter_mut().filter(|call| now.since(call.sent) >= timeout) {
-            call.sent = now;
-            late.insert(call.sequence);
+        for command in self.in_flight.iter_mut().filter(|command| now.since(command.sent) >= timeout) {
+            command.sent = now;
+            late.insert(command.sequence);
         }
         if late.is_empty() {
             return;
         }
         let mut again: Vec<(u64, RequestId, Bytes)> = Vec::new();
         let abandoned = self.abandoned.iter().filter(|(sequence, _)| late.contains(sequence));
-        again.extend(abandoned.map(|(sequence, (request, call))| (*sequence, *request, call.clone())));
-        for (request, own) in &self.calls {
+        again.extend(abandoned.map(|(sequence, (request, command))| (*sequence, *request, command.clone())));
+        for (request, own) in &self.commands {
             if let Stage::Forwarded { ballot, sequence } = own.stage
                 && ballot == leader
                 && late.contains(&sequence)
             {
-                again.push((sequence, *request, own.call.encode()));
+                again.push((sequence, *request, own.command.encode()));
             }
         }
         again.sort_unstable_by_key(|(sequence, _, _)| *sequence);
-        for (sequence, request, call) in again {
-            shared.send(leader.member, Forward { request, ballot: leader, sequence, call });
+        for (sequence, request, command) in again {
+            shared.send(leader.member, Forward { request, ballot: leader, sequence, command });
         }
     }
 
@@ -126,11 +126,13 @@ impl Appends {
         if self.forwarded.is_some_and(|(ballot, _)| ballot == under) {
             self.note_request_taken(request);
         }
-        let Some(Stage::Forwarded { ballot, .. }) = self.calls.get(&request).map(|own| own.stage) else {
+        let Some(Stage::Forwarded { ballot, .. }) = self.commands.get(&request).map(|own| own.stage) else {
             return;
         };
         let outcome = match outcome {
-            ForwardOutcome::Appended { first, last, repeat } => Ok(Reply::Appended { first, last, repeat }),
+            ForwardOutcome::Appended { first, last, duplicate } => {
+                Ok(Reply::Appended { first, last, duplicate })
+            }
             ForwardOutcome::SessionOpened(session) => Ok(Reply::SessionOpened(session)),
             ForwardOutcome::UnexpectedIndex { tail } => Err(Rejection::UnexpectedIndex { tail }),
             ForwardOutcome::Rejected(_) if ballot != under => return,
@@ -159,34 +161,34 @@ impl Node {
     /// Duplicates, calls after a gap and calls that arrive after the leadership ended are not taken. They are
     /// not answered either, because an earlier copy may have been proposed.
     pub(in crate::node) fn handle_forward(&mut self, from: MemberId, forward: Forward) {
-        let Forward { request, ballot, sequence, call } = forward;
+        let Forward { request, ballot, sequence, command } = forward;
         let incarnation = self.peers.of(from).incarnation;
         let leads = self.proposer.as_ref().is_some_and(|p| p.ballot == ballot && p.is_leading());
         let Some(proposer) = self.proposer.as_mut().filter(|_| leads) else { return };
         let taken = proposer.taken.entry((from, incarnation)).or_default();
         if sequence > taken.through + 1
             && taken.out_of_order.len() < MAX_OUT_OF_ORDER
-            && call.len() <= MAX_OUT_OF_ORDER_BYTES
+            && command.len() <= MAX_OUT_OF_ORDER_BYTES
         {
-            taken.out_of_order.insert(sequence, (request, call.clone()));
+            taken.out_of_order.insert(sequence, (request, command.clone()));
         }
         if sequence != taken.through + 1 && !mutant!(ForwardTakenTwice) {
             return;
         }
         taken.through = sequence;
-        let mut calls = Vec::from([(request, call)]);
+        let mut commands = Vec::from([(request, command)]);
         while let Some(next) = taken.out_of_order.remove(&(taken.through + 1)) {
             taken.through += 1;
-            calls.push(next);
+            commands.push(next);
         }
-        for (request, call) in calls {
-            self.take_forwarded(Origin { member: from, incarnation, request }, ballot, call);
+        for (request, command) in commands {
+            self.take_forwarded(Origin { member: from, incarnation, request }, ballot, command);
         }
     }
 
-    fn take_forwarded(&mut self, origin: Origin, ballot: Ballot, call: Bytes) {
-        let decoded = Call::decode(call).ok().filter(|call| call.origin == origin);
-        if !decoded.is_some_and(|call| self.enqueue(QueuedCall { call, forwarded: true })) {
+    fn take_forwarded(&mut self, origin: Origin, ballot: Ballot, command: Bytes) {
+        let decoded = Command::decode(command).ok().filter(|command| command.origin == origin);
+        if !decoded.is_some_and(|command| self.enqueue(QueuedCommand { command, forwarded: true })) {
             self.reject_forward(origin, ballot, "the leader's queue is full");
         }
     }

@@ -1,6 +1,6 @@
 //! The encoding of a call, in a batch and alone.
 
-use super::{Append, Call, Checkpoint, Identity, Operation, Origin};
+use super::{Append, Checkpoint, Command, Identity, Operation, Origin};
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::limits;
 use crate::settings::{self, nanos};
@@ -105,7 +105,7 @@ impl Checkpoint {
     }
 }
 
-impl Call {
+impl Command {
     /// Encodes the call alone, as it is forwarded.
     pub fn encode(&self) -> Bytes {
         let mut w = Writer::with_capacity(self.encoded_bytes());
@@ -117,11 +117,11 @@ impl Call {
     ///
     /// # Errors
     /// Returns an error if the bytes are not a call within its bounds.
-    pub fn decode(bytes: Bytes) -> Result<Call, DecodeError> {
+    pub fn decode(bytes: Bytes) -> Result<Command, DecodeError> {
         let mut r = Reader::new(bytes);
-        let call = Call::read(&mut r)?;
+        let command = Command::read(&mut r)?;
         r.end()?;
-        Ok(call)
+        Ok(command)
     }
 
     pub(in crate::value) fn write(&self, w: &mut Writer) {
@@ -184,7 +184,7 @@ impl Call {
         }
     }
 
-    pub(in crate::value) fn read(r: &mut Reader) -> Result<Call, DecodeError> {
+    pub(in crate::value) fn read(r: &mut Reader) -> Result<Command, DecodeError> {
         let origin = Origin {
             member: MemberId(r.u64()?),
             incarnation: Incarnation(r.u64()?),
@@ -220,10 +220,10 @@ impl Call {
             SAVE_CHECKPOINT => Operation::SaveCheckpoint(Checkpoint::read(r)?),
             found => return Err(DecodeError::Unknown { what: "operation", found: u64::from(found) }),
         };
-        let call = Call { origin, operation };
-        match call.check_readable() {
-            Ok(()) => Ok(call),
-            Err(_) => Err(DecodeError::OutOfBounds { what: "call", found: call.payload_bytes() as u64 }),
+        let command = Command { origin, operation };
+        match command.check_readable() {
+            Ok(()) => Ok(command),
+            Err(_) => Err(DecodeError::OutOfBounds { what: "call", found: command.payload_bytes() as u64 }),
         }
     }
 }

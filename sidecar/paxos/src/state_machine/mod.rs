@@ -6,18 +6,19 @@
 mod encoding;
 mod epoch;
 mod outcome;
+pub mod sessions;
 
 use outcome::note_outcome;
-pub use outcome::{CallOutcome, CallRejected, Effect, Reply};
+pub use outcome::{ApplyError, CommandOutcome, Effect, Reply};
 
 use crate::codec::{DecodeError, Writer};
 use crate::configuration::ConfigurationHistory;
 use crate::genesis::Genesis;
 use crate::limits;
-use crate::sessions::{Lookup, Outcome, SessionRules, Sessions};
 use crate::settings::Settings;
+use crate::state_machine::sessions::{Lookup, Outcome, SessionRules, Sessions};
 use crate::types::{Ballot, Index, MemberId, Slot, Time};
-use crate::value::{Append, Call, CallError, Checkpoint, Entry, Identity, Operation, Value};
+use crate::value::{Append, Checkpoint, Command, CommandError, Entry, Identity, Operation, Value};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -141,7 +142,9 @@ impl SystemState {
             // The batch comes after the LeaderStart of a higher ballot. Its callers were told that nothing
             // was appended, so nothing may be.
             Value::Batch { ballot, .. } if self.is_void(ballot) => Effect::None,
-            Value::Batch { advance, calls, .. } => self.apply_batch(advance, time, calls, &mut outcomes),
+            Value::Batch { advance, commands, .. } => {
+                self.apply_batch(advance, time, commands, &mut outcomes)
+            }
             Value::Configuration(entry) => Effect::Configuration {
                 operation: entry.operation,
                 result: self.configurations.apply(slot, &entry).cloned(),
@@ -177,7 +180,7 @@ impl SystemState {
         &mut self,
         advance: Duration,
         time: Option<Time>,
-        calls: Vec<Call>,
+        commands: Vec<Command>,
         outcomes: &mut Writer,
     ) -> Effect {
         // Levels without times do not store one.
@@ -189,9 +192,9 @@ impl SystemState {
         self.sessions.expire(self.log_time, &self.settings.limits);
         self.expire_consumers();
         let first = self.last_index.next();
-        let (mut entries, mut skipped, mut call_outcomes) =
-            (Vec::new(), Vec::new(), Vec::with_capacity(calls.len()));
-        for (position, Call { origin, operation }) in (0..).zip(calls) {
+        let (mut entries, mut skipped, mut command_outcomes) =
+            (Vec::new(), Vec::new(), Vec::with_capacity(commands.len()));
+        for (position, Command { origin, operation }) in (0..).zip(commands) {
             let result = match operation {
                 Operation::Append(append) => {
                     let before = entries.len();
@@ -212,9 +215,9 @@ impl SystemState {
                 other => self.apply_operation(other),
             };
             note_outcome(&result, outcomes);
-            call_outcomes.push(CallOutcome { origin, result });
+            command_outcomes.push(CommandOutcome { origin, result });
         }
-        Effect::Batch { first, time, entries, skipped, calls: call_outcomes }
+        Effect::Batch { first, time, entries, skipped, commands: command_outcomes }
     }
 
     /// The lookup comes before `expected_index`, so that a duplicate gets the first response (docs: protocol.md,
@@ -224,25 +227,25 @@ impl SystemState {
         append: Append,
         fence: Option<Slot>,
         entries: &mut Vec<Entry>,
-    ) -> Result<Reply, CallRejected> {
+    ) -> Result<Reply, ApplyError> {
         let tail = self.last_index;
         if append.identity == Identity::None {
             return match self.add_entries(append, fence, entries)? {
-                Outcome::Appended { first, last } => Ok(Reply::Appended { first, last, repeat: false }),
-                Outcome::UnexpectedIndex { tail } => Err(CallRejected::UnexpectedIndex { tail }),
+                Outcome::Appended { first, last } => Ok(Reply::Appended { first, last, duplicate: false }),
+                Outcome::UnexpectedIndex { tail } => Err(ApplyError::UnexpectedIndex { tail }),
             };
         }
         let digest = append.digest();
         let unexpected = append.expected_index.is_some_and(|expected| expected != tail);
         if unexpected && mutant!(ConditionBeforeLookup) {
-            return Err(CallRejected::UnexpectedIndex { tail });
+            return Err(ApplyError::UnexpectedIndex { tail });
         }
         self.sessions.touch(&append.identity, self.log_time);
         let found = match self.sessions.lookup(&append, digest) {
             Ok(Lookup::Duplicate(_)) if mutant!(DedupWhenProposing) => Ok(Lookup::New),
             found => found,
         };
-        let (outcome, repeat) = match found? {
+        let (outcome, duplicate) = match found? {
             Lookup::Duplicate(outcome) => (outcome, true),
             Lookup::New => {
                 let (identity, rules) = (append.identity.clone(), self.session_rules());
@@ -250,17 +253,17 @@ impl SystemState {
                 let is_future =
                     matches!(identity, Identity::Key { minted_at: Some(minted), .. } if minted > tail);
                 if is_future && rules.level >= Settings::SESSION_RESERVE {
-                    return Err(CallRejected::BeyondTail { tail });
+                    return Err(ApplyError::BeyondTail { tail });
                 }
-                self.sessions.make_room(&identity, &rules)?;
+                self.sessions.reserve_row(&identity, &rules)?;
                 let outcome = self.add_entries(append, fence, entries)?;
                 self.sessions.remember(&identity, digest, outcome, tail, &rules);
                 (outcome, false)
             }
         };
         match outcome {
-            Outcome::Appended { first, last } => Ok(Reply::Appended { first, last, repeat }),
-            Outcome::UnexpectedIndex { tail } => Err(CallRejected::UnexpectedIndex { tail }),
+            Outcome::Appended { first, last } => Ok(Reply::Appended { first, last, duplicate }),
+            Outcome::UnexpectedIndex { tail } => Err(ApplyError::UnexpectedIndex { tail }),
         }
     }
 
@@ -268,7 +271,7 @@ impl SystemState {
     pub fn duplicate_reply(&self, append: &Append) -> Option<Reply> {
         match self.sessions.lookup(append, append.digest()) {
             Ok(Lookup::Duplicate(Outcome::Appended { first, last })) => {
-                Some(Reply::Appended { first, last, repeat: true })
+                Some(Reply::Appended { first, last, duplicate: true })
             }
             Ok(Lookup::Duplicate(Outcome::UnexpectedIndex { .. }) | Lookup::New) | Err(_) => None,
         }
@@ -279,13 +282,13 @@ impl SystemState {
         append: Append,
         fence: Option<Slot>,
         entries: &mut Vec<Entry>,
-    ) -> Result<Outcome, CallRejected> {
+    ) -> Result<Outcome, ApplyError> {
         let tail = self.last_index;
         // A fence above the newest leadership belongs to a log that was lost, or is invented. It must not
         // admit calls of every leadership until the log reaches that slot.
         let newest = self.newest_leader().map_or(Slot(0), |(slot, _)| slot);
         if fence.is_some_and(|fence| fence != newest) {
-            return Err(CallRejected::Fenced { epoch: self.fencing_epoch() });
+            return Err(ApplyError::Fenced { epoch: self.fencing_epoch() });
         }
         if append.expected_index.is_some_and(|expected| expected != tail) {
             return Ok(Outcome::UnexpectedIndex { tail });
@@ -297,7 +300,7 @@ impl SystemState {
         Ok(Outcome::Appended { first: tail.next(), last: self.last_index })
     }
 
-    fn apply_operation(&mut self, operation: Operation) -> Result<Reply, CallRejected> {
+    fn apply_operation(&mut self, operation: Operation) -> Result<Reply, ApplyError> {
         match operation {
             Operation::Append(append) => self.apply_append(append, None, &mut Vec::new()),
             Operation::FencedAppend { fence, append } => {
@@ -317,7 +320,7 @@ impl SystemState {
             Operation::AdvanceConsumer { name, .. } | Operation::SeekConsumer { name, .. }
                 if !self.consumers.contains_key(&name) =>
             {
-                Err(CallRejected::NoSuchConsumer { name })
+                Err(ApplyError::NoSuchConsumer { name })
             }
             Operation::AdvanceConsumer { name, index } => self.set_consumer(name, index),
             Operation::SeekConsumer { name, index } => self.seek_consumer(&name, index),
@@ -351,9 +354,9 @@ impl SystemState {
         SessionRules { limits: self.settings.limits, level: self.settings.format_level, now: self.log_time }
     }
 
-    fn set_consumer(&mut self, name: String, index: Index) -> Result<Reply, CallRejected> {
+    fn set_consumer(&mut self, name: String, index: Index) -> Result<Reply, ApplyError> {
         if index > self.last_index {
-            return Err(CallRejected::BeyondTail { tail: self.last_index });
+            return Err(ApplyError::BeyondTail { tail: self.last_index });
         }
         self.touch_consumer(&name);
         if let Some(stored) = self.consumers.get_mut(&name) {
@@ -361,22 +364,22 @@ impl SystemState {
             return Ok(Reply::ConsumerSet(*stored));
         }
         if index < self.trim.index {
-            return Err(CallRejected::Compacted { first: self.trim.index.next() });
+            return Err(ApplyError::Compacted { first: self.trim.index.next() });
         }
         if self.consumers.len() >= limits::CONSUMERS {
-            return Err(CallRejected::TooManyConsumers);
+            return Err(ApplyError::TooManyConsumers);
         }
         self.consumers.insert(name, index);
         Ok(Reply::ConsumerCreated(index))
     }
 
     /// Moves a consumer forward or back, to any index that the log has.
-    fn seek_consumer(&mut self, name: &str, index: Index) -> Result<Reply, CallRejected> {
+    fn seek_consumer(&mut self, name: &str, index: Index) -> Result<Reply, ApplyError> {
         if index > self.last_index {
-            return Err(CallRejected::BeyondTail { tail: self.last_index });
+            return Err(ApplyError::BeyondTail { tail: self.last_index });
         }
         if index < self.trim.index {
-            return Err(CallRejected::Compacted { first: self.trim.index.next() });
+            return Err(ApplyError::Compacted { first: self.trim.index.next() });
         }
         self.touch_consumer(name);
         if let Some(stored) = self.consumers.get_mut(name) {
@@ -402,12 +405,12 @@ impl SystemState {
     }
 
     /// "for an index it has applied; above that it is refused" (docs: protocol.md, "Snapshots").
-    fn save_checkpoint(&mut self, checkpoint: Checkpoint) -> Result<Reply, CallRejected> {
+    fn save_checkpoint(&mut self, checkpoint: Checkpoint) -> Result<Reply, ApplyError> {
         if checkpoint.index > self.last_index {
-            return Err(CallRejected::BeyondTail { tail: self.last_index });
+            return Err(ApplyError::BeyondTail { tail: self.last_index });
         }
         if checkpoint.index < self.trim.index {
-            return Err(CallRejected::Compacted { first: self.trim.index.next() });
+            return Err(ApplyError::Compacted { first: self.trim.index.next() });
         }
         let differs =
             self.checkpoints.iter().any(|stored| stored.index == checkpoint.index && *stored != checkpoint);
@@ -466,15 +469,15 @@ impl SystemState {
     ///
     /// # Errors
     /// Returns an error if the call is out of bounds or exceeds the limits in force.
-    pub fn check_call(&self, call: &Call) -> Result<(), CallError> {
-        match &call.operation {
+    pub fn check_command(&self, command: &Command) -> Result<(), CommandError> {
+        match &command.operation {
             Operation::SetConsumer { name, .. } if self.consumers.contains_key(name) => Ok(()),
             Operation::Append(append) | Operation::FencedAppend { append, .. } => {
-                call.validate()?;
+                command.validate()?;
                 check_limits(append, &self.settings).map(|_| ())
             }
             Operation::ChangeSettings { settings, .. } => Ok(settings.validate_change(&self.settings)?),
-            _ => call.validate(),
+            _ => command.validate(),
         }
     }
 
@@ -505,19 +508,19 @@ fn highest_ballot(leaders: &[(Slot, Ballot)]) -> Ballot {
 }
 
 /// Returns the size of the entries in bytes, if the limits in force allow it.
-fn check_limits(append: &Append, settings: &Settings) -> Result<u64, CallError> {
+fn check_limits(append: &Append, settings: &Settings) -> Result<u64, CommandError> {
     let (entry_limit, call_limit) =
         (settings.limits.entry_bytes as usize, settings.limits.call_bytes as usize);
     let mut total = 0;
     for entry in &append.entries {
         if entry.size() > entry_limit {
-            return Err(CallError::EntryTooLarge { bytes: entry.size(), limit: entry_limit });
+            return Err(CommandError::EntryTooLarge { bytes: entry.size(), limit: entry_limit });
         }
         total += entry.size();
     }
     if total > call_limit {
         let entries = append.entries.len();
-        return Err(CallError::CallTooLarge { bytes: total, entries, limit: call_limit });
+        return Err(CommandError::TooLarge { bytes: total, entries, limit: call_limit });
     }
     Ok(total as u64)
 }

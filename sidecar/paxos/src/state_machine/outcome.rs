@@ -3,11 +3,11 @@
 use crate::codec::Writer;
 use crate::configuration::{ChangeRejected, Configuration, OperationId};
 use crate::limits;
-use crate::sessions::IdentityRejected;
 use crate::settings::{Settings, SettingsError};
-use crate::system::SnapshotPoint;
+use crate::state_machine::SnapshotPoint;
+use crate::state_machine::sessions::IdentityRejected;
 use crate::types::{Ballot, Index, SessionId, Slot, Time};
-use crate::value::{CallError, Entry, Origin};
+use crate::value::{CommandError, Entry, Origin};
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -21,7 +21,7 @@ pub enum Reply {
         /// The index of the last entry.
         last: Index,
         /// Whether the call is a duplicate of an earlier one, which appended the entries.
-        repeat: bool,
+        duplicate: bool,
     },
     /// The session is open.
     SessionOpened(SessionId),
@@ -43,7 +43,7 @@ pub enum Reply {
 
 /// Why an applied call changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum CallRejected {
+pub enum ApplyError {
     /// The last index differs from the expected one.
     #[error("the last index is {tail}, not the expected one: read on and decide again")]
     UnexpectedIndex {
@@ -61,7 +61,7 @@ pub enum CallRejected {
     Identity(#[from] IdentityRejected),
     /// It exceeds the limits in force.
     #[error(transparent)]
-    Call(#[from] CallError),
+    Invalid(#[from] CommandError),
     /// The settings change is rejected.
     #[error(transparent)]
     Settings(#[from] SettingsError),
@@ -90,11 +90,11 @@ pub enum CallRejected {
 
 /// The outcome of one call of an applied slot.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CallOutcome {
+pub struct CommandOutcome {
     /// The member and request that answer the call.
     pub origin: Origin,
     /// The response.
-    pub result: Result<Reply, CallRejected>,
+    pub result: Result<Reply, ApplyError>,
 }
 
 /// The effect of applying a slot.
@@ -115,7 +115,7 @@ pub enum Effect {
         /// Positions in the batch, from 0, of calls whose entries were not added.
         skipped: Vec<u32>,
         /// One outcome for each call.
-        calls: Vec<CallOutcome>,
+        commands: Vec<CommandOutcome>,
     },
     /// A configuration entry was applied.
     Configuration {
@@ -132,13 +132,13 @@ pub enum Effect {
 
 /// Adds an outcome to the input of the chain: enough to make the chains of members differ if they decided
 /// differently.
-pub(super) fn note_outcome(result: &Result<Reply, CallRejected>, w: &mut Writer) {
+pub(super) fn note_outcome(result: &Result<Reply, ApplyError>, w: &mut Writer) {
     match result {
-        Ok(Reply::Appended { first, last, repeat }) => {
+        Ok(Reply::Appended { first, last, duplicate }) => {
             w.u8(0);
             w.u64(first.0);
             w.u64(last.0);
-            w.bool(*repeat);
+            w.bool(*duplicate);
         }
         Ok(Reply::SessionOpened(session)) => {
             w.u8(1);
@@ -158,11 +158,11 @@ pub(super) fn note_outcome(result: &Result<Reply, CallRejected>, w: &mut Writer)
             w.u8(4);
             w.u64(settings.version);
         }
-        Err(CallRejected::UnexpectedIndex { tail }) => {
+        Err(ApplyError::UnexpectedIndex { tail }) => {
             w.u8(5);
             w.u64(tail.0);
         }
-        Err(CallRejected::Identity(why)) => {
+        Err(ApplyError::Identity(why)) => {
             w.u8(6);
             w.u8(match why {
                 IdentityRejected::SessionExpired => 0,
@@ -174,18 +174,18 @@ pub(super) fn note_outcome(result: &Result<Reply, CallRejected>, w: &mut Writer)
                 IdentityRejected::TooManyKeys => 6,
             });
         }
-        Err(CallRejected::Fenced { epoch }) => {
+        Err(ApplyError::Fenced { epoch }) => {
             w.u8(8);
             // Older versions chain the slot alone.
             w.u64(super::epoch::slot_of(*epoch).0);
         }
         Err(
-            CallRejected::Call(_)
-            | CallRejected::Settings(_)
-            | CallRejected::Compacted { .. }
-            | CallRejected::BeyondTail { .. }
-            | CallRejected::TooManyConsumers
-            | CallRejected::NoSuchConsumer { .. },
+            ApplyError::Invalid(_)
+            | ApplyError::Settings(_)
+            | ApplyError::Compacted { .. }
+            | ApplyError::BeyondTail { .. }
+            | ApplyError::TooManyConsumers
+            | ApplyError::NoSuchConsumer { .. },
         ) => w.u8(7),
     }
 }

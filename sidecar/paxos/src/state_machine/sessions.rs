@@ -78,7 +78,7 @@ struct Session {
     /// Sequence number of the session's last call.
     last: u64,
     /// Calls whose outcomes the client has not yet confirmed.
-    calls: BTreeMap<u64, CachedOutcome>,
+    commands: BTreeMap<u64, CachedOutcome>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -179,7 +179,7 @@ impl Sessions {
     pub(crate) fn lose_one(&mut self) {
         if let Some(session) = self.open.values_mut().next() {
             session.last = session.last.saturating_sub(1);
-            self.rows -= usize::from(session.calls.pop_last().is_some());
+            self.rows -= usize::from(session.commands.pop_last().is_some());
         }
     }
 
@@ -199,14 +199,14 @@ impl Sessions {
         if wanted.is_none() {
             self.last_id = id.0;
         }
-        self.open.insert(id, Session { used: rules.now, last: 0, calls: BTreeMap::new() });
+        self.open.insert(id, Session { used: rules.now, last: 0, commands: BTreeMap::new() });
         self.by_use.insert((rules.now, id));
         self.rows += 1;
         Ok(id)
     }
 
     /// Makes room for a new key before anything is appended with it.
-    pub(crate) fn make_room(
+    pub(crate) fn reserve_row(
         &mut self,
         identity: &Identity,
         rules: &SessionRules,
@@ -230,7 +230,7 @@ impl Sessions {
     pub(crate) fn close(&mut self, id: SessionId) {
         let Some(session) = self.open.remove(&id) else { return };
         self.by_use.remove(&(session.used, id));
-        self.rows -= 1 + session.calls.len();
+        self.rows -= 1 + session.commands.len();
     }
 
     /// Closes the sessions that were idle for too long at log time `now`.
@@ -255,7 +255,7 @@ impl Sessions {
                 if *sequence > session.last {
                     return Err(IdentityRejected::SequenceGap { expected: session.last + 1 });
                 }
-                *session.calls.get(sequence).ok_or(IdentityRejected::SequenceForgotten)?
+                *session.commands.get(sequence).ok_or(IdentityRejected::SequenceForgotten)?
             }
             Identity::Key { key, minted_at } => match self.row_of(key) {
                 Some(row) => row.cached,
@@ -283,9 +283,9 @@ impl Sessions {
         self.by_use.remove(&(session.used, *id));
         session.used = session.used.max(now);
         self.by_use.insert((session.used, *id));
-        let unacknowledged = session.calls.split_off(&acknowledged.saturating_add(1));
-        self.rows -= session.calls.len();
-        session.calls = unacknowledged;
+        let unacknowledged = session.commands.split_off(&acknowledged.saturating_add(1));
+        self.rows -= session.commands.len();
+        session.commands = unacknowledged;
     }
 
     /// Records the outcome of a call that [`Sessions::lookup`] found new. `tail` is the last index before
@@ -306,12 +306,12 @@ impl Sessions {
                 let full = !self.sessions_fit(1, rules);
                 let Some(session) = self.open.get_mut(session) else { return };
                 session.last = *sequence;
-                session.calls.insert(*sequence, cached);
+                session.commands.insert(*sequence, cached);
                 self.rows += 1;
                 // The table stays within its limit whatever the clients do: the session forgets its oldest
                 // outcome, and a retry of that call is rejected.
-                if (full && session.calls.len() > 1) || session.calls.len() > limits::SESSION_WINDOW {
-                    session.calls.pop_first();
+                if (full && session.commands.len() > 1) || session.commands.len() > limits::SESSION_WINDOW {
+                    session.commands.pop_first();
                     self.rows -= 1;
                 }
             }
@@ -352,8 +352,8 @@ impl Sessions {
             w.u64(id.0);
             w.u64(crate::settings::nanos(session.used));
             w.u64(session.last);
-            w.length(session.calls.len());
-            for (sequence, cached) in &session.calls {
+            w.length(session.commands.len());
+            for (sequence, cached) in &session.commands {
                 w.u64(*sequence);
                 cached.write(w);
             }
@@ -382,13 +382,13 @@ impl Sessions {
         for _ in 0..r.length("sessions", limits::SESSION_ROWS, 28)? {
             let id = SessionId(r.u64()?);
             let (used, last) = (Duration::from_nanos(r.u64()?), r.u64()?);
-            let mut calls = BTreeMap::new();
+            let mut commands = BTreeMap::new();
             for _ in 0..r.length("remembered calls", limits::SESSION_WINDOW, 41)? {
-                calls.insert(r.u64()?, CachedOutcome::read(r)?);
+                commands.insert(r.u64()?, CachedOutcome::read(r)?);
             }
-            sessions.rows += 1 + calls.len();
+            sessions.rows += 1 + commands.len();
             sessions.by_use.insert((used, id));
-            sessions.open.insert(id, Session { used, last, calls });
+            sessions.open.insert(id, Session { used, last, commands });
         }
         for _ in 0..r.length("keys", limits::SESSION_ROWS, 53)? {
             let number = r.u64()?;
