@@ -69,7 +69,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The disk of {{ $labels.namespace }}/{{ $labels.pod }} will be full soon.
-          description: Less than four times the reserve is free. Below the reserve, appends are refused.
+          description: Less than four times the reserve is free. Below the reserve, appends are rejected.
       - alert: SynodDiskSlow
         expr: >-
           sum by (namespace, paxoscluster, pod) (rate(synod_commit_seconds_sum[5m]))

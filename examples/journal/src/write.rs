@@ -27,7 +27,7 @@ pub(crate) struct Options {
     /// Unanswered appends at a time.
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=4096))]
     in_flight: u16,
-    /// How long to try each append, in seconds; each stands once, however often it has to be tried.
+    /// Timeout of each append, including retries, in seconds; each stands once, however often it has to be tried.
     #[arg(long, default_value_t = 10, value_name = "SECONDS")]
     timeout: u64,
     /// The name of this run, part of every entry [default: the time and the process].

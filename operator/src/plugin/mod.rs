@@ -66,7 +66,7 @@ enum Command {
     Tail(Tail),
     /// List the consumers: named positions that the log is not trimmed past
     Consumers(Consumers),
-    /// Hand leadership to another member
+    /// Transfer leadership to another member
     TransferLeader(change::Transfer),
     /// Restart the pods one after the other, the leader last
     Restart(Cluster),

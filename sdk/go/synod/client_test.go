@@ -76,7 +76,7 @@ func TestGoroutinesAcrossFaults(t *testing.T) {
 	}
 }
 
-// A subscription resumes after its member was killed: nothing is left out, nothing comes twice.
+// A subscription resumes after its member was killed: nothing is left out, nothing is given twice.
 func TestASubscriptionResumes(t *testing.T) {
 	cluster := synodtest.Start(t, 3)
 	own := (cluster.Leader() + 1) % 3

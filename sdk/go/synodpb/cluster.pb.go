@@ -171,7 +171,7 @@ const (
 	Room_ROOM_PLENTY Room = 1
 	// Less than four times the reserve.
 	Room_ROOM_LOW Room = 2
-	// Less than the reserve: appends are refused.
+	// Less than the reserve: appends are rejected.
 	Room_ROOM_FULL Room = 3
 	// Less than half of the reserve: entries of other members are refused too while a quorum has space for them.
 	Room_ROOM_SPENT Room = 4
@@ -918,7 +918,7 @@ type Disk struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Free for this program.
 	FreeBytes uint64 `protobuf:"varint,1,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
-	// Below it appends are refused.
+	// Below it appends are rejected.
 	ReserveBytes uint64 `protobuf:"varint,2,opt,name=reserve_bytes,json=reserveBytes,proto3" json:"reserve_bytes,omitempty"`
 	// The level of free space.
 	Room Room `protobuf:"varint,3,opt,name=room,proto3,enum=synod.v1.Room" json:"room,omitempty"`

@@ -90,7 +90,7 @@ const (
 	Reason_REASON_DISK_FULL Reason = 28
 	// An entry is too large: send less.
 	Reason_REASON_ENTRY_TOO_LARGE Reason = 29
-	// The call is too large: send several calls.
+	// The call is too large: split it into several requests.
 	Reason_REASON_CALL_TOO_LARGE Reason = 30
 	// Too many subscriptions and role watches are open: close some, or use another member.
 	Reason_REASON_SUBSCRIBERS Reason = 31
@@ -152,7 +152,7 @@ const (
 	Reason_REASON_INVALID_GENESIS Reason = 59
 	// The settings are out of their bounds.
 	Reason_REASON_INVALID_SETTINGS Reason = 60
-	// Leadership was not handed over: ask again.
+	// Leadership was not transferred: retry.
 	Reason_REASON_NOT_TRANSFERRED Reason = 61
 	// The member's disk cannot be renewed: the message says why.
 	Reason_REASON_NOT_RENEWABLE Reason = 62

@@ -45,7 +45,7 @@ type LogClient interface {
 	AppendStream(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[AppendStreamRequest, AppendStreamResponse], error)
 	// Returns a page of entries, the start of the next page, and the range of the log.
 	Read(ctx context.Context, in *ReadRequest, opts ...grpc.CallOption) (*ReadResponse, error)
-	// Streams the entries from a start on, then new ones as they are appended, without gaps or repeats.
+	// Streams the entries from a start on, then new ones as they are appended, without gaps or duplicates.
 	Subscribe(ctx context.Context, in *SubscribeRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[SubscribeResponse], error)
 	// Returns the range of the log.
 	Tail(ctx context.Context, in *TailRequest, opts ...grpc.CallOption) (*TailResponse, error)
@@ -157,7 +157,7 @@ type LogServer interface {
 	AppendStream(grpc.BidiStreamingServer[AppendStreamRequest, AppendStreamResponse]) error
 	// Returns a page of entries, the start of the next page, and the range of the log.
 	Read(context.Context, *ReadRequest) (*ReadResponse, error)
-	// Streams the entries from a start on, then new ones as they are appended, without gaps or repeats.
+	// Streams the entries from a start on, then new ones as they are appended, without gaps or duplicates.
 	Subscribe(*SubscribeRequest, grpc.ServerStreamingServer[SubscribeResponse]) error
 	// Returns the range of the log.
 	Tail(context.Context, *TailRequest) (*TailResponse, error)

@@ -21,7 +21,7 @@ pub enum ConnectError {
         length: usize,
     },
     /// The text is no log id.
-    #[error("{0:?} is no log id: pass one that `Client::log_id` returned")]
+    #[error("{0:?} is not a log id: pass one that `Client::log_id` returned")]
     LogId(String),
     /// The client is bound to another log already.
     #[error("the client is bound to another log already: call `with_log_id` before the first request")]
@@ -129,7 +129,7 @@ impl RequestError {
         match status.code() {
             // The transport reports its own timeout as CANCELLED.
             Code::DeadlineExceeded | Code::Cancelled if is_timeout(status) => {
-                let error = RequestError::local(Reason::Deadline, "no answer came before the deadline");
+                let error = RequestError::local(Reason::Deadline, "no response arrived before the deadline");
                 RequestError { is_late: true, ..error }
             }
             code => RequestError { code, ..error },

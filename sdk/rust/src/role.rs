@@ -66,7 +66,7 @@ impl RoleWatcher {
         };
         match tokio::time::timeout(IDLE_TIMEOUT, stream.message()).await {
             Ok(message) => message.map_err(failed),
-            Err(_) => Err(RequestError::local(Reason::Transport, "the member says nothing on the stream")),
+            Err(_) => Err(RequestError::local(Reason::Transport, "the member sends nothing on the stream")),
         }
     }
 

@@ -22,21 +22,21 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum Command {
-    /// Form a cluster: give every founding member the same cluster id and list.
+    /// Form a cluster: give every bootstrap member the same cluster id and list.
     Initialize(Initialize),
     /// Tell an empty member which cluster it will join.
     Join(Join),
-    /// Add a member that has joined; it follows the log without a vote. Ask the leader.
+    /// Add a member that has joined; it follows the log without a vote. Run it at the leader.
     AddLearner(AddLearner),
-    /// Give a learner that has caught up a vote. Ask the leader.
+    /// Give a learner that has caught up a vote. Run it at the leader.
     Promote(Change),
-    /// Remove a member for good; returns when its vote is no longer needed. Ask the leader.
+    /// Remove a member permanently; returns when its vote is no longer needed. Run it at the leader.
     Remove(Change),
-    /// Hand leadership to another voter. Ask the leader.
+    /// Transfer leadership to another voter. Run it at the leader.
     TransferLeader(TransferLeader),
     /// Show the settings that all members share, or change them by an entry in the log.
     Settings(ChangeSettings),
-    /// Give a member that was removed, or that has not taken part yet, a new identity.
+    /// Give a member that was removed, or that has never been active, a new identity.
     Renew(Renew),
 }
 
@@ -47,7 +47,7 @@ pub(super) struct Initialize {
     /// The new cluster's id: one UUID for all members.
     #[arg(long, value_parser = parse_cluster, value_name = "UUID")]
     cluster_id: ClusterId,
-    /// A founding member, as its own `status` shows it; give each of them.
+    /// A bootstrap member, as its own `status` shows it; give each of them.
     #[arg(long = "member", required = true, value_parser = parse_bootstrap_member, value_name = "ID=NAME")]
     members: Vec<(u64, String)>,
     /// The time between two heartbeats, in milliseconds; at least 20.
@@ -56,7 +56,7 @@ pub(super) struct Initialize {
     /// How long members wait for a silent leader, in milliseconds; ten heartbeats to 60,000.
     #[arg(long, default_value_t = 1_000, value_name = "MS", value_parser = units::millis::<u32>)]
     election_timeout_ms: u32,
-    /// Let the leader answer reads under a lease, without a round to its peers.
+    /// Let the leader serve reads under a lease, without a round trip to its peers.
     #[arg(long)]
     leases: bool,
 }
@@ -85,13 +85,13 @@ pub(super) struct Change {
     /// The member.
     #[arg(long, value_parser = parse_member, value_name = "ID")]
     member: u64,
-    /// An id for the operation: a repeat with the same id is answered with the first outcome.
+    /// An id for the operation: a retry with the same id returns the first outcome.
     #[arg(long, value_name = "UUID")]
     operation: Option<uuid::Uuid>,
     /// The version of the configuration that the change was planned from; by default the newest.
     #[arg(long, value_name = "N")]
     expected_version: Option<u64>,
-    /// How long to repeat the request while the member has not caught up, or an earlier change is not in force yet, such
+    /// How long to retry while the member has not caught up, or an earlier change is not in force yet, such
     /// as 30s or 5m.
     #[arg(long, default_value_t = 60, value_name = "TIME", value_parser = units::wait)]
     timeout: u64,
@@ -119,7 +119,7 @@ pub(super) struct TransferLeader {
 pub(super) struct ChangeSettings {
     #[command(flatten)]
     data_dir: DataDir,
-    /// Let the leader answer reads under a lease, without a round to its peers.
+    /// Let the leader serve reads under a lease, without a round trip to its peers.
     #[arg(long, value_name = "true|false")]
     leases: Option<bool>,
     /// How far two members' clocks may differ in rate, in percent.
@@ -131,23 +131,23 @@ pub(super) struct ChangeSettings {
     /// How long members wait for a silent leader, in milliseconds; ten heartbeats to 60,000.
     #[arg(long, value_name = "MS", value_parser = units::positive_millis::<u32>)]
     election_timeout_ms: Option<u32>,
-    /// How many sessions, answers and keys the log remembers, together.
+    /// Size of the session table: sessions, their responses and idempotency keys together.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     session_rows: Option<u32>,
     /// How long a session may be idle before it expires, in milliseconds or with a unit, such as 10m.
     #[arg(long, value_name = "MS", value_parser = units::positive_millis::<u64>)]
     session_idle_ms: Option<u64>,
-    /// Keep so many of the newest entries; 0: all.
+    /// Retain this many of the newest entries; 0: all.
     #[arg(long, value_name = "N")]
     retain_entries: Option<u64>,
-    /// Keep so many bytes of the newest entries, such as 10GiB; 0: all.
+    /// Retain this many bytes of the newest entries, such as 10GiB; 0: all.
     #[arg(long, value_name = "SIZE", value_parser = units::bytes)]
     retain_bytes: Option<u64>,
-    /// Keep entries that are younger than this, in milliseconds or with a unit, such as 7d; 0: all.
+    /// Retain entries that are younger than this, in milliseconds or with a unit, such as 7d; 0: all.
     #[arg(long, value_name = "MS", value_parser = units::millis::<u64>)]
     retain_age_ms: Option<u64>,
     /// Raise the format level by one, once every member runs a version that reads it. It never falls, and older versions
-    /// can no longer start on the log. Ask the leader.
+    /// can no longer start on the log. Run it at the leader.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     format_level: Option<u32>,
 }
@@ -263,7 +263,7 @@ async fn change_members(options: Change, kind: Kind) -> anyhow::Result<()> {
                 ("the member is removed, but its vote is still needed".to_owned(), false)
             }
             Ok(done) => {
-                let made = done.configuration.context("the member gave no configuration")?;
+                let made = done.configuration.context("the member returned no configuration")?;
                 return print_done(format_args!("configuration {} is in force", made.version));
             }
             Err(rejected) => {
@@ -336,7 +336,7 @@ async fn settings(options: ChangeSettings) -> anyhow::Result<()> {
     };
     let response =
         options.data_dir.admin()?.change_settings(request).await.map_err(|s| options.data_dir.explain(s))?;
-    let changed = response.into_inner().settings.context("the member gave no settings")?;
+    let changed = response.into_inner().settings.context("the member returned no settings")?;
     if let Some(wanted) = options.format_level.filter(|wanted| changed.format_level != Some(*wanted)) {
         bail!(
             "the member runs an older version, which does not know format level {wanted}: nothing was raised"

@@ -144,7 +144,7 @@ fn show_progress(bar: &ProgressBar, progress: Progress) {
         Progress::Sent(bytes) => ("sending", bytes),
         Progress::Fetched(bytes) => ("fetching", bytes),
         Progress::Replicating => {
-            return show_spinner(bar, "all is sent; a quorum of members is to have it on disk");
+            return show_spinner(bar, "sent; waiting until a quorum of members has it on disk");
         }
         // Variants that a later SDK version adds.
         _ => return,
@@ -224,7 +224,7 @@ async fn fetch(Fetch { common, index, file }: Fetch) -> anyhow::Result<()> {
         copied = fetched.copy_to(&mut target) => copied,
         stopped = stop_signal() => {
             stopped?;
-            bail!("interrupted: {} is as it was", file.display());
+            bail!("interrupted: {} is unchanged", file.display());
         }
     };
     bar.finish_and_clear();

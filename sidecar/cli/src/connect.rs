@@ -50,7 +50,7 @@ impl Socket {
 pub(super) struct Member {
     #[command(flatten)]
     pub(super) socket: Socket,
-    /// How long to try, such as 30s or 5m.
+    /// Timeout, including retries, such as 30s or 5m.
     #[arg(long, default_value_t = 10, value_name = "TIME", value_parser = units::timeout)]
     timeout: u64,
 }
@@ -81,7 +81,7 @@ fn explain(error: anyhow::Error, socket: &Path, advice: &str) -> anyhow::Error {
     }
 }
 
-/// Why no member answers on a socket, and what to do. `advice` says how to name another one.
+/// Why no member responds on a socket, and what to do. `advice` says how to name another one.
 fn unreachable_message(path: &Path, advice: &str) -> String {
     let path_shown = path.display();
     match UnixStream::connect(path).map_err(|error| error.kind()) {
@@ -94,7 +94,7 @@ fn unreachable_message(path: &Path, advice: &str) -> String {
         Err(ErrorKind::ConnectionRefused) => {
             format!("no member listens on {path_shown}: start it")
         }
-        Err(_) | Ok(_) => format!("no member answers on {path_shown}"),
+        Err(_) | Ok(_) => format!("no member responds on {path_shown}"),
     }
 }
 
@@ -158,6 +158,6 @@ pub(super) fn parse_digest(text: &str) -> Result<[u8; 32], String> {
 /// Prints a value as indented JSON.
 pub(super) fn print_json(value: &impl serde::Serialize) -> anyhow::Result<()> {
     use std::io::Write;
-    let text = serde_json::to_string_pretty(value).context("cannot print the answer")?;
+    let text = serde_json::to_string_pretty(value).context("cannot print the response")?;
     Ok(writeln!(std::io::stdout().lock(), "{text}")?)
 }

@@ -24,7 +24,7 @@ pub(super) enum Command {
     Advance(Advance),
     /// Move a consumer to any position in the log, also back; prints its position.
     Seek(Seek),
-    /// Forget a consumer: the log may be trimmed past it.
+    /// Remove a consumer: the log may be trimmed past it.
     Remove(Remove),
 }
 
@@ -54,7 +54,7 @@ pub(super) struct Register {
     /// where the log begins, and a registered one stays where it is.
     #[arg(long, value_name = "INDEX")]
     index: Option<u64>,
-    /// Remove it automatically when it was silent for so long, 10s or more; 0: never.
+    /// Remove it automatically when it has been inactive for this long, 10s or more; 0: never.
     #[arg(long, value_name = "TIME", value_parser = units::seconds)]
     expiry: Option<u64>,
 }

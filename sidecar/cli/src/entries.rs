@@ -35,18 +35,18 @@ pub(super) struct AppendOptions {
     /// applies to the first.
     #[arg(long, value_name = "INDEX")]
     expected_index: Option<u64>,
-    /// An idempotency key, 1 to 64 bytes: a repeat under the same key appends nothing, and prints the same index
+    /// An idempotency key, 1 to 64 bytes: a retry with the same key appends nothing, and prints the same index
     /// again.
     #[arg(long, value_name = "KEY", requires = "what")]
     key: Option<String>,
     /// An index that was in the log when the key was made. With it, a key that is so old that the log may have
-    /// forgotten it is refused.
+    /// forgotten it is rejected.
     #[arg(long, value_name = "INDEX", requires = "key")]
     minted_at: Option<u64>,
     /// Add a header to each entry: a name of a-z, 0-9 and '-', and a value. May be given up to 32 times.
     #[arg(long = "header", value_name = "NAME=VALUE", value_parser = header)]
     headers: Vec<(String, String)>,
-    /// How long to try each append, such as 30s or 5m.
+    /// Timeout of each append, including retries, such as 30s or 5m.
     #[arg(long, default_value_t = 10, value_name = "TIME", value_parser = units::timeout)]
     timeout: u64,
     /// text: the index of each entry. json: an object a line.

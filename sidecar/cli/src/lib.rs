@@ -29,7 +29,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A replicated log beside your application.
 ///
-/// Each replica runs `synod-sidecar run`; applications speak to its Unix socket. On Kubernetes the operator
+/// Each replica runs `synod-sidecar run`; applications connect to its Unix socket. On Kubernetes the operator
 /// starts it in every pod of a PaxosCluster. To try it on this machine: `synod-sidecar dev --replicas 3`.
 #[derive(Debug, Parser)]
 #[command(name = "synod-sidecar", version, max_term_width = 80)]
@@ -59,7 +59,7 @@ enum Command {
     /// Manage consumers: named positions that the log is not trimmed past.
     #[command(subcommand)]
     Consumers(consumers::Command),
-    /// Show what this member knows of itself and its cluster.
+    /// Show the status of this member and its cluster.
     Status(status::Options),
     /// List the members of the cluster.
     Members(status::Options),
@@ -69,10 +69,10 @@ enum Command {
     Role(role::Options),
     /// Wait until this member is ready, or knows a leader.
     Wait(wait::WaitOptions),
-    /// Succeed if this member answers: for probes in scripts.
+    /// Succeed if this member responds: for probes in scripts.
     Probe(wait::ProbeOptions),
-    /// Hand leadership to another member before this one stops: the preStop hook. For two minutes this member does not
-    /// campaign, unless no other one leads. SIGTERM hands over by itself.
+    /// Transfer leadership to another member before this one stops: the preStop hook. For two minutes this member does not
+    /// campaign, unless no other one leads. SIGTERM also transfers leadership.
     Prestop(wait::PrestopOptions),
     /// Show what a data directory holds: identity, positions, configuration. The member must be stopped.
     Inspect(offline::InspectOptions),
@@ -158,7 +158,7 @@ pub fn main() -> ExitCode {
 fn add_output_context(error: anyhow::Error) -> anyhow::Error {
     match error.downcast_ref::<std::io::Error>() {
         Some(io) if io.kind() == std::io::ErrorKind::StorageFull && error.chain().len() == 1 => {
-            error.context("the answer cannot be printed")
+            error.context("cannot print the response")
         }
         _ => error,
     }

@@ -306,7 +306,7 @@ pub(super) fn verify(options: &InspectOptions) -> anyhow::Result<()> {
     let CheckReport { rows, entries, bytes, snapshots, mut damaged } = checked;
     let checkpoints =
         verify_checkpoints(&offline, &options.directory.dir).unwrap_or_else(|error| CheckpointReport {
-            damaged: vec![format!("what the log names as checkpoints: {error}")],
+            damaged: vec![format!("the log's list of checkpoints: {error}")],
             ..CheckpointReport::default()
         });
     let CheckpointReport { intact, missing, damaged: bad } = checkpoints;
@@ -359,7 +359,7 @@ pub(super) fn export(options: &ExportOptions) -> anyhow::Result<()> {
     while next <= last {
         let found = reader.entries((next, last), PAGE.0, PAGE.1)?;
         if found.is_empty() {
-            bail!("entry {next} is missing on this disk: `synod-sidecar verify` tells more");
+            bail!("entry {next} is missing on this disk: run `synod-sidecar verify` for details");
         }
         for entry in found {
             // Convert to an I/O error, so that a closed pipe is recognised and ignored.

@@ -38,11 +38,11 @@ pub(super) struct RecoverOptions {
     /// this option the report names the slots that are possible.
     #[arg(long, value_name = "SLOT")]
     begin_after: Option<u64>,
-    /// Also take fenced disks: volumes that were restored from copies of different times. What they have forgotten
+    /// Also accept fenced disks: volumes that were restored from copies of different times. What they have forgotten
     /// since is lost.
     #[arg(long)]
     fenced: bool,
-    /// The code that the report ends with. Without it, the command only reports; the code of another plan is refused.
+    /// The code that the report ends with. Without it, the command only reports; the code of another plan is rejected.
     #[arg(long, value_name = "CODE")]
     confirm: Option<String>,
     /// text for people, json for programs.
@@ -121,7 +121,7 @@ pub(super) fn recover(options: &RecoverOptions) -> anyhow::Result<()> {
                 }
                 offline.state(Rows::All)
             };
-            open().with_context(|| format!("{} cannot be taken as it is", dir.display()))
+            open().with_context(|| format!("{} cannot be used as it is", dir.display()))
         })
         .collect::<anyhow::Result<Vec<DurableState>>>()?;
     let (survivors, fenced) = clear_fences(survivors, options.fenced);
@@ -165,7 +165,7 @@ pub(super) fn recover(options: &RecoverOptions) -> anyhow::Result<()> {
     let Some(confirm) = &options.confirm else { return print_report(&report, options.output) };
     if *confirm != report.confirm {
         bail!(
-            "the plan is not the one of --confirm {confirm}: repeat it without, and look at what it says now"
+            "the plan is not the one of --confirm {confirm}: run it again without --confirm, and review the new report"
         );
     }
     let (cluster, member) = create_cluster(&plan, &sources, options)?;
@@ -180,7 +180,7 @@ pub(super) fn recover(options: &RecoverOptions) -> anyhow::Result<()> {
 fn explain(error: RecoveryError, survivors: &[DurableState]) -> anyhow::Error {
     let advice = match &error {
         RecoveryError::Undecodable { slot, digest } => {
-            format!("to leave the entry out for good, add --skip {slot}:{digest}")
+            format!("to drop the entry permanently, add --skip {slot}:{digest}")
         }
         RecoveryError::NoSnapshot(missing) => {
             let held =
@@ -303,7 +303,7 @@ fn print_report(plan: &RecoveryReport, output: Format) -> anyhow::Result<()> {
         skipped.map(|skipped| format!("slot {}, the entry {}", skipped.slot, skipped.digest)).collect();
     let checkpoints = plan.checkpoints.iter().map(|kept| match &kept.from {
         Some(dir) => format!("{}, {} MiB, from {dir}", kept.index, kept.bytes >> 20),
-        None => format!("{}: LOST, no directory has the whole of it", kept.index),
+        None => format!("{}: LOST, no directory has a complete copy", kept.index),
     });
     let checkpoints = checkpoints.collect::<Vec<_>>().join("\n");
     let entries = match plan.begins_after_index {
@@ -320,7 +320,7 @@ fn print_report(plan: &RecoveryReport, output: Format) -> anyhow::Result<()> {
     let later = match later.is_empty() {
         true => String::new(),
         false => {
-            format!("begin behind the gap, and lose what is before: --begin-after {}", later.join(" or "))
+            format!("begin after the gap, and lose what is before: --begin-after {}", later.join(" or "))
         }
     };
     let undecided = plan.undecided.iter().map(|member| {
@@ -351,7 +351,10 @@ fn print_report(plan: &RecoveryReport, output: Format) -> anyhow::Result<()> {
             let destroyed = destroyed.collect::<String>();
             rows.push((
                 "Done",
-                format!("nothing: to do it, repeat it with --confirm {}{destroyed}", plan.confirm),
+                format!(
+                    "nothing: to apply this plan, run it again with --confirm {}{destroyed}",
+                    plan.confirm
+                ),
             ));
         }
     }

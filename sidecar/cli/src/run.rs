@@ -22,10 +22,10 @@ const CERTIFICATE_TIMEOUT: u32 = 120;
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct Options {
-    /// Where the log is kept. An empty directory becomes a new member.
+    /// The data directory. An empty directory becomes a new member.
     #[arg(long, env = "SYNOD_DATA_DIR", default_value = "/data", value_name = "DIR")]
     data_dir: PathBuf,
-    /// Where applications connect; at most 107 bytes.
+    /// Path of the socket for applications; at most 107 bytes.
     #[arg(long, env = "SYNOD_SOCKET", default_value = "/run/synod/synod.sock", value_name = "PATH", value_parser = super::connect::parse_socket)]
     socket: PathBuf,
     /// The socket file's mode, in octal.
@@ -40,13 +40,13 @@ pub(super) struct Options {
         value_name = "UID"
     )]
     allowed_uids: Vec<u32>,
-    /// Where peers connect.
+    /// Listen address for peers.
     #[arg(long, env = "SYNOD_PEER_LISTEN", default_value = "127.0.0.1:7400", value_name = "ADDRESS")]
     peer_listen: SocketAddr,
-    /// Where the operator connects. Without it, admin calls come only through the socket in the data directory.
+    /// Listen address of the admin service, for the operator. Without it, that service is only on the socket in the data directory.
     #[arg(long, env = "SYNOD_ADMIN_LISTEN", value_name = "ADDRESS")]
     admin_listen: Option<SocketAddr>,
-    /// Where /startupz, /readyz, /livez and /metrics are.
+    /// Listen address for /startupz, /readyz, /livez and /metrics.
     #[arg(long, env = "SYNOD_HEALTH_LISTEN", value_name = "ADDRESS")]
     health_listen: Option<SocketAddr>,
     /// This member's name, for people and for its certificate: the pod's name.
@@ -56,7 +56,7 @@ pub(super) struct Options {
     /// one serves nothing until it is recovered as a new log.
     #[arg(long, env = "SYNOD_NAMESPACE", value_parser = parse_name, value_name = "NAME")]
     namespace: Option<String>,
-    /// Where peers can dial this member; by default where it listens.
+    /// The address advertised to peers; by default the listen address.
     #[arg(
         long,
         env = "SYNOD_ADVERTISE",
@@ -84,7 +84,7 @@ pub(super) struct Options {
     /// Refuse to start on a disk of another cluster.
     #[arg(long, env = "SYNOD_CLUSTER_ID", value_parser = parse_cluster, value_name = "UUID")]
     cluster_id: Option<synod_paxos::ClusterId>,
-    /// Refuse appends while less than this many bytes are free on the disk. By default a quarter of the disk, from 16 to
+    /// Reject appends while less than this many bytes are free on the disk. By default a quarter of the disk, from 16 to
     /// 64 MiB.
     #[arg(long, env = "SYNOD_DISK_RESERVE", value_name = "SIZE", value_parser = units::bytes)]
     disk_reserve: Option<u64>,
@@ -92,16 +92,16 @@ pub(super) struct Options {
     /// lead. Give it to every member, change the settings, and start the members without it (docs/settings.md).
     #[arg(long, env = "SYNOD_ELECTION_OVERRIDE", value_parser = parse_election, value_name = "HEARTBEAT:TIMEOUT")]
     election_override: Option<ElectionSettings>,
-    /// Time between two checks of the whole log, which find and heal damage, such as 6h.
+    /// Interval between scrubs of the whole log, which find and repair corruption, such as 6h.
     #[arg(long, env = "SYNOD_SCRUB_EVERY", default_value_t = 21_600, value_name = "TIME", value_parser = units::interval)]
     scrub_every: u64,
-    /// How fast that check reads, in MiB a second.
+    /// Rate limit of the scrubber, in MiB per second.
     #[arg(long, env = "SYNOD_SCRUB_RATE", default_value_t = 16, value_name = "MIB", value_parser = clap::value_parser!(u64).range(1..=100_000))]
     scrub_rate: u64,
     /// Stop when this process ends; it must be the one that started this member.
     #[arg(long, value_name = "PID")]
     end_with: Option<i32>,
-    /// Send spans of traced calls to this collector, by OTLP over gRPC without TLS. The caller decides whether a call is
+    /// Send spans of traced requests to this collector, by OTLP over gRPC without TLS. The caller decides whether a call is
     /// traced (docs/tracing.md).
     #[arg(long, env = "SYNOD_OTLP_ENDPOINT", value_name = "http://HOST:4317")]
     otlp_endpoint: Option<String>,
@@ -130,7 +130,7 @@ fn parse_election(text: &str) -> Result<ElectionSettings, String> {
     let (heartbeat, timeout) =
         text.split_once(':').ok_or("write it as HEARTBEAT:TIMEOUT, such as 100:1000")?;
     let span =
-        |text: &str| text.parse().map(Duration::from_millis).map_err(|_| format!("{text} is no number"));
+        |text: &str| text.parse().map(Duration::from_millis).map_err(|_| format!("{text} is not a number"));
     let election = ElectionSettings { heartbeat: span(heartbeat)?, timeout: span(timeout)? };
     let settings = Settings { election, ..Settings::default() };
     settings.validate().map(|()| election).map_err(|why| why.to_string())

@@ -84,8 +84,8 @@ pub(super) async fn status(options: Options) -> anyhow::Result<()> {
     row("Chosen slots", format!("{} (on disk {})", status.chosen_through, status.durable_through));
     if let Some(disk) = &status.disk {
         let room = match disk.room {
-            "low" => ", low: make the volume larger or keep less of the log",
-            "full" => ", full: appends are refused",
+            "low" => ", low: make the volume larger or lower the retention",
+            "full" => ", full: appends are rejected",
             "spent" => ", full: half of the reserve is used up",
             _ => "",
         };

@@ -21,7 +21,7 @@ enum Condition {
     Ready,
     /// The member knows a leader.
     Leader,
-    /// The member answers.
+    /// The member responds.
     Socket,
 }
 
@@ -32,7 +32,7 @@ pub(super) struct WaitOptions {
     /// What to wait for.
     #[arg(long = "for", value_enum, default_value_t = Condition::Ready)]
     what: Condition,
-    /// How long to wait, such as 30s or 5m; 0: look once.
+    /// How long to wait, such as 30s or 5m; 0: check once.
     #[arg(long, default_value_t = 60, value_name = "TIME", value_parser = units::wait)]
     timeout: u64,
 }
@@ -65,7 +65,7 @@ pub(super) struct ProbeOptions {
     /// Succeed only if the member is also ready.
     #[arg(long)]
     ready: bool,
-    /// How long an answer may take, such as 3s.
+    /// Timeout of the request, such as 3s.
     #[arg(long, default_value_t = 3, value_name = "TIME", value_parser = units::timeout)]
     timeout: u64,
 }
@@ -91,12 +91,12 @@ pub(super) struct PrestopOptions {
 pub(super) async fn prestop(options: PrestopOptions) -> anyhow::Result<()> {
     let mut local = options.data_dir.local()?;
     match timeout(PRESTOP, local.prepare_stop(PrepareStopRequest {})).await {
-        Ok(Ok(_)) => print_stderr("this member does not lead, and leaves that to others for two minutes"),
+        Ok(Ok(_)) => print_stderr("this member does not lead, and will not campaign for two minutes"),
         Ok(Err(status)) => {
             let why = error_chain(&options.data_dir.explain(status));
-            print_stderr(format_args!("leadership was not handed over: {why}"));
+            print_stderr(format_args!("leadership was not transferred: {why}"));
         }
-        Err(_) => print_stderr(format_args!("leadership was not handed over within {} s", PRESTOP.as_secs())),
+        Err(_) => print_stderr(format_args!("leadership was not transferred within {} s", PRESTOP.as_secs())),
     }
     Ok(())
 }

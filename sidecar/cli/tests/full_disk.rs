@@ -136,7 +136,7 @@ async fn full_disks_reject_appends_only() {
     assert!(full.len() > 1, "a quorum has no space");
     for member in &full {
         assert_eq!(times(member, "the disk is getting full"), 1);
-        assert_eq!(times(member, "the disk is almost full: appends are refused"), 1);
+        assert_eq!(times(member, "the disk is almost full: appends are rejected"), 1);
         assert_eq!(member.metric("synod_disk_low"), 1);
         assert!(member.metric("synod_disk_free_bytes") < RESERVE);
         let disk = member.answers().await.disk.unwrap();
@@ -149,12 +149,12 @@ async fn full_disks_reject_appends_only() {
     }
     // Space from a larger volume.
     places.iter().for_each(|place| mounts.enlarge(place, 128));
-    let more = until("appends are taken again", || append(&cluster.members[0], "more".into())).await;
+    let more = until("appends are accepted again", || append(&cluster.members[0], "more".into())).await;
     assert_eq!(more, last + 1);
     let last = fill(&cluster).await;
     // Space from a trim.
     retain(&cluster, 8 * MIB).await;
-    let more = until("appends are taken again", || append(&cluster.members[1], "more".into())).await;
+    let more = until("appends are accepted again", || append(&cluster.members[1], "more".into())).await;
     assert_eq!(more, last + 1);
     for member in &mut cluster.members {
         assert!(!member.has_ended(), "{} ended", member.name);
@@ -186,7 +186,7 @@ async fn log_without_retention_frees_space() {
     let last = fill(&cluster).await;
     let kept = (8 * MIB) / ENTRY as u64;
     retain(&cluster, 8 * MIB).await;
-    let more = until("appends are taken again", || append(&cluster.members[0], "more".into())).await;
+    let more = until("appends are accepted again", || append(&cluster.members[0], "more".into())).await;
     assert_eq!(more, last + 1);
     let (entries, first) = length(&cluster.members[1]).await;
     assert_eq!(entries as u64 + first - 1, more);

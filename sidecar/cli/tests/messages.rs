@@ -32,7 +32,7 @@ async fn full_output_is_not_reported_as_full_disk() {
         let output = unprinted(socket, arguments);
         let said = stderr(&output);
         assert_eq!(output.status.code(), Some(1), "{said}");
-        assert!(said.starts_with("synod: the answer cannot be printed: "), "{arguments:?}: {said}");
+        assert!(said.starts_with("synod: cannot print the response: "), "{arguments:?}: {said}");
     }
 }
 
@@ -97,8 +97,8 @@ async fn numbers_agree_with_their_nouns() {
     let told = client.append_many(large).await.unwrap_err().to_string();
     assert_eq!(
         told,
-        "not appended: the call is over its limits, 4096 entries and 1048576 bytes, with 2 and 1228800: send several \
-         calls (CALL_TOO_LARGE)"
+        "not appended: the call is over its limits, 4096 entries and 1048576 bytes, with 2 and 1228800: split it into \
+         several requests (CALL_TOO_LARGE)"
     );
     let status = binary().arg("status").env("SYNOD_SOCKET", &cluster.members[0].socket).output().unwrap();
     let status = String::from_utf8(status.stdout).unwrap();

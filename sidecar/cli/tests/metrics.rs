@@ -17,7 +17,7 @@ fn told(member: &Member) -> BTreeMap<String, u64> {
             assert_eq!(kinds.insert(name.to_owned(), kind.to_owned()), None, "{name} is registered twice");
         } else if let Some((name, value)) = line.rsplit_once(' ').filter(|_| !line.starts_with('#')) {
             let number = value.parse::<f64>().unwrap() as u64;
-            assert_eq!(numbers.insert(name.to_owned(), number), None, "{name} comes twice");
+            assert_eq!(numbers.insert(name.to_owned(), number), None, "{name} is given twice");
             let family = name.split('{').next().unwrap().trim_end_matches("_total").to_owned();
             if name.contains("_total") {
                 assert_eq!(kinds[&family], "counter", "{line}");

@@ -264,7 +264,7 @@ fn a_lost_quorum_is_recovered_only_with_every_attestation() {
     assert_eq!(json(&with(&all))["done"], Json::from(false));
     let confirmed = |code: &str| with(&[&all[..], &["--confirm", code]].concat());
     let rejected = confirmed("0123456789abcdef");
-    assert!(String::from_utf8(rejected.stderr).unwrap().contains("repeat it without") && !to.exists());
+    assert!(String::from_utf8(rejected.stderr).unwrap().contains("run it again without") && !to.exists());
     let code = plan["confirm"].as_str().unwrap();
     let rejected = with(&["--confirm", code]);
     assert!(String::from_utf8(rejected.stderr).unwrap().contains(&missing[0]) && !to.exists());

@@ -106,7 +106,7 @@ async fn single_survivor_recovers_and_rejects_old_members() {
     let order = order(&cluster, &plan, new);
     let survivor = || admin(&cluster.members[0]);
     let other = RecoverRequest { digest: "0000000000000001".into(), ..order.clone() };
-    rejected(survivor().recover(other).await, "look at the new report");
+    rejected(survivor().recover(other).await, "review the new report");
     let fewer = RecoverRequest { destroyed: lost[..1].to_vec(), ..order.clone() };
     rejected(survivor().recover(fewer).await, "exactly these voters");
     let elsewhere = RecoverRequest { cluster_id: Bytes::from(vec![9; 16]), ..order.clone() };

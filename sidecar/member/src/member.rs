@@ -119,7 +119,7 @@ pub enum StartError {
     /// The admin or peer port would be open to everyone.
     #[error(
         "the {port} port would be open to everybody on {address}: give --tls-dir, listen on 127.0.0.1, \
-         or say --insecure if the network is guarded otherwise"
+         or pass --insecure if the network is protected by other means"
     )]
     OpenPort {
         /// `admin` or `peer`.
@@ -405,7 +405,7 @@ impl Member {
         match self.shared.handle().admin(AdminCommand::PrepareStop, deadline).await {
             Ok(_) => tracing::info!("this member does not lead"),
             Err(error) => {
-                tracing::warn!(%error, "leadership was not handed over: the others will elect a leader")
+                tracing::warn!(%error, "leadership was not transferred: the others will elect a leader")
             }
         }
     }
@@ -423,7 +423,7 @@ impl Member {
             }
         };
         if tokio::time::timeout(DRAIN_TIMEOUT, draining).await.is_err() {
-            tracing::warn!("some calls did not end in time");
+            tracing::warn!("some requests did not finish in time");
         }
         self.shared.close();
         self.shared.handle().stop();

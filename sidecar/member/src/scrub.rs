@@ -80,7 +80,7 @@ impl Scrubber {
             found.snapshots.into_iter().for_each(|slot| handle.damaged_snapshot(slot));
             for what in found.broken {
                 self.metrics.scrub_broken.inc();
-                tracing::error!(what, "damaged, and cannot be healed from peers; {}", self.advice());
+                tracing::error!(what, "damaged, and cannot be repaired from peers; {}", self.advice());
             }
             limiter.acquire(usize::try_from(found.bytes).unwrap_or(usize::MAX)).await;
             next = found.next;
@@ -105,7 +105,7 @@ impl Scrubber {
                 tracing::error!(
                     count = known.len(),
                     slots = slots.join(" "),
-                    "damaged rows, and no peer has given them for {} s: connect the others, or if they have lost \
+                    "damaged rows, and no peer has sent them for {} s: connect the others, or if they have lost \
                      them too, {}",
                     HEAL_TIMEOUT.as_secs(),
                     self.advice()

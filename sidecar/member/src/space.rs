@@ -181,7 +181,7 @@ impl Space {
         }
         match std::fs::remove_file(&path) {
             Ok(()) => {
-                tracing::warn!(bytes = size, "the disk is full: what was kept in reserve is given up");
+                tracing::warn!(bytes = size, "the disk is full: released the ballast file");
                 Ok(true)
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
@@ -264,17 +264,18 @@ fn log_level_change(before: SpaceLevel, now: SpaceLevel, free: u64, inner: &Inne
     match now {
         SpaceLevel::Plenty => tracing::info!(%dir, free, "the disk has space again"),
         SpaceLevel::Low if before < SpaceLevel::Low => tracing::warn!(
-            %dir, free, reserve, "the disk is getting full: make the volume larger or keep less of the log"
+            %dir, free, reserve, "the disk is getting full: make the volume larger or lower the retention"
         ),
-        SpaceLevel::Low => tracing::info!(%dir, free, "the disk has space again: appends are taken"),
+        SpaceLevel::Low => tracing::info!(%dir, free, "the disk has space again: appends are accepted"),
         SpaceLevel::Full if before < SpaceLevel::Full => {
-            tracing::error!(%dir, free, reserve, "the disk is almost full: appends are refused");
+            tracing::error!(%dir, free, reserve, "the disk is almost full: appends are rejected");
         }
         SpaceLevel::Full => {
-            tracing::info!(%dir, free, "the disk has some space again: peers' entries are taken")
+            tracing::info!(%dir, free, "the disk has some space again: entries from peers are accepted")
         }
         SpaceLevel::Spent => tracing::error!(
-            %dir, free, reserve, "half of the reserve is used up: entries from peers are stored only if the quorum needs this member"
+            %dir, free, reserve, "half of the reserve is used up: entries from peers are stored only if the quorum needs \
+                        this member"
         ),
     }
 }

@@ -318,7 +318,11 @@ impl Tls {
             Ok(reloaded) => {
                 if reloaded {
                     let Validity { expires, ca_expires, .. } = self.validity();
-                    tracing::info!(expires, ca_expires, "the certificate, key and authorities were reloaded");
+                    tracing::info!(
+                        expires,
+                        ca_expires,
+                        "reloaded the certificate, the key and the CA bundle"
+                    );
                 }
                 (String::new(), false)
             }

@@ -39,7 +39,7 @@ pub enum DecodeError {
         found: u64,
     },
     /// Rows are out of order or repeated; no version writes that.
-    #[error("rows are out of order, or one stands there twice")]
+    #[error("rows are out of order, or one is given twice")]
     OutOfOrder,
     /// A text is not valid UTF-8.
     #[error("a name is not UTF-8")]

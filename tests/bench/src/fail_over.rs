@@ -158,7 +158,8 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
     match options.output {
         Format::Json => println!("{}", serde_json::to_string(&gaps)?),
         Format::Text => println!(
-            "{} leaderships ended, milliseconds without an append: min {:.0}, p10 {:.0}, median {:.0}, p90 {:.0}, p99 {:.0}, max {:.0}",
+            "{} leaderships ended, milliseconds without an append: min {:.0}, p10 {:.0}, median {:.0}, p90 {:.0}, p99 \
+             {:.0}, max {:.0}",
             gaps.kills, gaps.min_ms, gaps.p10_ms, gaps.median_ms, gaps.p90_ms, gaps.p99_ms, gaps.max_ms
         ),
     }

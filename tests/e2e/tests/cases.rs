@@ -187,7 +187,7 @@ fn o10_full_disks_are_told_and_end_no_log() {
     let load = Load::at_sockets(&test, &PODS[2..]);
     test.wait_told("Degraded", "DiskLow", "log-0");
     let mut strangers = ["log-0", "log-1"].map(|pod| Stranger::fills(&test, pod, u64::MAX));
-    test.wait_told("Available", "DiskFull", "appends are refused");
+    test.wait_told("Available", "DiskFull", "appends are rejected");
     wait_event(&test, "disks are full");
     load.is_refused(&test, "DISK_FULL");
 

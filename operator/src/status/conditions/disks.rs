@@ -30,7 +30,7 @@ pub(super) fn stop_appends(view: &View<'_>) -> Found {
         return None;
     }
     match (full(view), hanging(view)) {
-        (Some((reason, message)), _) => Some((reason, format!("appends are refused, {message}"))),
+        (Some((reason, message)), _) => Some((reason, format!("appends are rejected, {message}"))),
         (None, Some((reason, message))) => Some((reason, format!("appends wait, {message}"))),
         (None, None) => None,
     }

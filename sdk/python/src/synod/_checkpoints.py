@@ -31,7 +31,7 @@ _TRANSFER_TIMEOUT = 120.0
 class Checkpoint:
     """A saved state."""
 
-    #: Every entry up to it is in the state.
+    #: The last index that the state includes.
     index: int
     #: Its bytes.
     size: int

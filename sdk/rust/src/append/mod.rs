@@ -401,7 +401,7 @@ impl Appender {
         }
         match tokio::time::timeout_at(deadline + GRACE, reply).await {
             Ok(Ok(attempt)) => attempt,
-            Ok(Err(_)) => Attempt::Lost(transport("the connection broke before the answer came")),
+            Ok(Err(_)) => Attempt::Lost(transport("the connection broke before the response arrived")),
             Err(_) => Attempt::Lost(no_response()),
         }
     }
@@ -476,7 +476,7 @@ fn transport(message: &str) -> RequestError {
 }
 
 fn no_response() -> RequestError {
-    let message = "no answer came before the deadline, and whether it was appended is not known";
+    let message = "no response arrived before the deadline, and whether it was appended is not known";
     RequestError::local(Reason::OutcomeUnknown, message).of_append(Outcome::Unknown)
 }
 

@@ -238,7 +238,7 @@ impl Pump {
                 Some(due) => Attempt::OutOfSequence { due, error: RequestError::from_failure(failure) },
                 None => Attempt::Failed(RequestError::from_failure(failure)),
             },
-            None => Attempt::Lost(transport("the member gave an answer that this client does not know")),
+            None => Attempt::Lost(transport("the member sent a response that this client does not know")),
         };
         self.respond(response.tag, attempt);
     }

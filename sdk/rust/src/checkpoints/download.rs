@@ -86,7 +86,7 @@ impl Fetched {
         self.pause = FIRST_PAUSE;
         let ended = self.offset >= length;
         if ended && (self.offset > length || self.digest.clone().finalize() != digest) {
-            let message = "the bytes that came do not have the digest that the log names: fetch it anew";
+            let message = "the received state does not match the digest in the log: fetch it again";
             return Err(RequestError::local(Reason::Damaged, message));
         }
         (self.checkpoints.observer)(Progress::Fetched(self.offset));

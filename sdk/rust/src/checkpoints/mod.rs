@@ -189,7 +189,7 @@ impl StallTimer {
         tokio::select! {
             done = work => done,
             () = stuck => {
-                let message = "nothing moved for too long: is a quorum of members up, with room on their disks?";
+                let message = "the transfer stalled: check that a quorum of members is up and has free disk space";
                 Err(RequestError::local(Reason::Stalled, message).into())
             }
         }

@@ -176,7 +176,7 @@ impl Page {
         let Some(entry) = self.entries.pop_front() else { return Ok(None) };
         let due = *self.next.get_or_insert(entry.index);
         if entry.index != due {
-            let message = format!("the member gave entry {} where {due} was due", entry.index);
+            let message = format!("the member sent entry {}, but {due} was expected", entry.index);
             return Err(RequestError::local(Reason::OutOfOrder, message));
         }
         self.next = Some(due + 1);

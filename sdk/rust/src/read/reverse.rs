@@ -41,7 +41,7 @@ impl Source for ReverseReader {
         if let Some(due) = self.due
             && due != entry.index
         {
-            let message = format!("the member gave entry {} where {due} was due", entry.index);
+            let message = format!("the member sent entry {}, but {due} was expected", entry.index);
             return Err(RequestError::local(Reason::OutOfOrder, message));
         }
         self.due = Some(entry.index - 1);

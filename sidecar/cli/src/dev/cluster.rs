@@ -135,7 +135,7 @@ impl Cluster {
             health_port: options.health_port,
             log: options.log.clone(),
             members: (0..count).map(|_| Mutex::default()).collect(),
-            links: Links::open(options.replicas).await.context("no loopback addresses can be had")?,
+            links: Links::open(options.replicas).await.context("cannot allocate loopback addresses")?,
             backup: Mutex::default(),
         };
         cluster.start_all().await?;
@@ -304,10 +304,10 @@ impl Cluster {
                 return Ok(status);
             }
             if let Some((number, how)) = self.ended().await.first() {
-                bail!("member {number} ended ({how}): see what it said");
+                bail!("member {number} ended ({how}): see its log");
             }
             if Instant::now() > deadline {
-                bail!("member {number} does not answer within {} s", STARTUP_TIMEOUT.as_secs());
+                bail!("member {number} did not respond within {} s", STARTUP_TIMEOUT.as_secs());
             }
             tokio::time::sleep(PAUSE).await;
         }
@@ -325,7 +325,7 @@ impl Cluster {
         }
         let initialized = bootstrap_members.len() - empty;
         if initialized > 0 && empty > 0 {
-            bail!("this directory holds a cluster of {initialized} replicas: ask for as many");
+            bail!("this directory holds a cluster of {initialized} replicas: pass that number as --replicas");
         }
         if initialized == 0 {
             let cluster_id = Bytes::copy_from_slice(uuid::Uuid::new_v4().as_bytes());

@@ -66,7 +66,8 @@ async fn inject_fault(
         "heal" => Action::Heal,
         "slow" => Action::Slow(100),
         _ => {
-            let message = format!("{name} is no fault: kill, start, pause, resume, cut, heal or slow\n");
+            let message =
+                format!("{name} is not a fault: use kill, start, pause, resume, cut, heal or slow\n");
             return (StatusCode::NOT_FOUND, message).into_response();
         }
     };
@@ -128,7 +129,7 @@ pub(super) async fn call(socket: &Path, fault: Fault) -> anyhow::Result<()> {
             print!("{body}");
             Ok(())
         }
-        _ if body.is_empty() => bail!("the cluster answered: {}", head.lines().next().unwrap_or("nothing")),
+        _ if body.is_empty() => bail!("the cluster responded: {}", head.lines().next().unwrap_or("nothing")),
         _ => bail!("{}", body.trim_end()),
     }
 }

@@ -107,10 +107,10 @@ async fn proxy(
                         let member = SocketAddr::from((host, MEMBER_PORT));
                         drop(connections.spawn(connect(stream, member, (from, to), links.clone())));
                     }
-                    None => tracing::debug!(%remote, "a connection of nobody's"),
+                    None => tracing::debug!(%remote, "a connection from an unknown member"),
                 },
                 Err(error) => {
-                    tracing::debug!(%error, "a link cannot be taken");
+                    tracing::debug!(%error, "cannot accept a link");
                     tokio::time::sleep(Duration::from_millis(50)).await;
                 }
             },

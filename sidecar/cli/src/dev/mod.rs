@@ -31,7 +31,7 @@ pub(super) struct Options {
     /// The number of members.
     #[arg(long, default_value_t = 3, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=15))]
     replicas: u8,
-    /// Keep the data in this directory, and go on with the data that it has. By default the data is deleted at the end.
+    /// Keep the data in this directory, and reuse the data that it contains. By default the data is deleted at the end.
     /// For a fault: the directory of the running cluster.
     #[arg(long, env = "SYNOD_DEV_DIR", global = true, value_name = "DIR")]
     dir: Option<PathBuf>,
@@ -126,7 +126,7 @@ fn parse_delay(text: &str) -> Result<u32, String> {
 pub(super) async fn run(options: Options) -> anyhow::Result<()> {
     match options.fault {
         Some(fault) => {
-            let dir = options.dir.context("say which cluster: --dir DIR, as `synod dev` has told it")?;
+            let dir = options.dir.context("select the cluster with --dir DIR, as printed by `synod dev`")?;
             control::call(&dir.join(CONTROL), fault).await
         }
         None => serve(options).await,
@@ -149,7 +149,7 @@ async fn serve(options: Options) -> anyhow::Result<()> {
              it: mkdir cluster && mv {dir} cluster/dev-0 && synod dev --dir cluster --replicas 1"
         );
     }
-    std::fs::create_dir_all(&dir).with_context(|| format!("{} cannot be made", dir.display()))?;
+    std::fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
     // First of all: a second cluster in the same directory is rejected before it touches anything.
     let (listener, bound) = synod_member::server::listen::unix(&dir.join(CONTROL), 0o600).await?;
     let mut stop = std::pin::pin!(stop_signal());
@@ -180,7 +180,7 @@ async fn report_exits(cluster: &Cluster) -> std::convert::Infallible {
     loop {
         for (number, how) in cluster.ended().await {
             print_stderr(format_args!(
-                "member {number} ended ({how}); the others go on. To start it: synod dev start {number}"
+                "member {number} ended ({how}); the others keep running. To start it: synod dev start {number}"
             ));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -203,11 +203,12 @@ fn print_usage(dir: &Path, replicas: u8, is_persistent: bool) {
     let socket = |number| dir.join(format!("dev-{number}.sock")).display().to_string();
     let sockets: String = (0..replicas).map(|number| format!("  {}\n", socket(number))).collect();
     let (synod, place) = (program(), dir.display());
-    let end = if is_persistent { "the data stays" } else { "the data goes with it" };
+    let end = if is_persistent { "the data is kept" } else { "the data is deleted" };
     drop(print_line(format_args!(
         "A cluster of {replicas} runs. Its sockets:\n{sockets}\n\
          Try, in another terminal:\n  export SYNOD_SOCKET={}\n  {synod} append hello\n  {synod} tail -f\n\n\
-         Hurt it (kill, start, pause, resume, cut, heal, slow):\n  export SYNOD_DEV_DIR={place}\n  {synod} dev kill leader\n\
+         Inject faults (kill, start, pause, resume, cut, heal, slow):\n  export SYNOD_DEV_DIR={place}\n  {synod} dev kill \
+         leader\n\
          Ctrl-C ends the cluster; {end}.",
         socket(0)
     )));

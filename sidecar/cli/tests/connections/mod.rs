@@ -189,7 +189,7 @@ async fn telling() -> (Cluster, NamedTempFile) {
 fn stops_at_once(member: &mut Member, said: &NamedTempFile) {
     assert_eq!(member.terminate(), Some(0));
     let said = std::fs::read_to_string(said.path()).unwrap();
-    assert!(!said.contains("did not end in time"), "{said}");
+    assert!(!said.contains("did not finish in time"), "{said}");
 }
 
 fn limited(limit: &str) -> Vec<String> {
@@ -295,7 +295,7 @@ async fn reads_that_wait() {
         Some(Ok(Err(status))) => status,
         ended => panic!("one more is refused: {ended:?}"),
     };
-    assert!(rejected.message().contains("1024 reads are under way"), "{rejected}");
+    assert!(rejected.message().contains("1024 reads are already in flight"), "{rejected}");
     drop(waiting);
     let request = ReadRequest { from: 1, ..ReadRequest::default() };
     let page = until("reads go on", || async { other.clone().read(request).await }).await.into_inner();

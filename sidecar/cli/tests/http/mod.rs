@@ -304,7 +304,7 @@ async fn roles_come_as_events() {
     assert!(later > epoch && other != id, "{later} {other}");
 }
 
-/// A stream continues while a leader is killed, without gaps or repeats; after a disconnect it is resumed
+/// A stream continues while a leader is killed, without gaps or duplicates; after a disconnect it is resumed
 /// with the last id.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]

@@ -7,7 +7,7 @@ use synod_proto::v1::save_checkpoint_request::Part;
 use synod_proto::v1::{FetchCheckpointRequest, SaveBegin, SaveCheckpointRequest};
 
 fn digest(state: &[u8]) -> String {
-    Sha256::digest(state).iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(Sha256::digest(state))
 }
 
 /// Larger than any body that is kept in memory as a whole.
@@ -122,7 +122,9 @@ async fn interrupted_upload_resumes() {
     let mut grpc = CheckpointsClient::new(synod_client::wire::channel(socket).unwrap());
     let begin = Part::Begin(SaveBegin { index: 3, offset: 9, ..SaveBegin::default() });
     let begin = tokio_stream::iter([SaveCheckpointRequest { part: Some(begin) }]);
-    assert!(grpc.save(begin).await.unwrap_err().message().contains("bytes of this state stand here"));
+    assert!(
+        grpc.save(begin).await.unwrap_err().message().contains("bytes of this state were already received")
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -172,7 +172,7 @@ tests:
           - exp_labels: {severity: warning, namespace: ns, paxoscluster: shop, pod: shop-0}
             exp_annotations:
               summary: "The disk of ns/shop-0 will be full soon."
-              description: "Less than four times the reserve is free. Below the reserve, appends are refused."
+              description: "Less than four times the reserve is free. Below the reserve, appends are rejected."
   - name: "SynodDiskSlow: a write takes 10 ms, then 200 ms"
     interval: 1m
     input_series:

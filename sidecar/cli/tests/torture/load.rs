@@ -150,7 +150,7 @@ impl Load {
     /// Waits until a writer is rejected because disks are full.
     pub(crate) async fn is_rejected(&self) {
         let before = self.rejected.load(Ordering::Relaxed);
-        until("appends are refused", || async {
+        until("appends are rejected", || async {
             if self.rejected.load(Ordering::Relaxed) > before { Ok(()) } else { Err(before) }
         })
         .await;

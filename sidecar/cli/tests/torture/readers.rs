@@ -1,4 +1,4 @@
-//! Readers under load: what they see is as fresh as promised, without gaps or repeats, and never changes.
+//! Readers under load: what they see is as fresh as promised, without gaps or duplicates, and never changes.
 
 use crate::common::{Member, TIMEOUT};
 use futures::{StreamExt, TryStreamExt};

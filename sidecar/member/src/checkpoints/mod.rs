@@ -71,36 +71,36 @@ pub enum Error {
         source: io::Error,
     },
     /// The received state is not the announced one.
-    #[error(
-        "what came is not the state that was announced (its SHA-256 or its length differs): send it again"
-    )]
+    #[error("the received state does not match the announced SHA-256 or length: send it again")]
     Mismatch,
     /// The caller wants to resume at an offset that differs from what this member has.
-    #[error("{received} bytes of this state stand here: go on behind them")]
+    #[error("{received} bytes of this state were already received: resume at that offset")]
     Offset {
         /// Number of bytes that this member has.
         received: u64,
     },
     /// The index is beyond what this member has applied.
-    #[error("the log ends at index {tail} here: a state can hold entries up to that one only")]
+    #[error("the log ends at index {tail} at this member: a checkpoint cannot include later entries")]
     BeyondTail {
         /// The last index applied here.
         tail: Index,
     },
     /// The entries after the index are trimmed.
-    #[error("the log begins at index {first} now: nobody could go on from a state at an earlier index")]
+    #[error(
+        "the log begins at index {first} now: a checkpoint at an earlier index could not be resumed from"
+    )]
     Compacted {
         /// The first index of the log.
         first: Index,
     },
     /// A newer checkpoint exists.
-    #[error("there is a checkpoint at index {newest} already: an older one is of no use")]
+    #[error("there is a checkpoint at index {newest} already: an older one is not needed")]
     Superseded {
         /// The index of the newest one.
         newest: Index,
     },
     /// Too many states are received at once.
-    #[error("{MAX_UPLOADS} checkpoints are being saved here already: try again later")]
+    #[error("{MAX_UPLOADS} checkpoints are already being saved at this member: retry later")]
     Busy,
     /// The upload is slow and blocks another transfer.
     #[error(
@@ -108,13 +108,13 @@ pub enum Error {
     )]
     TooSlow,
     /// No such checkpoint is known.
-    #[error("the log names no such checkpoint: look at the list")]
+    #[error("there is no such checkpoint: list the checkpoints")]
     Unknown,
     /// The log's name for it has not reached this member yet.
     #[error("this member has not caught up since it started: try again in a moment, or fetch elsewhere")]
     Behind,
     /// No reachable member has it.
-    #[error("no member that can be reached has the checkpoint whole: {0}")]
+    #[error("no reachable member has the complete checkpoint: {0}")]
     NoSource(String),
     /// The core rejected the request or did not respond.
     #[error(transparent)]

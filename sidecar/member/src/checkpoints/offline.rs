@@ -103,6 +103,6 @@ fn each_block(
     }
     match reader.length() == checkpoint.length && digest.finalize()[..] == checkpoint.digest.0 {
         true => Ok(()),
-        false => Err(io::Error::other("its bytes are not what its digest says")),
+        false => Err(io::Error::other("its content does not match its digest")),
     }
 }

@@ -85,7 +85,7 @@ impl PeerCheckpoints for PeerCheckpointsService {
                     .await;
                 let bytes = local.read(offset).await;
                 let bytes = bytes
-                    .ok_or_else(|| Status::data_loss("this member does not have the checkpoint whole"))?;
+                    .ok_or_else(|| Status::data_loss("this member does not have the complete checkpoint"))?;
                 checkpoints.0.metrics.checkpoint_bytes_sent.inc_by(bytes.len() as u64);
                 let offset = offset + bytes.len() as u64;
                 Ok(Some((CheckpointChunk { checksum: xxh3_64(&bytes), bytes }, (offset, permit))))

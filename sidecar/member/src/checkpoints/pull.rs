@@ -54,7 +54,7 @@ impl Checkpoints {
         let opening = async { Ok(self.peer(peer).await?.read(request).await?.into_inner()) };
         tokio::time::timeout(CHUNK_TIMEOUT, opening)
             .await
-            .unwrap_or_else(|_| Err(Status::deadline_exceeded("it did not answer in time")))
+            .unwrap_or_else(|_| Err(Status::deadline_exceeded("the request timed out")))
     }
 
     /// Fetches the checkpoint to this disk if it is missing, from `first` or any other member that has it. An
@@ -103,7 +103,7 @@ impl Checkpoints {
             }
         }
         if writer.length() < checkpoint.length {
-            return Err(Status::unavailable("it ended before the checkpoint did").into());
+            return Err(Status::unavailable("the stream ended before the end of the checkpoint").into());
         }
         Ok(self.commit_file(writer, checkpoint).await?)
     }
@@ -219,7 +219,7 @@ impl CheckpointStream {
                     self.source = Source::Peer(chunks);
                     return Ok(Some(self.consume(bytes)));
                 }
-                Ok(_) => why = format!("{peer} gave other bytes than were asked for"),
+                Ok(_) => why = format!("{peer} sent other bytes than were requested"),
                 Err(status) => why = format!("{peer}: {}", status.message()),
             }
         }
@@ -239,12 +239,12 @@ impl CheckpointStream {
 /// The next bytes, as the peer sent them.
 async fn next_chunk(chunks: &mut Streaming<CheckpointChunk>) -> Result<Option<Bytes>, Status> {
     let chunk = tokio::time::timeout(CHUNK_TIMEOUT, chunks.message()).await;
-    let chunk = chunk.map_err(|_| Status::deadline_exceeded("it did not go on in time"))??;
+    let chunk = chunk.map_err(|_| Status::deadline_exceeded("the transfer stalled"))??;
     match chunk {
         Some(CheckpointChunk { bytes, checksum }) if xxh3_64(&bytes) == checksum && !bytes.is_empty() => {
             Ok(Some(bytes))
         }
-        Some(_) => Err(Status::data_loss("what it sent fails its checksum")),
+        Some(_) => Err(Status::data_loss("the received data fails its checksum")),
         None => Ok(None),
     }
 }
@@ -266,7 +266,9 @@ impl From<Error> for PullError {
     fn from(error: Error) -> Self {
         match error {
             // The peer sent wrong bytes, or a crash had left some.
-            Error::Mismatch => PullError::Peer(Status::data_loss("what stands here does not fit the digest")),
+            Error::Mismatch => {
+                PullError::Peer(Status::data_loss("the local partial file does not match the digest"))
+            }
             error => PullError::Local(error),
         }
     }

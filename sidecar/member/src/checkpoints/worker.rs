@@ -120,7 +120,7 @@ impl CheckpointWorker {
                         tracing::warn!(
                             why,
                             index = checkpoint.index.0,
-                            "a checkpoint is missing here; trying on"
+                            "a checkpoint is missing on this disk; retrying"
                         );
                         self.logged_error = why;
                     }

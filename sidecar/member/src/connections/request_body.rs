@@ -53,27 +53,23 @@ pub enum SocketRejection {
     UnknownUser,
     /// The limit of open calls is reached, and this connection has the most.
     #[error(
-        "{MAX_OPEN_CALLS} calls are open at this member, most of them of this connection: end some, or try again"
+        "{MAX_OPEN_CALLS} requests are in flight at this member, most of them on this connection: cancel some, or retry"
     )]
     Calls,
     /// The memory for incomplete messages is used up, and this connection holds the most of it.
-    #[error(
-        "too many large messages come through this connection at once: send fewer at a time, or try again"
-    )]
+    #[error("too many large messages are in flight on this connection: send fewer at a time, or retry")]
     Incoming,
     /// A message was not complete in time.
-    #[error("the message did not come whole within {} s: send it again", MESSAGE_TIMEOUT.as_secs())]
+    #[error("the message was not complete within {} s: send it again", MESSAGE_TIMEOUT.as_secs())]
     Late,
     /// The memory for responses is used up, and this connection holds the most of it.
-    #[error(
-        "too much of what this connection has asked for was not taken: take it, or ask for less at a time"
-    )]
+    #[error("too many responses on this connection are unread: read them, or request less at a time")]
     Outgoing,
     /// A message has more entries or headers than any call may have.
-    #[error("the message has more than 4,096 entries or 8,192 headers: send several calls")]
+    #[error("the message has more than 4,096 entries or 8,192 headers: split it into several requests")]
     Entries,
     /// The body of a request that is not a gRPC call is too large.
-    #[error("the body is larger than {} MiB: send several calls", MAX_HTTP_BODY_BYTES >> 20)]
+    #[error("the body is larger than {} MiB: split it into several requests", MAX_HTTP_BODY_BYTES >> 20)]
     Body,
 }
 
@@ -412,7 +408,7 @@ where
                 self.ended = true;
                 self.release();
                 return Poll::Ready(Some(Err(Status::cancelled(
-                    "the client gave up before its request was whole",
+                    "the client cancelled before its request was complete",
                 ))));
             }
             Poll::Ready(None) => {

@@ -142,7 +142,10 @@ impl<S> TrackedStream<S> {
         let Some(waiting) = &mut self.waiting else { return Ok(()) };
         match Pin::new(&mut waiting.evicted).poll(context) {
             Poll::Ready(Ok(())) => {
-                return Err(io::Error::new(io::ErrorKind::ConnectionAborted, "a newer one took its place"));
+                return Err(io::Error::new(
+                    io::ErrorKind::ConnectionAborted,
+                    "evicted for a newer connection",
+                ));
             }
             Poll::Ready(Err(_)) => {
                 self.waiting = None;
@@ -151,7 +154,9 @@ impl<S> TrackedStream<S> {
             Poll::Pending => {}
         }
         match waiting.timeout.as_mut().poll(context) {
-            Poll::Ready(()) => Err(io::Error::new(io::ErrorKind::TimedOut, "it did not say who it is")),
+            Poll::Ready(()) => {
+                Err(io::Error::new(io::ErrorKind::TimedOut, "the client did not authenticate in time"))
+            }
             Poll::Pending => Ok(()),
         }
     }

@@ -117,7 +117,7 @@ pub(super) fn start_view_reader(
                 ViewJob::Snapshot { slot, reader } => {
                     let read = reader.snapshot(slot);
                     if let Err(error) = &read {
-                        tracing::error!(%error, slot = slot.0, "a peer wants a snapshot that cannot be read now");
+                        tracing::error!(%error, slot = slot.0, "cannot read a snapshot that a peer requested");
                     }
                     let damaged = read.as_ref().is_err_and(StorageError::is_damage);
                     notify(DiskEvent::Snapshot { slot, state: read.ok(), damaged });
@@ -128,7 +128,7 @@ pub(super) fn start_view_reader(
                     let (rows, end) = match views.get(&id).map(|view| view.read(from, bytes)) {
                         Some(Ok(read)) => read,
                         Some(Err(error)) => {
-                            tracing::error!(%error, from = from.0, "a peer wants rows that cannot be read now");
+                            tracing::error!(%error, from = from.0, "cannot read rows that a peer requested");
                             thread::sleep(READ_RETRY_DELAY);
                             (Vec::new(), false)
                         }

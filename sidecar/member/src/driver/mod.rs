@@ -67,7 +67,7 @@ pub enum Fatal {
     /// A value was chosen that this version cannot read.
     #[error(
         "slot {slot} holds an entry that this version does not know: use the version that wrote it, or a newer one; \
-         where no version reads it, `synod-sidecar recover` leaves it out of a new log (docs/guides/recover.md)"
+         where no version reads it, `synod-sidecar recover` omits it from a new log (docs/guides/recover.md)"
     )]
     Undecodable {
         /// The slot of the value.
@@ -154,7 +154,7 @@ impl Driver {
         };
         let mut node = Node::new(state, clock::now(), clock::seed()?)?;
         if let Some(election) = election {
-            tracing::warn!(?election, "uses this election timing instead of the log's");
+            tracing::warn!(?election, "overriding the log's election timing");
             node.override_election(clock::now(), election);
         }
         let cache = Arc::new(EntryCache::new(position, node.status(clock::now()).first_index));
@@ -234,7 +234,7 @@ impl Driver {
         // The panic hook has already reported a panic there.
         let ending = tokio::task::spawn_blocking(|| threads.into_iter().for_each(|t| drop(t.join())));
         if tokio::time::timeout(CLOSE_TIMEOUT, ending).await.is_err() {
-            tracing::warn!("the disk takes too long: it is left as it is, as after a crash");
+            tracing::warn!("the disk did not finish in time: the next start recovers as after a crash");
         }
         outcome
     }

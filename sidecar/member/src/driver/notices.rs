@@ -13,15 +13,15 @@ pub(super) fn log(notice: Notice) -> Result<(), Fatal> {
         Notice::DiskSlow { ballot, to } => tracing::warn!(
             %ballot,
             %to,
-            "hands leadership over: appends wait for this member's disk, which is slower than those of the others"
+            "transferring leadership: this member's disk is slower than those of the others, and delays appends"
         ),
         Notice::Space(SpaceEvent::QuorumFull) => tracing::error!(
-            "appends are refused, because the voters that are up and have disk space are no quorum: make the full volumes \
+            "appends are rejected, because the running voters with disk space are not a quorum: make the full volumes \
              larger, trim the log, or start or replace the members that are down"
         ),
         Notice::Space(SpaceEvent::QuorumHasSpace) => tracing::info!("a quorum has disk space again"),
         Notice::Space(SpaceEvent::Transfer(to)) => {
-            tracing::warn!(%to, "this disk is full: handing leadership to a member with space");
+            tracing::warn!(%to, "this disk is full: transferring leadership to a member with space");
         }
         Notice::Configured(configuration) => tracing::info!(
             version = configuration.version,
@@ -33,10 +33,12 @@ pub(super) fn log(notice: Notice) -> Result<(), Fatal> {
         Notice::Removed => {
             tracing::warn!("this member was removed from its cluster; its vote is not needed any more")
         }
-        Notice::Fenced(why) => tracing::error!(why, "this disk shows less than its peers remember: fenced"),
+        Notice::Fenced(why) => {
+            tracing::error!(why, "fenced: this disk has lost state that its peers have seen")
+        }
         Notice::Undecided => tracing::warn!(
             "the last WAL record is unreadable and may have been acknowledged: this member counts towards no \
-             quorum until every other voter has answered"
+             quorum until every other voter has responded"
         ),
         Notice::Decided { alone: false } => {
             tracing::info!(
@@ -51,11 +53,11 @@ pub(super) fn log(notice: Notice) -> Result<(), Fatal> {
             let from = from.map(|member| member.to_string());
             tracing::error!(slot = slot.0, from, "a row is damaged or missing");
         }
-        Notice::Healed { slot } => tracing::info!(slot = slot.0, "a damaged row is healed"),
+        Notice::Healed { slot } => tracing::info!(slot = slot.0, "a damaged row was repaired"),
         Notice::Diverged { slot } => {
             tracing::error!(
                 slot = slot.0,
-                "the members' chains differ: the same log led to different states"
+                "the members' hash chains differ: the same log led to different states"
             );
         }
         Notice::Installed { slot, from } => {
@@ -66,21 +68,22 @@ pub(super) fn log(notice: Notice) -> Result<(), Fatal> {
         }
         Notice::DamagedSnapshot { slot, healed: false } => tracing::error!(
             slot = slot.0,
-            "a snapshot is damaged: this member does not serve it, and removes it with a trim behind it"
+            "a snapshot is damaged: this member does not serve it, and removes it when the log is trimmed past it"
         ),
         Notice::Unreadable { slot, from, again: false } => tracing::error!(
             slot = slot.0,
             %from,
-            "a proposal gets no vote here, because this version cannot read it: does the leader run another version?"
+            "not accepting a proposal that this version cannot decode: does the leader run another version?"
         ),
         Notice::Unreadable { again: true, .. } => {}
         Notice::NotProposed { slot } => tracing::error!(
             slot = slot.0,
-            "a call was refused, because no member would read it back: this is a fault of Synod's"
+            "a command was rejected, because no member could decode it: this is a bug in Synod"
         ),
         Notice::Withheld { slot } => tracing::error!(
             slot = slot.0,
-            "an accepted entry cannot be read here and may be chosen: start the members that are down, or the version that wrote it"
+            "an accepted entry cannot be read here and may be chosen: start the members that are down, or the version \
+             that wrote it"
         ),
         Notice::Undecodable { slot } => return Err(Fatal::Undecodable { slot }),
     }

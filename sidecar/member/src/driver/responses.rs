@@ -48,7 +48,7 @@ impl Driver {
             (Pending::Read(waiting), Reply::Read(outcome)) => drop(waiting.send(outcome)),
             (Pending::Admin(waiting), Reply::Admin(outcome)) => drop(waiting.send(outcome)),
             (Pending::Call(..) | Pending::Read(_) | Pending::Admin(_), _) => {
-                unreachable!("the core answered {request:?} with an answer of another kind")
+                unreachable!("the core sent the wrong kind of response to {request:?}")
             }
         }
     }

@@ -69,9 +69,7 @@ impl Supervisor {
         let report = self.shared.handle().status().await.map_err(|e| e.to_string())?;
         let own = report.status.member;
         if member != own {
-            return Err(format!(
-                "this disk belongs to member {own}, not to {member}: look at its status again"
-            ));
+            return Err(format!("this disk belongs to member {own}, not to {member}: check its status"));
         }
         if left_cluster.is_some() && left_cluster == report.status.cluster {
             return match report.status.leader {
@@ -82,7 +80,7 @@ impl Supervisor {
         match report.status.state {
             // A member that waits for the other bootstrap members, or for the log, has promised nothing yet.
             MemberState::Removed | MemberState::Uninitialized | MemberState::Joining => Ok(()),
-            _ => Err(format!("member {own} takes part in its cluster: remove it first, then renew its disk")),
+            _ => Err(format!("member {own} is active in its cluster: remove it first, then renew its disk")),
         }
     }
 

@@ -56,7 +56,7 @@ pub(super) async fn fetch(
     let between = context.between(member);
     let mut client =
         PeerDiskClient::new(context.channel(member).await?).max_decoding_message_size(2 * MAX_MESSAGE_BYTES);
-    let late = |_| Status::deadline_exceeded("it did not answer in time");
+    let late = |_| Status::deadline_exceeded("the request timed out");
     let opening = client.read(ReadDiskRequest { between, from: from.0 });
     let mut parts = tokio::time::timeout(PART_TIMEOUT, opening).await.map_err(late)??.into_inner();
     let malformed = |what: wire::Malformed| Status::data_loss(what.to_string());

@@ -30,18 +30,18 @@ const OTHER_MEMORY: u64 = 128 << 20;
 #[derive(Debug, thiserror::Error)]
 pub enum Rejected {
     /// The member belongs to another cluster, or to none.
-    #[error("this member does not belong to cluster {0}: look at its status again")]
+    #[error("this member does not belong to cluster {0}: check its status")]
     OtherCluster(ClusterId),
     /// This member is not listed among the survivors.
     #[error("{0} is not among the survivors: it has to be, since its disk would hold the new log")]
     NotListed(MemberId),
     /// There is a leader.
-    #[error("{0} leads the log: a quorum is there, and nothing has to be recovered")]
+    #[error("{0} leads the log: there is a quorum, and nothing has to be recovered")]
     HasLeader(MemberId),
     /// A member that is declared lost is still connected.
     #[error(
         "{0} is connected: name it among the survivors, or what only it has would be lost. If it is fenced, destroy its \
-         volume (on Kubernetes, delete its claim and its pod)"
+         volume (on Kubernetes, delete its PVC and its pod)"
     )]
     Alive(MemberId),
     /// The disk of another survivor cannot be fetched.
@@ -56,7 +56,7 @@ pub enum Rejected {
     #[error(transparent)]
     Disks(#[from] RecoveryError),
     /// The approval is of another plan.
-    #[error("the plan is {found} now, not {approved}: look at the new report before you approve it")]
+    #[error("the plan is {found} now, not {approved}: review the new report before you approve it")]
     OtherPlan {
         /// The digest that was approved.
         approved: String,
@@ -88,7 +88,7 @@ pub enum Rejected {
         limit: u64,
     },
     /// Another recovery is in progress here.
-    #[error("this member is already recovering: ask again")]
+    #[error("this member is already recovering: retry later")]
     Busy,
     /// The disk cannot be read or written.
     #[error(transparent)]
@@ -97,7 +97,7 @@ pub enum Rejected {
     #[error(transparent)]
     Request(#[from] RequestError),
     /// The member ended before the new log was in use. Its next start uses the old one or the new one.
-    #[error("this member ends: ask again once it has started")]
+    #[error("this member is stopping: retry once it has restarted")]
     Ended,
 }
 
@@ -307,7 +307,7 @@ impl Recovery {
         self.check_space(&disks)?;
         let dir = self.0.data_dir.clone();
         blocking(move || disks.iter().try_for_each(|disk| storage::draft(&dir, disk))).await?;
-        tracing::warn!(from = %approval.cluster, to = %approval.new_cluster, "the log goes on without its lost quorum");
+        tracing::warn!(from = %approval.cluster, to = %approval.new_cluster, "recovered the log after the loss of its quorum");
         let (reply, response) = oneshot::channel();
         let replacement = LogReplacement { votes, reply };
         self.0.replacements.send(replacement).await.map_err(|_| Rejected::Ended)?;

@@ -165,8 +165,8 @@ fn cluster_id_of(bytes: &[u8]) -> Result<ClusterId, Status> {
 }
 
 fn unexpected(outcome: &AdminOutcome) -> Status {
-    tracing::error!(?outcome, "the core returned an unexpected kind of answer");
-    Status::from(failure::rejected(Reason::Internal, "the core returned an unexpected kind of answer"))
+    tracing::error!(?outcome, "the core returned an unexpected kind of response");
+    Status::from(failure::rejected(Reason::Internal, "the core returned an unexpected kind of response"))
 }
 
 pub(super) fn genesis(request: InitializeRequest) -> Result<Genesis, Status> {

@@ -52,7 +52,7 @@ pub(super) fn readiness(status: &Status) -> Result<(), String> {
         MemberState::Active => Err("has not caught up with a leader since it started".to_owned()),
         MemberState::Uninitialized => Err("belongs to no cluster yet".to_owned()),
         MemberState::Joining => Err("waits for its peers, or for the log".to_owned()),
-        MemberState::Recovering => Err("waits for a quorum to answer its handshake".to_owned()),
+        MemberState::Recovering => Err("waits for a quorum to respond to its handshake".to_owned()),
         MemberState::Fenced(why) => Err(format!("fenced: {why}")),
         MemberState::Halted(why) => Err(format!("halted: {why}")),
         MemberState::Removed => Err("was removed from its cluster".to_owned()),
@@ -228,13 +228,14 @@ fn entries(payloads: Vec<Bytes>, new: Vec<v1::NewEntry>) -> Result<Vec<Entry>, B
         return Ok(payloads.into_iter().map(Entry::from).collect());
     }
     if !payloads.is_empty() {
-        let message = "entries stand in `entries` or in `new_entries`, not in both";
+        let message = "set either `entries` or `new_entries`, not both";
         return Err(Box::new(failure::rejected(Reason::Invalid, message)));
     }
     let headers: usize = new.iter().map(|entry| entry.headers.len()).sum();
     if headers > limits::CALL_HEADERS {
         let max = limits::CALL_HEADERS;
-        let message = format!("a call has at most {max} headers, not {headers}: send several calls");
+        let message =
+            format!("an append has at most {max} headers, not {headers}: split it into several requests");
         return Err(Box::new(failure::rejected(Reason::CallTooLarge, message)));
     }
     let entry = |v1::NewEntry { payload, headers }| Entry::new(payload, &headers);

@@ -189,7 +189,7 @@ pub fn request_error(error: &RequestError) -> Failure {
     match error {
         RequestError::Rejected(inner) => rejection(inner),
         RequestError::Deadline => {
-            rejected(Reason::Deadline, "the deadline passed before this member had an answer")
+            rejected(Reason::Deadline, "the deadline passed before this member could respond")
         }
         RequestError::Behind { applied } => {
             let failure = rejected(Reason::Behind, error).retry_after(RETRY_LEADER);
@@ -209,8 +209,8 @@ impl From<RequestError> for Box<Failure> {
 pub fn append_rejection(inner: &Rejection) -> Failure {
     match inner {
         Rejection::OutcomeUnknown => {
-            let message = "whether it was appended is not known: under a key or in a session try it again, otherwise read \
-                           the log first";
+            let message = "whether it was appended is not known: retry if it has an idempotency key or a session; \
+                        otherwise read the log first";
             rejected(Reason::OutcomeUnknown, message)
         }
         Rejection::NoLeader => rejection(inner).retry_after(RETRY_NEXT_LEADER),
@@ -235,9 +235,11 @@ pub fn append_error(error: &RequestError) -> Failure {
 
 /// The requested entries were trimmed; `checkpoint` is the index of the newest checkpoint.
 pub fn compacted(first: Index, checkpoint: Option<Index>) -> Failure {
-    let begins = format!("the log begins at index {first} now, what was before is trimmed");
+    let begins = format!("the log begins at index {first} now; earlier entries were trimmed");
     let message = match checkpoint {
-        Some(index) => format!("{begins}: begin with the checkpoint at index {index}, read on behind it"),
+        Some(index) => {
+            format!("{begins}: load the checkpoint at index {index} and read the entries after it")
+        }
         None => format!("{begins}: read from there"),
     };
     let checkpoint = checkpoint.map(|index| index.0);

@@ -31,7 +31,7 @@ pub enum ListenError {
         path: PathBuf,
     },
     /// The path is occupied by something other than a socket.
-    #[error("{} exists and is no socket: it was left as it is; choose another path", path.display())]
+    #[error("{} exists and is not a socket, so it was not replaced; choose another path", path.display())]
     NotASocket {
         /// The path.
         path: PathBuf,

@@ -32,10 +32,7 @@ pub(super) fn check(shared: &Shared, wanted: &str) -> Result<()> {
     // Earlier versions added a dot and a counter, which applications may have stored.
     let id = wanted.split_once('.').map_or(wanted, |(id, _)| id);
     let invalid = |_| {
-        failure::rejected(
-            Reason::Invalid,
-            format!("{wanted:?} is no log id: that of this member is {actual}"),
-        )
+        failure::rejected(Reason::Invalid, format!("{wanted:?} is not a log id; this member's is {actual}"))
     };
     if id.parse::<ClusterId>().map_err(invalid)? == actual {
         return Ok(());

@@ -34,7 +34,7 @@ impl PeerService {
         let remote = caller.remote();
         let mut frames = request.into_inner();
         let first = tokio::time::timeout(GREETING_TIMEOUT, frames.message()).await;
-        let first = first.map_err(|_| Status::deadline_exceeded("no greeting came"))??;
+        let first = first.map_err(|_| Status::deadline_exceeded("no handshake was received"))??;
         let own = self.context.identity().borrow().clone();
         let greeting = match first {
             Some(PeerFrame { frame: Some(Frame::Greeting(greeting)) }) => greeting,
@@ -115,7 +115,7 @@ async fn receive(
         }
         let is_ours = cluster.is_some_and(|(cluster, _)| cluster == incoming.cluster);
         if !is_ours || incoming.to != own || incoming.from != peer {
-            tracing::debug!(%peer, to = %incoming.to, cluster = %incoming.cluster, "a message for somebody else is dropped");
+            tracing::debug!(%peer, to = %incoming.to, cluster = %incoming.cluster, "dropped a message addressed to another member");
             continue;
         }
         context.shared.space().note_peer_disk(peer, disk_full);

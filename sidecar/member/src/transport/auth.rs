@@ -38,7 +38,7 @@ impl Context {
                 && between.to == own.member.0
         };
         let Some(between) = between.filter(is_addressed) else {
-            return Err(Status::failed_precondition("this is another member than the one that was meant"));
+            return Err(Status::failed_precondition("this is not the member that was dialled"));
         };
         check_namespace(&own, self.format_level(), between.namespace.as_deref())
             .map_err(|error| Status::failed_precondition(format!("the client {error}")))?;

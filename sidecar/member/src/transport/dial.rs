@@ -63,7 +63,7 @@ enum DialError {
     Call(Box<Status>),
     #[error("the peer {0}")]
     Greeting(#[from] GreetingError),
-    #[error("the peer's streams greet as different members")]
+    #[error("the peer's streams identify as different members")]
     Mixed,
     #[error("this is the member itself")]
     Own,
@@ -343,7 +343,7 @@ async fn greet(
         Ok::<_, Status>(GreetedStream { greeting, responses, remote, greeted })
     };
     let opened = tokio::time::timeout(CONNECT_TIMEOUT * 2, opening).await;
-    Ok(opened.map_err(|_| Status::deadline_exceeded("the peer did not greet in time"))??)
+    Ok(opened.map_err(|_| Status::deadline_exceeded("the peer's handshake timed out"))??)
 }
 
 /// The process at the other end of a stream.
@@ -459,7 +459,7 @@ async fn connect(context: &Context, address: &str, listed: bool) -> Result<(), D
 
 fn close_reason(end: Result<Option<Greeting>, Status>) -> String {
     match end {
-        Ok(Some(_)) => "the peer greeted twice".to_owned(),
+        Ok(Some(_)) => "the peer sent a second handshake".to_owned(),
         Ok(None) => "the peer closed it".to_owned(),
         Err(status) => status.message().to_owned(),
     }

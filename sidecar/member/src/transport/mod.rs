@@ -99,7 +99,7 @@ pub enum GreetingError {
     )]
     Outdated,
     /// The first frame is not a greeting, or not a valid one.
-    #[error("did not greet as a member does")]
+    #[error("sent an invalid handshake")]
     Malformed,
 }
 

@@ -334,7 +334,7 @@ pub enum CommandError {
     },
     /// The call is too large.
     #[error(
-        "the call is over its limits, {} entries and {limit} bytes, with {entries} and {bytes}: send several calls",
+        "the call is over its limits, {} entries and {limit} bytes, with {entries} and {bytes}: split it into several requests",
         limits::BATCH_ENTRIES
     )]
     TooLarge {

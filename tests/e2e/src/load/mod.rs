@@ -119,13 +119,13 @@ impl Load {
     /// Waits for further acknowledged entries.
     ///
     /// # Panics
-    /// If there are not enough within two minutes, or if as many appends are refused in the meantime.
+    /// If there are not enough within two minutes, or if as many appends are rejected in the meantime.
     pub fn goes_on(&self, test: &Test) {
         let enough = self.ledger.count() + SOME;
         let too_many = self.ledger.refusals().0 + SOME;
         test.wait("the writers' acknowledgements", 120, || {
             let (refused, reason) = self.ledger.refusals();
-            assert!(refused < too_many, "the writers' appends are refused: {reason:?}");
+            assert!(refused < too_many, "the writers' appends are rejected: {reason:?}");
             (self.ledger.count() >= enough).then_some(())
         });
     }

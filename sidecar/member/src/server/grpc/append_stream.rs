@@ -140,14 +140,13 @@ impl StreamWorker {
         let AppendStreamRequest { tag, append, timeout_ms } = request;
         // This check comes first: a response with this tag must belong to the only request that has it.
         if self.pending.contains_key(&tag) {
-            let message = format!("tag {tag} is of a request that is not answered yet: use another");
+            let message = format!("tag {tag} belongs to a request that is still in flight: use another");
             // The client could not tell the responses apart, so the stream ends.
             self.final_status = Some(failure::rejected(Reason::Tag, message).into());
             return false;
         }
         let Some(append) = append else {
-            let failure =
-                failure::rejected(Reason::Malformed, "the request holds no append that can be read");
+            let failure = failure::rejected(Reason::Malformed, "the request contains no valid append");
             return self.fail(tag, failure).await;
         };
         let append = match self.adapter.service.prepare_append(&self.handle, append).await {

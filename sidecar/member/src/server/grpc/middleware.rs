@@ -27,11 +27,11 @@ pub(super) fn add_details(status: &Status) -> Option<Status> {
     }
     let (reason, message) = match status.code() {
         Code::OutOfRange => {
-            let message = "the message is larger than any call can be (1 MiB of payload and 4,096 entries): \
-                           send several calls";
+            let message = "the message is larger than any request can be (1 MiB of payload and 4,096 entries): \
+                           split it into several requests";
             (Reason::CallTooLarge, message.to_owned())
         }
-        Code::Internal => (Reason::Malformed, format!("the call cannot be read: {}", status.message())),
+        Code::Internal => (Reason::Malformed, format!("the request cannot be decoded: {}", status.message())),
         _ => return None,
     };
     Some(failure::rejected(reason, message).into())
@@ -113,7 +113,7 @@ impl<F: Future<Output = ResponseResult>> ResponseFuture<F> {
             let message = "the deadline passed, and whether it was appended is not known";
             failure::rejected(Reason::OutcomeUnknown, message)
         } else {
-            failure::rejected(Reason::Deadline, "the deadline passed before this member had an answer")
+            failure::rejected(Reason::Deadline, "the deadline passed before this member could respond")
         };
         Poll::Ready(Ok(of_append(failure).to_status().into_http()))
     }

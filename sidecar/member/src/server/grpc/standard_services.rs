@@ -23,7 +23,7 @@ pub(crate) fn reflection() -> Option<ServerReflectionServer<impl ServerReflectio
         .into_iter()
         .fold(builder, |builder, descriptors| builder.register_encoded_file_descriptor_set(descriptors));
     let built = builder.build_v1();
-    built.inspect_err(|error| tracing::error!(%error, "the descriptors cannot be shown")).ok()
+    built.inspect_err(|error| tracing::error!(%error, "cannot build the reflection service")).ok()
 }
 
 async fn set_status(reporter: &HealthReporter, status: ServingStatus) {

@@ -148,7 +148,7 @@ async fn live(State(health): State<Health>) -> Response {
         Some(running) if !running.shared.is_stopping() => match health.report().await {
             Some(_) => probe_response(true, "alive"),
             None if running.shared.is_replacing() => probe_response(true, "another log is being read"),
-            None => probe_response(false, "the loop does not turn"),
+            None => probe_response(false, "the driver's loop is stalled"),
         },
         _ => probe_response(true, "alive"),
     }
@@ -189,26 +189,34 @@ fn live_metrics(metrics: &Metrics) -> Registry {
     let calls = &metrics.calls;
     registry.register(
         "calls",
-        "Calls that have ended, by call and reason; OK: done",
+        "Completed requests, by RPC or route and by reason; OK: success",
         calls.completed.clone(),
     );
     registry.register(
         "call_seconds",
-        "Time until a call was answered; of a stream, until it began",
+        "Request latency; for a stream, the time until its response began",
         calls.seconds.clone(),
     );
-    registry.register("calls_open", "Calls that have not ended", calls.open.clone());
-    registry.register("append_calls", "Append calls taken from clients", metrics.append_calls.clone());
-    registry.register("append_entries", "Entries of append calls", metrics.append_entries.clone());
-    registry.register("appended", "Append calls answered with indexes", metrics.appended.clone());
+    registry.register("calls_open", "Requests in flight", calls.open.clone());
+    registry.register("append_calls", "Append requests received from clients", metrics.append_calls.clone());
+    registry.register("append_entries", "Entries in append requests", metrics.append_entries.clone());
+    registry.register("appended", "Append requests that succeeded", metrics.appended.clone());
     registry.register(
         "append_repeats",
-        "Append calls that an earlier try had appended",
+        "Append requests that were duplicates of an earlier attempt",
         metrics.append_duplicates.clone(),
     );
-    registry.register("append_refused", "Append calls refused for certain", metrics.append_rejected.clone());
-    registry.register("append_unknown", "Append calls with unknown outcome", metrics.append_unknown.clone());
-    registry.register("turns", "Turns of the driver's loop", metrics.loop_iterations.clone());
+    registry.register(
+        "append_refused",
+        "Append requests that were rejected and not appended",
+        metrics.append_rejected.clone(),
+    );
+    registry.register(
+        "append_unknown",
+        "Append requests with unknown outcome",
+        metrics.append_unknown.clone(),
+    );
+    registry.register("turns", "Iterations of the driver's loop", metrics.loop_iterations.clone());
     registry.register("commit_batches", "Write batches of the core", metrics.commit_batches.clone());
     registry.register("commit_seconds", "Time of a disk transaction", metrics.commit_seconds.clone());
     rows(&mut registry, metrics);
@@ -253,37 +261,41 @@ fn sampled_metrics(running: &Running, report: &StatusReport) -> Registry {
     };
     let status = &report.status;
     gauge("last_index", "The last index applied here", status.last_index.0);
-    gauge("applied_slot", "Every slot up to it is applied here", status.applied.0);
-    gauge("chosen_through", "Every slot up to it is known chosen here", status.chosen_through.0);
-    gauge("durable_through", "Every slot up to it is on this disk", status.durable_through.0);
+    gauge("applied_slot", "The last slot applied by this member", status.applied.0);
+    gauge(
+        "chosen_through",
+        "The end of the prefix of slots that this member knows to be chosen",
+        status.chosen_through.0,
+    );
+    gauge(
+        "durable_through",
+        "The end of the prefix of chosen slots that is durable on this disk",
+        status.durable_through.0,
+    );
     gauge("fencing_epoch", "The fencing epoch of the newest applied leadership", status.fencing_epoch.0);
     gauge("is_leader", "Whether this member leads", u64::from(status.role == Role::Leader));
     gauge("has_leader", "Whether this member knows a leader", u64::from(status.leader.is_some()));
     gauge("ready", "Whether this member is ready", u64::from(convert::readiness(status).is_ok()));
-    gauge("incarnation", "Starts of this member", status.incarnation.0);
+    gauge("incarnation", "Number of times that this member has started", status.incarnation.0);
     gauge(
         "leases",
         "Whether leaders may read under a lease",
         u64::from(status.settings.is_some_and(|s| s.leases)),
     );
-    gauge("has_lease", "Whether this leader reads without a round now", u64::from(status.lease));
+    gauge("has_lease", "Whether this leader holds a read lease", u64::from(status.lease));
     gauge("settings_version", "Version of the settings in force", status.settings.map_or(0, |s| s.version));
     gauge(
         "session_rows",
-        "Sessions, their answers and keys that the log remembers",
+        "Rows of the session table: sessions, their responses and idempotency keys",
         status.session_rows as u64,
     );
-    gauge(
-        "marks",
-        "Places that the log can be trimmed to, each with a snapshot",
-        status.snapshot_points as u64,
-    );
-    gauge("waiting_appends", "Appends taken and not answered", status.waiting_appends as u64);
+    gauge("marks", "Snapshot points that the log can be trimmed to", status.snapshot_points as u64);
+    gauge("waiting_appends", "Appends in flight", status.waiting_appends as u64);
     let connected = status.peers.iter().filter(|peer| peer.connected).count();
     gauge("peers_connected", "Peers with a connection", connected as u64);
     gauge("first_index", "The first index that can be read here", running.shared.handle().first_index().0);
     let waiting = status.damaged.len() as u64;
-    gauge("rows_unhealed", "Damaged rows of this disk that wait for a peer's", waiting);
+    gauge("rows_unhealed", "Damaged rows on this disk that await repair from a peer", waiting);
     counter(
         &mut registry,
         "messages_dropped",
@@ -293,7 +305,7 @@ fn sampled_metrics(running: &Running, report: &StatusReport) -> Registry {
     counter(
         &mut registry,
         "reads_under_lease",
-        "Read points that this leader gave without a round",
+        "Read points that this leader granted under its lease",
         status.reads_under_lease,
     );
     counter(
@@ -331,7 +343,7 @@ fn consumers(registry: &mut Registry, application: &ApplicationState) {
         let lag = application.last_index.0.saturating_sub(index.0);
         lags.get_or_create(&[("consumer", name.clone())]).set(i64::try_from(lag).unwrap_or(i64::MAX));
     }
-    let help = "Entries that a consumer has not confirmed, for those furthest behind";
+    let help = "Consumer lag in entries, for the consumers with the largest lag";
     registry.register("consumer_lag_entries", help, lags);
 }
 
@@ -345,7 +357,7 @@ fn certificates(registry: &mut Registry, validity: Validity) {
     gauge("certificate_expires_seconds", "Seconds until this member's certificate expires", expires);
     gauge(
         "ca_certificate_expires_seconds",
-        "Seconds until the last authority of the bundle expires",
+        "Seconds until the last CA certificate of the bundle expires",
         ca_expires,
     );
     gauge(
@@ -353,7 +365,7 @@ fn certificates(registry: &mut Registry, validity: Validity) {
         "Whether the certificate files cannot be used and older ones stay in use",
         i64::from(is_stale),
     );
-    counter(registry, "certificate_reloads", "Renewed certificate files taken over while running", loads);
+    counter(registry, "certificate_reloads", "Certificate reloads", loads);
 }
 
 fn sockets(registry: &mut Registry, socket_metrics: &SocketMetrics) {
@@ -369,23 +381,19 @@ fn sockets(registry: &mut Registry, socket_metrics: &SocketMetrics) {
         responses_rejected,
     } = socket_metrics;
     let counters = [
-        ("socket_connections_refused", "Connections to the sockets without a place", connections_rejected),
-        (
-            "socket_connections_displaced",
-            "Idle connections that gave their place away",
-            connections_displaced,
-        ),
+        ("socket_connections_refused", "Connections rejected at the connection limit", connections_rejected),
+        ("socket_connections_displaced", "Idle connections evicted for new ones", connections_displaced),
         (
             "socket_connections_stalled",
-            "Connections that were closed because nothing was taken off them",
+            "Connections closed because the client stopped reading",
             connections_stalled,
         ),
-        ("socket_calls_ended", "Calls that gave way to those of other connections", calls_ended),
-        ("socket_calls_refused", "Calls without a place", calls_rejected),
-        ("socket_messages_ended", "Messages that were late or gave way to others", messages_ended),
-        ("socket_messages_refused", "Messages without memory", messages_rejected),
-        ("socket_answers_ended", "Answers that were not taken in time or gave way", responses_ended),
-        ("socket_answers_refused", "Answers without memory", responses_rejected),
+        ("socket_calls_ended", "Requests evicted for those of other connections", calls_ended),
+        ("socket_calls_refused", "Requests rejected at the limit of requests in flight", calls_rejected),
+        ("socket_messages_ended", "Request messages that timed out or were evicted", messages_ended),
+        ("socket_messages_refused", "Request messages rejected for lack of memory", messages_rejected),
+        ("socket_answers_ended", "Responses that were not read in time or were evicted", responses_ended),
+        ("socket_answers_refused", "Responses rejected for lack of memory", responses_rejected),
     ];
     for (name, help, counter) in counters {
         registry.register(name, help, counter.clone());
@@ -395,7 +403,7 @@ fn sockets(registry: &mut Registry, socket_metrics: &SocketMetrics) {
 fn descriptors(registry: &mut Registry) {
     let gauge = Gauge::<i64>::default();
     gauge.set(i64::try_from(descriptors::limit()).unwrap_or(i64::MAX));
-    registry.register("open_files_limit", "Open files that this process may have", gauge);
+    registry.register("open_files_limit", "Limit of open file descriptors", gauge);
     counter(
         registry,
         "descriptor_waits",
@@ -424,13 +432,14 @@ fn queues(registry: &mut Registry, running: &Running, unwritten: usize) {
     let queues =
         [("appends", appends), ("inbox", inbox), ("writes", writes), ("outbox", running.outbox.fullest())];
     let help =
-        "Bytes that wait: appends for an answer, peers' messages, writes to the disk, the peer with the most";
+        "Queued bytes: appends in flight, messages from peers, disk writes, and the longest queue to a peer";
     labelled_gauge(
         registry,
         ("queue_bytes", help, "queue"),
         queues.map(|(name, (bytes, _))| (name, bytes as u64)),
     );
-    let help = "Bytes that may wait; then appends are refused, and peers' messages wait or are sent again";
+    let help =
+        "Queue limits in bytes; beyond them appends are rejected, and peer messages wait or are resent";
     labelled_gauge(
         registry,
         ("queue_limit_bytes", help, "queue"),
@@ -440,7 +449,7 @@ fn queues(registry: &mut Registry, running: &Running, unwritten: usize) {
 
 /// Disk usage by category.
 fn register_disk_usage(registry: &mut Registry, bytes: Vec<(&'static str, u64)>) {
-    labelled_gauge(registry, ("kept_bytes", "Bytes on the disk, by what they are kept for", "part"), bytes);
+    labelled_gauge(registry, ("kept_bytes", "Disk usage in bytes, by purpose", "part"), bytes);
 }
 
 fn disk(registry: &mut Registry, space: &Space) {
@@ -452,7 +461,7 @@ fn disk(registry: &mut Registry, space: &Space) {
     let (free, total) = space.bytes();
     gauge("disk_free_bytes", "Bytes that are free on the disk", free);
     gauge("disk_size_bytes", "Size of the disk", total);
-    gauge("disk_reserve_bytes", "Free bytes below which appends are refused", space.reserve());
+    gauge("disk_reserve_bytes", "Free bytes below which appends are rejected", space.reserve());
     gauge(
         "disk_low",
         "Whether less than four times the reserve is free",
@@ -460,11 +469,11 @@ fn disk(registry: &mut Registry, space: &Space) {
     );
     gauge(
         "disk_full",
-        "Whether appends are refused because of this disk",
+        "Whether appends are rejected because of this disk",
         u64::from(space.room() >= SpaceLevel::Full),
     );
     let rejected = u64::from(space.rejection_reason().is_some());
-    gauge("appends_refused_disk_full", "Whether appends are refused here because of any disk", rejected);
+    gauge("appends_refused_disk_full", "Whether appends are rejected here because of any disk", rejected);
 }
 
 /// Reports 1 for the current state, and 0 for each other one.
@@ -483,22 +492,22 @@ fn rows(registry: &mut Registry, metrics: &Metrics) {
         registry.register(name, help, counter.clone());
     };
     counter("rows_damaged", "Rows of this disk found damaged or missing", &metrics.rows_damaged);
-    counter("rows_healed", "Damaged rows that were written again", &metrics.rows_healed);
-    let unreadable = "Proposals that got no vote because this version cannot read them";
+    counter("rows_healed", "Damaged rows that were repaired", &metrics.rows_healed);
+    let unreadable = "Proposals not accepted because this version cannot decode them";
     counter("proposals_unreadable", unreadable, &metrics.proposals_unreadable);
-    let healed = "Damaged snapshots that were written again";
+    let healed = "Damaged snapshots that were repaired";
     counter("snapshots_healed", healed, &metrics.snapshots_healed);
     counter("scrub_passes", "Passes of the scrubber through the whole log", &metrics.scrub_passes);
     counter("scrub_rows", "Rows that the scrubber read", &metrics.scrub_rows);
     counter("scrub_bytes", "Bytes that the scrubber read", &metrics.scrub_bytes);
-    counter("scrub_broken", "What the scrubber found that peers cannot heal", &metrics.scrub_broken);
-    registry.register("scrub_slot", "The slot that the scrubber has come to", metrics.scrub_slot.clone());
+    counter("scrub_broken", "Damage found by the scrubber that peers cannot repair", &metrics.scrub_broken);
+    registry.register("scrub_slot", "The slot that the scrubber has reached", metrics.scrub_slot.clone());
 }
 
 fn checkpoints(registry: &mut Registry, metrics: &Metrics) {
     registry.register(
         "checkpoints_missing",
-        "Checkpoints that the log names and this disk lacks",
+        "Checkpoints that the log lists and this disk lacks",
         metrics.checkpoints_missing.clone(),
     );
     registry.register(
@@ -518,12 +527,12 @@ fn checkpoints(registry: &mut Registry, metrics: &Metrics) {
     );
     registry.register(
         "checkpoint_bytes_given",
-        "Bytes of checkpoints that peers got from this member",
+        "Checkpoint bytes sent to peers",
         metrics.checkpoint_bytes_sent.clone(),
     );
     registry.register(
         "checkpoint_bytes_taken",
-        "Bytes of checkpoints that this member got from its peers",
+        "Checkpoint bytes received from peers",
         metrics.checkpoint_bytes_received.clone(),
     );
 }

@@ -75,7 +75,7 @@ pub(super) async fn list(service: &Service, incoming: ApiRequest) -> ApiResult {
 fn index(incoming: &ApiRequest) -> Result<u64, Problem> {
     let is_number = !incoming.name.is_empty() && incoming.name.bytes().all(|byte| byte.is_ascii_digit());
     let index = incoming.name.parse().ok().filter(|_| is_number);
-    index.ok_or_else(|| Problem::invalid("the index in the path is no number from 0 to 2^64 - 1"))
+    index.ok_or_else(|| Problem::invalid("the index in the path is not a number from 0 to 2^64 - 1"))
 }
 
 /// Reports how many bytes of a state are already here. The state is identified by index, length and digest.
@@ -124,7 +124,7 @@ fn parse_save(incoming: &ApiRequest) -> Result<(SaveBegin, Option<Digest>), Prob
     let (length, announced) = match (length, digest) {
         (Some(length), Some(digest)) => (Some(length), Bytes::copy_from_slice(&digest.0)),
         _ if offset > 0 => {
-            return Err(Problem::invalid("offset goes with digest, and with a body whose length is told"));
+            return Err(Problem::invalid("offset requires digest and a Content-Length"));
         }
         _ => (None, Bytes::new()),
     };

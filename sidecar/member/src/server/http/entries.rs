@@ -66,14 +66,15 @@ async fn try_append(service: &Service, incoming: ApiRequest) -> ApiResult {
     let key = input::key(&incoming.headers)?;
     let minted_at = incoming.query.number("minted_at")?;
     if minted_at.is_some() && key.is_none() {
-        return Err(Problem::invalid("minted_at goes with the header Idempotency-Key"));
+        return Err(Problem::invalid("minted_at requires the header Idempotency-Key"));
     }
     let expected_index = incoming.query.number("expected_index")?;
     let fence = incoming.query.number("fence")?;
     let headers = input::entry_headers(&incoming.headers)?;
     let new_entries = match is_json {
         true if !headers.is_empty() => {
-            let message = "headers of entries stand in the JSON body: {\"text\": ..., \"headers\": {...}}";
+            let message =
+                "with a JSON body, put each entry's headers in the body: {\"text\": ..., \"headers\": {...}}";
             return Err(Problem::invalid(message));
         }
         true => input::entries(&body)?,
@@ -126,7 +127,7 @@ pub(super) async fn read(service: &Service, incoming: ApiRequest) -> ApiResult {
 /// The index to begin at, if the request gives one.
 fn start(from: Option<u64>) -> Result<Option<u64>, Problem> {
     match from {
-        Some(0) => Err(Problem::new(Reason::Index, "indexes begin at 1: ask from 1 for the whole log")),
+        Some(0) => Err(Problem::new(Reason::Index, "indexes begin at 1: read from 1 for the whole log")),
         from => Ok(from),
     }
 }

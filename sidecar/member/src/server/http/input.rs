@@ -41,7 +41,7 @@ pub(super) struct Query(BTreeMap<String, String>);
 
 impl Query {
     /// # Errors
-    /// If a parameter is not one of `known`, comes twice, or cannot be decoded.
+    /// If a parameter is not one of `known`, is given twice, or cannot be decoded.
     pub(super) fn parse(text: Option<&str>, known: &[&str]) -> Result<Query, Problem> {
         let mut found = BTreeMap::new();
         for pair in text.unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
@@ -56,7 +56,7 @@ impl Query {
                 )));
             }
             if found.insert(name.clone(), value).is_some() {
-                return Err(Problem::invalid(format!("the parameter {name} comes twice")));
+                return Err(Problem::invalid(format!("the parameter {name} is given twice")));
             }
         }
         Ok(Query(found))
@@ -73,7 +73,7 @@ impl Query {
         // The standard parser accepts a plus sign.
         let is_number = !value.is_empty() && value.bytes().all(|byte| byte.is_ascii_digit());
         let number = value.parse().ok().filter(|_| is_number);
-        number.map(Some).ok_or_else(|| Problem::invalid(format!("{name} is no number from 0 to 2^64 - 1")))
+        number.map(Some).ok_or_else(|| Problem::invalid(format!("{name} is not a number from 0 to 2^64 - 1")))
     }
 
     /// An index or `keyword`, if present.
@@ -100,7 +100,7 @@ impl Query {
     pub(super) fn digest(&self, name: &str) -> Result<Option<Digest>, Problem> {
         let Some(value) = self.0.get(name) else { return Ok(None) };
         let digest = value.parse::<Digest>().map(Some);
-        digest.map_err(|_| Problem::invalid(format!("{name} is no SHA-256 in 64 hexadecimal digits")))
+        digest.map_err(|_| Problem::invalid(format!("{name} is not a SHA-256 in 64 hexadecimal digits")))
     }
 
     /// A time, if present.
@@ -108,7 +108,7 @@ impl Query {
         let Some(value) = self.0.get(name) else { return Ok(None) };
         let time = entry_json::read_time(value);
         let message =
-            || Problem::invalid(format!("{name} is no time of RFC 3339, such as 2026-12-01T09:30:00Z"));
+            || Problem::invalid(format!("{name} is not an RFC 3339 time, such as 2026-12-01T09:30:00Z"));
         time.map(Some).ok_or_else(message)
     }
 
@@ -117,7 +117,7 @@ impl Query {
         match self.number(name)? {
             None => Ok(default),
             Some(number) if (1..=max).contains(&number) => Ok(number),
-            Some(_) => Err(Problem::invalid(format!("{name} goes from 1 to {max}"))),
+            Some(_) => Err(Problem::invalid(format!("{name} must be between 1 and {max}"))),
         }
     }
 
@@ -145,22 +145,21 @@ impl Query {
             Some("stale-bounded") => {
                 let max = bound.map(|bound| {
                     let bound = u32::try_from(bound)
-                        .map_err(|_| Problem::invalid("max_staleness_ms goes up to 4294967295"))?;
+                        .map_err(|_| Problem::invalid("max_staleness_ms must be at most 4294967295"))?;
                     Ok::<_, Problem>(synod_proto::duration(Duration::from_millis(bound.into())))
                 });
                 Kind::StaleBounded(StaleBounded { max: max.transpose()? })
             }
             Some(_) => {
-                let message =
-                    "this consistency is not known here: ask for linearizable, sequential or stale-bounded";
+                let message = "unknown consistency: use linearizable, sequential or stale-bounded";
                 return Err(Problem::new(Reason::Consistency, message));
             }
         };
         if at_least.is_some() && !matches!(kind, Kind::Sequential(_)) {
-            return Err(Problem::invalid("at_least goes with consistency=sequential only"));
+            return Err(Problem::invalid("at_least requires consistency=sequential"));
         }
         if bound.is_some() != matches!(kind, Kind::StaleBounded(_)) {
-            let message = "max_staleness_ms goes with consistency=stale-bounded, which needs it";
+            let message = "max_staleness_ms and consistency=stale-bounded require each other";
             return Err(Problem::invalid(message));
         }
         Ok(Consistency { kind: Some(kind) })
@@ -207,7 +206,7 @@ pub(super) fn key(headers: &HeaderMap) -> Result<Option<Bytes>, Problem> {
     let mut keys = headers.get_all("idempotency-key").iter();
     let Some(key) = keys.next() else { return Ok(None) };
     if keys.next().is_some() {
-        return Err(Problem::invalid("the header Idempotency-Key comes twice"));
+        return Err(Problem::invalid("the header Idempotency-Key is given twice"));
     }
     let key = key.as_bytes();
     // The quotes of a structured field (RFC 8941) are not part of the key.
@@ -260,7 +259,7 @@ impl<'de> Deserialize<'de> for Headers {
             type Value = Headers;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("an object of texts")
+                f.write_str("an object of strings")
             }
 
             fn visit_map<A: MapAccess<'de>>(self, mut pairs: A) -> Result<Headers, A::Error> {
@@ -271,7 +270,7 @@ impl<'de> Deserialize<'de> for Headers {
                         return Err(A::Error::custom(format_args!("an entry has at most {max} headers")));
                     }
                     if headers.contains_key(&name) {
-                        return Err(A::Error::custom(format_args!("the header {name:?} stands there twice")));
+                        return Err(A::Error::custom(format_args!("the header {name:?} is given twice")));
                     }
                     headers.insert(name, value);
                 }
@@ -326,7 +325,7 @@ pub(super) fn entry_headers(headers: &HeaderMap) -> Result<BTreeMap<String, Stri
         let value = std::str::from_utf8(value.as_bytes())
             .map_err(|_| Problem::invalid(format!("the header {ENTRY_HEADER}{name} is not UTF-8")))?;
         if found.insert(name.to_owned(), value.to_owned()).is_some() {
-            return Err(Problem::invalid(format!("the header {ENTRY_HEADER}{name} comes twice")));
+            return Err(Problem::invalid(format!("the header {ENTRY_HEADER}{name} is given twice")));
         }
     }
     Ok(found)
@@ -343,7 +342,7 @@ pub(super) fn entries(body: &[u8]) -> Result<Vec<NewEntry>, Problem> {
     })?;
     let Bounded { entries, is_too_long } = many.entries;
     if is_too_long {
-        let message = "the call has more than 4,096 entries: send several calls";
+        let message = "the request has more than 4,096 entries: split it into several requests";
         return Err(Problem::new(Reason::CallTooLarge, message));
     }
     let new = |(position, One { text, base64, headers: Headers(headers) }): (usize, One)| {
@@ -353,8 +352,7 @@ pub(super) fn entries(body: &[u8]) -> Result<Vec<NewEntry>, Problem> {
                 Problem::new(Reason::Malformed, format!("entry {} is not base64: {error}", position + 1))
             })?,
             _ => {
-                let message =
-                    format!("entry {} has not one of text and base64: give one of both", position + 1);
+                let message = format!("entry {} must have exactly one of text and base64", position + 1);
                 return Err(Problem::new(Reason::Malformed, message));
             }
         };

@@ -40,7 +40,7 @@ fn operation(route: &Route, failure: &Value, schemas: &mut SchemaGenerator) -> V
         parameters.push(parameter(&name, "path", true));
     }
     if route.path.contains("{index}") {
-        let index = ("index", ValueType::Number(0, u64::MAX), "Every entry up to it is in the state.");
+        let index = ("index", ValueType::Number(0, u64::MAX), "The last index that the state includes.");
         parameters.push(parameter(&index, "path", true));
     }
     let query = route.query.iter().flat_map(|group| group.iter());
@@ -57,9 +57,9 @@ fn operation(route: &Route, failure: &Value, schemas: &mut SchemaGenerator) -> V
         "summary": route.summary,
         "parameters": parameters,
         "responses": {
-            "200": { "description": "It was carried out.", "content": content.clone() },
+            "200": { "description": "Success.", "content": content.clone() },
             "default": {
-                "description": "It was not, and why.",
+                "description": "An error, with its reason.",
                 "content": { problem::MEDIA_TYPE: { "schema": failure } },
             },
         },
@@ -71,14 +71,14 @@ fn operation(route: &Route, failure: &Value, schemas: &mut SchemaGenerator) -> V
     if route.call == Call::SaveCheckpoint {
         operation["requestBody"] = json!({
             "required": true,
-            "description": "The state, or what is behind `offset` of it.",
+            "description": "The state, from `offset` on.",
             "content": { "application/octet-stream": {} },
         });
     }
     if route.call == Call::Append {
         operation["requestBody"] = json!({
             "required": true,
-            "description": "One entry as it is; or, as application/json, many.",
+            "description": "The payload of one entry; or, as application/json, several entries.",
             "content": {
                 "application/octet-stream": {},
                 "application/json": { "schema": schemas.subschema_for::<Many>().to_value() },

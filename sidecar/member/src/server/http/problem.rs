@@ -115,13 +115,13 @@ impl Problem {
 
     /// The path does not exist.
     pub(super) fn no_such_path(path: &str) -> Problem {
-        let message = format!("there is nothing at {path}: /openapi.json lists what there is");
+        let message = format!("no route matches {path}: /openapi.json lists the routes");
         Problem::invalid(message).with_status(StatusCode::NOT_FOUND)
     }
 
     /// The path exists, but not for this method.
     pub(super) fn no_such_method(allow: String) -> Problem {
-        let problem = Problem::invalid(format!("this path takes {allow} only"));
+        let problem = Problem::invalid(format!("this path allows only {allow}"));
         Problem { allow: Some(allow), ..problem.with_status(StatusCode::METHOD_NOT_ALLOWED) }
     }
 

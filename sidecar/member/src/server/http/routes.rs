@@ -99,16 +99,16 @@ const CONSISTENCY: &[Parameter] = &[
     (
         "max_staleness_ms",
         Value::Number(0, u32::MAX as u64),
-        "With stale-bounded: the maximum age of the answer, in milliseconds.",
+        "With stale-bounded: the maximum staleness, in milliseconds.",
     ),
 ];
 const APPEND: &[Parameter] = &[
     (
         "expected_index",
         INDEXES,
-        "Append only if this is the last index of the log; otherwise the call fails with EXPECTED_INDEX.",
+        "Append only if this is the last index of the log; otherwise the request fails with EXPECTED_INDEX.",
     ),
-    ("fence", INDEXES, "A fencing epoch. The call fails with FENCED if a later leadership has started."),
+    ("fence", INDEXES, "A fencing epoch. The request fails with FENCED if a later leadership has started."),
     ("minted_at", INDEXES, "An index that the log had when the idempotency key was made."),
 ];
 const FROM: &[Parameter] = &[(
@@ -155,7 +155,7 @@ const INDEX: &[Parameter] = &[("index", INDEXES, "The last index that the consum
 const SEEK_INDEX: &[Parameter] =
     &[("index", INDEXES, "The last index that counts as processed; 0 to start before the first entry.")];
 const KEY: &[Parameter] =
-    &[("Idempotency-Key", Value::Text(64), "1 to 64 bytes: a repeat with the same key is appended once.")];
+    &[("Idempotency-Key", Value::Text(64), "1 to 64 bytes: retries with the same key are appended once.")];
 const EXPIRY: &[Parameter] = &[(
     "expiry_ms",
     Value::Number(0, u64::MAX),
@@ -336,7 +336,7 @@ const POSITION: ResponseKind = ResponseKind::Json(schema_of::<Position>);
 const HISTORY: &str = "The newest configurations and leaderships of the cluster.";
 const ROLES: &str = "Whether this member leads, as server-sent events: now and after each change.";
 const FOLLOWS: &str =
-    "Entries as server-sent events: from an index on, then new ones, without gaps or repeats.";
+    "Entries as server-sent events: from an index on, then new ones, without gaps or duplicates.";
 
 impl Route {
     /// The names of the query parameters.

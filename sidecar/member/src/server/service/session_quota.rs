@@ -33,7 +33,7 @@ impl SessionQuotas {
             return Ok(());
         }
         let message = format!(
-            "this user has opened {quota} sessions at this member, its share of the table: close some, or wait until they \
+            "this user has opened {quota} sessions at this member, which is its quota: close some, or wait until they \
              expire"
         );
         Err(Box::new(failure::rejected(Reason::TooManySessions, message)))

@@ -26,7 +26,7 @@ pub(crate) async fn read_point(
         Some(Kind::Sequential(Sequential { at_least })) => handle.applied(Index(at_least), deadline).await,
         Some(Kind::StaleBounded(StaleBounded { max })) => {
             let Some(bound) = max.as_ref().and_then(synod_proto::span) else {
-                let message = "stale-bounded needs `max`: how old the answer may be, a positive duration";
+                let message = "stale-bounded requires `max`, the maximum staleness: a positive duration";
                 return Err(failure::rejected(Reason::Consistency, message).into());
             };
             let bound = Freshness::StaleBounded(bound.min(MAX_STALENESS));

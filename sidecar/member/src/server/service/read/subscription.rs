@@ -165,7 +165,7 @@ impl Subscription {
 /// Parses the time in a request.
 fn time_of(wire: &Timestamp) -> Result<Time> {
     synod_proto::micros(wire).map(Time).ok_or_else(|| {
-        let message = "the time is none, or before 1970";
+        let message = "the time is invalid or before 1970";
         failure::rejected(Reason::Invalid, message).into()
     })
 }
@@ -179,7 +179,8 @@ async fn position_of(handle: &Handle, name: &str) -> Result<Index> {
 /// The reason for ending the stream of a reader that does not read.
 pub(crate) fn slow_reader((unread, _): &Message) -> Failure {
     let next = unread.entries.first().map(|entry| entry.index);
-    let from = next.map_or_else(|| "behind what it has".to_owned(), |next| format!("from index {next}"));
-    let message = format!("this reader took nothing for a minute while there was something: go on {from}");
+    let from =
+        next.map_or_else(|| "after the last entry received".to_owned(), |next| format!("from index {next}"));
+    let message = format!("the client read nothing for a minute while entries were waiting: resume {from}");
     Failure { next, ..failure::rejected(Reason::SlowReader, message) }
 }
