@@ -170,7 +170,7 @@ pub(crate) fn consumer(consumer: &Consumer) -> Value {
 }
 
 pub(crate) fn checkpoint(checkpoint: &Checkpoint) -> Value {
-    let digest: String = checkpoint.digest.iter().map(|byte| format!("{byte:02x}")).collect();
+    let digest = hex::encode(checkpoint.digest);
     json!({"index": checkpoint.index, "size": checkpoint.length, "sha256": digest})
 }
 

@@ -4,10 +4,11 @@ use crate::arguments::{self, Arguments, Payload};
 use crate::machine::TestMachine;
 use crate::problem::Problem;
 use futures::{StreamExt, TryStreamExt};
+use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Value, json};
 use std::collections::HashMap;
 use std::io::Cursor;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use synod_client::machine::{Replica, ReplicaOptions};
 use synod_client::{
@@ -58,7 +59,7 @@ impl Adapter {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(crate) async fn close(&self) {

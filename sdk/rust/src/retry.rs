@@ -1,12 +1,13 @@
 //! Retries of idempotent requests.
 
 use crate::error::RequestError;
+use backon::{BackoffBuilder, ExponentialBackoff, ExponentialBuilder};
 use std::time::Duration;
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
-pub(crate) const FIRST_PAUSE: Duration = Duration::from_millis(20);
-pub(crate) const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+const MIN_BACKOFF: Duration = Duration::from_millis(20);
+const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// Default timeout of a request, over all attempts.
 pub(crate) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum time of one attempt, so that a request to a member that hangs is retried.
@@ -18,12 +19,43 @@ pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum time of a request, so that a larger timeout cannot overflow the clock.
 pub(crate) const LONGEST: Duration = Duration::from_secs(10 * 365 * 24 * 3_600);
 
+/// Exponential backoff: each delay is twice the previous one, up to a maximum.
+#[derive(Debug)]
+pub(crate) struct Backoff {
+    policy: ExponentialBuilder,
+    delays: ExponentialBackoff,
+}
+
+impl Backoff {
+    pub(crate) fn new(min: Duration, max: Duration) -> Backoff {
+        let policy = ExponentialBuilder::new().with_min_delay(min).with_max_delay(max).without_max_times();
+        Backoff { policy, delays: policy.build() }
+    }
+
+    /// The delay before the next attempt.
+    pub(crate) fn next_delay(&mut self) -> Duration {
+        // The sequence has no end.
+        self.delays.next().unwrap_or_default()
+    }
+
+    /// Starts again at the minimum, after a success.
+    pub(crate) fn reset(&mut self) {
+        self.delays = self.policy.build();
+    }
+}
+
+impl Default for Backoff {
+    fn default() -> Backoff {
+        Backoff::new(MIN_BACKOFF, MAX_BACKOFF)
+    }
+}
+
 /// Returns the time after `span`, at most ten years from now.
 pub(crate) fn deadline_after(span: Duration) -> Instant {
     Instant::now() + span.min(LONGEST)
 }
 
-/// Retries an idempotent request, until it is answered or `timeout` is over.
+/// Retries an idempotent request, until it succeeds or `timeout` expires.
 pub(crate) async fn with_retries<Q: Clone, A, F>(
     timeout: Duration,
     request: Q,
@@ -33,7 +65,7 @@ where
     F: Future<Output = Result<Response<A>, Status>>,
 {
     let deadline = deadline_after(timeout);
-    let mut pause = FIRST_PAUSE;
+    let mut backoff = Backoff::default();
     let mut previous = None;
     loop {
         let mut one = Request::new(request.clone());
@@ -45,12 +77,11 @@ where
         };
         // The last attempt may be too short for a response. Then the previous error is the more useful one.
         let error = previous.take().filter(|_| error.is_late && left < SHORT).unwrap_or(error);
-        let wait = error.retry_after.unwrap_or(pause);
+        let wait = error.retry_after.unwrap_or(backoff.next_delay());
         if !error.is_resumable() || Instant::now() + wait >= deadline {
             return Err(error);
         }
         previous = Some(error);
         tokio::time::sleep(wait).await;
-        pause = (pause * 2).min(LONGEST_PAUSE);
     }
 }

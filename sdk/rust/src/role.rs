@@ -1,7 +1,7 @@
 //! Watching whether the member leads.
 
 use crate::error::{RequestError, failed};
-use crate::retry::{ATTEMPT_TIMEOUT, FIRST_PAUSE, IDLE_TIMEOUT, LONGEST_PAUSE};
+use crate::retry::{ATTEMPT_TIMEOUT, Backoff, IDLE_TIMEOUT};
 use crate::transport::Transport;
 use futures::stream::{BoxStream, Stream};
 use std::fmt;
@@ -48,7 +48,7 @@ struct RoleWatcher {
     channel: Transport,
     stream: Option<Streaming<WatchRoleResponse>>,
     last: Option<Leadership>,
-    pause: Duration,
+    backoff: Backoff,
 }
 
 impl RoleWatcher {
@@ -95,7 +95,7 @@ impl RoleWatcher {
         loop {
             let change = match self.message().await {
                 Ok(Some(WatchRoleResponse { leads, fencing_epoch, leader, .. })) => {
-                    self.pause = FIRST_PAUSE;
+                    self.backoff.reset();
                     // A member that has just restarted may have applied less than before.
                     // A leader keeps its own epoch: a lower one means that the log was replaced.
                     let fencing_epoch = if leads { fencing_epoch } else { fencing_epoch.max(self.epoch()) };
@@ -107,8 +107,7 @@ impl RoleWatcher {
                     let disconnected = Leadership { leads: false, fencing_epoch: self.epoch(), leader: None };
                     let change = self.if_changed(disconnected);
                     if change.is_none() {
-                        tokio::time::sleep(self.pause).await;
-                        self.pause = (self.pause * 2).min(LONGEST_PAUSE);
+                        tokio::time::sleep(self.backoff.next_delay()).await;
                     }
                     change
                 }
@@ -121,7 +120,7 @@ impl RoleWatcher {
 }
 
 pub(crate) fn watch(channel: Transport) -> Leaderships {
-    let watcher = RoleWatcher { channel, stream: None, last: None, pause: FIRST_PAUSE };
+    let watcher = RoleWatcher { channel, stream: None, last: None, backoff: Backoff::default() };
     Leaderships(Box::pin(futures::stream::unfold(Some(watcher), |watcher| async move {
         let mut watcher = watcher?;
         match watcher.advance().await {

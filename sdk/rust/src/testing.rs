@@ -16,13 +16,13 @@
 //! ```
 
 use crate::{Client, ConnectError, Role};
+use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::io::{BufRead, BufReader, Error, ErrorKind, Result};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 /// How long [`Cluster::leader`] waits for a leader.
@@ -108,7 +108,7 @@ impl Cluster {
         loop {
             let mut newest = None;
             for member in 0..self.sockets.len() {
-                let is_cut = self.cut.lock().unwrap_or_else(PoisonError::into_inner).contains(&member);
+                let is_cut = self.cut.lock().contains(&member);
                 if !is_cut && let Some(epoch) = self.leads(member).await {
                     newest = newest.max(Some((epoch, member)));
                 }
@@ -168,7 +168,7 @@ impl Cluster {
     /// There is no such member.
     pub async fn cut(&self, member: usize) -> Result<()> {
         self.fault("cut", member).await?;
-        self.cut.lock().unwrap_or_else(PoisonError::into_inner).insert(member);
+        self.cut.lock().insert(member);
         Ok(())
     }
 
@@ -186,7 +186,7 @@ impl Cluster {
     /// There is no such member.
     pub async fn heal(&self, member: usize) -> Result<()> {
         self.fault("heal", member).await?;
-        self.cut.lock().unwrap_or_else(PoisonError::into_inner).remove(&member);
+        self.cut.lock().remove(&member);
         Ok(())
     }
 
@@ -209,7 +209,7 @@ impl Cluster {
 
     async fn restart_all(&self, command: &str) -> Result<()> {
         self.dev(&[command]).await?;
-        self.cut.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.cut.lock().clear();
         Ok(())
     }
 

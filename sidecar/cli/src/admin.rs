@@ -191,7 +191,7 @@ async fn initialize(options: Initialize) -> anyhow::Result<()> {
     };
     let response =
         options.data_dir.admin()?.initialize(request).await.map_err(|s| options.data_dir.explain(s))?;
-    let digest = views::hex(&response.into_inner().genesis_digest);
+    let digest = hex::encode(&response.into_inner().genesis_digest);
     print_done(format_args!("initialized, genesis {digest}"))
 }
 

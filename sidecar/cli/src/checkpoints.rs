@@ -13,7 +13,6 @@ use serde::Serialize;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use synod_client::{Checkpoints, Progress};
-use synod_member::views::hex;
 use tokio::fs::File;
 use tokio::io::{AsyncBufReadExt, BufReader};
 
@@ -95,7 +94,7 @@ struct Checkpoint {
 impl Checkpoint {
     fn new(checkpoint: &synod_client::Checkpoint, here: Option<bool>) -> Checkpoint {
         let synod_client::Checkpoint { index, length, digest } = checkpoint;
-        Checkpoint { index: *index, length: *length, digest: hex(digest), here }
+        Checkpoint { index: *index, length: *length, digest: hex::encode(digest), here }
     }
 }
 

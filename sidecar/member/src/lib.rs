@@ -1,6 +1,7 @@
 //! The consensus sidecar: the shell around the core.
 #![forbid(unsafe_code)]
 
+mod backoff;
 pub mod checkpoints;
 pub mod clock;
 pub mod connections;

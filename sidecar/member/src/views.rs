@@ -3,15 +3,11 @@
 #![expect(missing_docs, reason = "the messages of the API document each field")]
 
 use serde::Serialize;
-use synod_paxos::types::{ClusterId, Hex, MemberId};
+use synod_paxos::types::{ClusterId, MemberId};
 use synod_proto::v1;
 
 pub fn member(id: u64) -> String {
     MemberId(id).to_string()
-}
-
-pub fn hex(bytes: &[u8]) -> String {
-    Hex(bytes).to_string()
 }
 
 fn cluster(bytes: &[u8]) -> Option<String> {
@@ -94,7 +90,7 @@ impl From<&v1::Configuration> for Configuration {
             voters: ids(true),
             learners: ids(false),
             names,
-            operation_id: (!wire.operation_id.is_empty()).then(|| hex(&wire.operation_id)),
+            operation_id: (!wire.operation_id.is_empty()).then(|| hex::encode(&wire.operation_id)),
         }
     }
 }
@@ -232,7 +228,7 @@ impl From<&v1::StatusResponse> for Status {
             ready: wire.ready,
             reason: wire.reason.clone(),
             cluster_id: cluster(&wire.cluster_id),
-            genesis_digest: (!wire.genesis_digest.is_empty()).then(|| hex(&wire.genesis_digest)),
+            genesis_digest: (!wire.genesis_digest.is_empty()).then(|| hex::encode(&wire.genesis_digest)),
             role: role(wire.role()),
             leader: wire.leader.map(member),
             leader_name: wire.leader.and_then(named),

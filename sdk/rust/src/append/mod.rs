@@ -14,6 +14,7 @@ mod content;
 mod session;
 mod stream;
 
+use crate::retry::Backoff;
 use content::Content;
 pub use content::NewEntry;
 
@@ -42,8 +43,8 @@ const IN_FLIGHT_BYTES: u32 = 32 << 20;
 const SESSIONLESS_BYTES: u32 = 16 << 20;
 /// How long after the deadline the client waits for the member's response.
 const GRACE: Duration = Duration::from_secs(1);
-const FIRST_PAUSE: Duration = Duration::from_millis(10);
-const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+const MIN_BACKOFF: Duration = Duration::from_millis(10);
+const MAX_BACKOFF: Duration = Duration::from_millis(500);
 
 /// Identifies an append, at the application's choice. If the append is retried with the same key, even by
 /// another process, it is appended only once, and every request gets its indexes.
@@ -326,19 +327,18 @@ impl Appender {
         consistency: Option<v1::Consistency>,
         deadline: Instant,
     ) -> Result<u64, AppendError> {
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = append_backoff();
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
             let error = match read::tail(&self.requests, left, consistency).await {
                 Ok(tail) => return Ok(tail.last_index),
                 Err(error) => error.of_append(Outcome::NotAppended),
             };
-            let wake = Instant::now() + backoff(&error, pause);
+            let wake = Instant::now() + retry_delay(&error, &mut backoff);
             if classify(&error) != ErrorClass::Transient || wake >= deadline {
                 return Err(AppendError::NotAppended(error));
             }
             tokio::time::sleep_until(wake).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
         }
     }
 
@@ -354,7 +354,7 @@ impl Appender {
         let Ok(Ok(_permit)) = tokio::time::timeout_at(deadline, acquire).await else {
             return Err(AppendError::NotAppended(too_slow()));
         };
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = append_backoff();
         let mut maybe_appended = false;
         loop {
             let error = match self.attempt(request.clone(), deadline).await {
@@ -384,12 +384,11 @@ impl Appender {
             if maybe_appended && dedup == Dedup::Disabled {
                 return Err(AppendError::OutcomeUnknown(error));
             }
-            let wake = Instant::now() + backoff(&error, pause);
+            let wake = Instant::now() + retry_delay(&error, &mut backoff);
             if wake >= deadline || error.ends_client() {
                 return Err(final_error(error, maybe_appended));
             }
             tokio::time::sleep_until(wake).await;
-            pause = (pause * 2).min(LONGEST_PAUSE);
         }
     }
 
@@ -462,10 +461,14 @@ fn classify(error: &RequestError) -> ErrorClass {
     }
 }
 
-/// Returns the time before the next attempt: the member's hint or the pause, whichever is longer, plus up to
+fn append_backoff() -> Backoff {
+    Backoff::new(MIN_BACKOFF, MAX_BACKOFF)
+}
+
+/// Returns the time before the next attempt: the member's hint or the backoff, whichever is longer, plus up to
 /// half of it, so that many clients do not retry at once.
-fn backoff(error: &RequestError, pause: Duration) -> Duration {
-    let least = error.retry_after.unwrap_or_default().max(pause);
+fn retry_delay(error: &RequestError, backoff: &mut Backoff) -> Duration {
+    let least = error.retry_after.unwrap_or_default().max(backoff.next_delay());
     // The hasher's keys are random and differ between invocations, which is sufficient here.
     let jitter = (RandomState::new().build_hasher().finish() % 1_024) as u32;
     least + least * jitter / 2_048

@@ -2,9 +2,10 @@
 //! through.
 
 use super::session::{Next, Ordered};
-use super::{Attempt, Command, FIRST_PAUSE, IN_FLIGHT, LONGEST_PAUSE, Sessionless, backoff, transport};
+use super::{Attempt, Command, IN_FLIGHT, Sessionless, append_backoff, retry_delay, transport};
 use crate::error::{RequestError, failed};
 use crate::read::log;
+use crate::retry::Backoff;
 use crate::transport::Transport;
 use futures::future::{BoxFuture, FutureExt, OptionFuture};
 use std::collections::{HashMap, VecDeque};
@@ -51,8 +52,7 @@ struct Pump {
     closing: Vec<oneshot::Sender<()>>,
     /// Until then, no request of the session is sent.
     paused: Option<Instant>,
-    /// The length of the next pause.
-    pause: Duration,
+    backoff: Backoff,
 }
 
 /// Runs until the client is closed, or all its clones are dropped.
@@ -138,7 +138,7 @@ impl Pump {
             next_tag: 1,
             closing: Vec::new(),
             paused: None,
-            pause: FIRST_PAUSE,
+            backoff: append_backoff(),
         }
     }
 
@@ -209,7 +209,7 @@ impl Pump {
             Some(Waiting::Sessionless(response)) => drop(response.send(attempt)),
             Some(Waiting::Ordered(sequence)) => {
                 if matches!(attempt, Attempt::Appended(_)) {
-                    self.pause = FIRST_PAUSE;
+                    self.backoff.reset();
                 }
                 if let Next::Pause(hint) = self.ordered.on_response(sequence, attempt, Instant::now()) {
                     self.pause_session(hint);
@@ -222,8 +222,7 @@ impl Pump {
     /// Pauses the requests of the session.
     fn pause_session(&mut self, hint: Option<Duration>) {
         let error = RequestError { retry_after: hint, ..transport("") };
-        self.paused = Some(Instant::now() + backoff(&error, self.pause));
-        self.pause = (self.pause * 2).min(LONGEST_PAUSE);
+        self.paused = Some(Instant::now() + retry_delay(&error, &mut self.backoff));
     }
 
     fn take(&mut self, response: Result<Option<AppendStreamResponse>, Status>) {

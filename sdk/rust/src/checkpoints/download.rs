@@ -2,7 +2,7 @@
 
 use super::{Checkpoint, Checkpoints, Progress, StallTimer};
 use crate::error::{CheckpointError, RequestError, failed};
-use crate::retry::FIRST_PAUSE;
+use crate::retry::Backoff;
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
 use std::fmt;
@@ -18,7 +18,7 @@ pub struct Fetched {
     chunks: Option<Streaming<FetchCheckpointResponse>>,
     digest: Sha256,
     offset: u64,
-    pause: Duration,
+    backoff: Backoff,
     timeout: StallTimer,
 }
 
@@ -36,7 +36,7 @@ impl Fetched {
         timeout: StallTimer,
     ) -> Fetched {
         let (chunks, digest) = (Some(chunks), Sha256::new());
-        Fetched { checkpoints, checkpoint, chunks, digest, offset: 0, pause: FIRST_PAUSE, timeout }
+        Fetched { checkpoints, checkpoint, chunks, digest, offset: 0, backoff: Backoff::default(), timeout }
     }
 
     /// The checkpoint that is being received.
@@ -57,7 +57,7 @@ impl Fetched {
             };
             self.chunks = None;
             let timeout = &self.timeout;
-            if !self.checkpoints.wait_for_retry(&error, timeout, &mut self.pause, 0).await {
+            if !self.checkpoints.wait_for_retry(&error, timeout, &mut self.backoff, 0).await {
                 return Err(error);
             }
         }
@@ -83,7 +83,7 @@ impl Fetched {
         self.digest.update(&chunk);
         self.offset += chunk.len() as u64;
         self.timeout.record_progress();
-        self.pause = FIRST_PAUSE;
+        self.backoff.reset();
         let ended = self.offset >= length;
         if ended && (self.offset > length || self.digest.clone().finalize() != digest) {
             let message = "the received state does not match the digest in the log: fetch it again";

@@ -5,15 +5,16 @@ mod download;
 pub use download::Fetched;
 
 use crate::error::{CheckpointError, RequestError, failed};
-use crate::retry::{FIRST_PAUSE, LONGEST, LONGEST_PAUSE};
+use crate::retry::{Backoff, LONGEST};
 use crate::transport::Transport;
 use crate::{Client, Consistency, retry};
 use bytes::{Bytes, BytesMut};
+use parking_lot::{Mutex, MutexGuard};
 use sha2::{Digest as _, Sha256};
 use std::fmt;
 use std::future::Future;
 use std::io::SeekFrom;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use synod_proto::v1::checkpoints_client::CheckpointsClient;
 use synod_proto::v1::save_checkpoint_request::Part;
@@ -53,7 +54,7 @@ pub struct Checkpoint {
 
 impl fmt::Debug for Checkpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let digest: String = self.digest[..4].iter().map(|byte| format!("{byte:02x}")).collect();
+        let digest = hex::encode(&self.digest[..4]);
         write!(f, "checkpoint at {} ({} bytes, {digest})", self.index, self.length)
     }
 }
@@ -157,8 +158,7 @@ impl StallTimer {
     }
 
     fn last_progress(&self) -> MutexGuard<'_, (Instant, u64)> {
-        // Nothing can panic under this lock: it guards single assignments.
-        self.last_progress.lock().unwrap_or_else(PoisonError::into_inner)
+        self.last_progress.lock()
     }
 
     fn record_progress(&self) {
@@ -253,14 +253,14 @@ impl Checkpoints {
         let wanted = Checkpoint { index, length, digest: digest.finalize().into() };
         let timeout = StallTimer::new(self.timeout);
         timeout.record_length(length);
-        let (mut pause, mut mismatches) = (FIRST_PAUSE, 0);
+        let (mut backoff, mut mismatches) = (Backoff::default(), 0);
         loop {
             let error = match timeout.bound(self.send(&wanted, &mut state, &timeout)).await {
                 Err(CheckpointError::Request(error)) => error,
                 done => return done,
             };
             mismatches += u32::from(error.reason == Reason::Mismatch);
-            if !self.wait_for_retry(&error, &timeout, &mut pause, mismatches).await {
+            if !self.wait_for_retry(&error, &timeout, &mut backoff, mismatches).await {
                 return Err(error.into());
             }
         }
@@ -284,9 +284,9 @@ impl Checkpoints {
             done => return done,
         };
         // The state may have arrived completely, although the response was lost.
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = Backoff::default();
         while let Some(wanted) = whole {
-            if !self.wait_for_retry(&error, &timeout, &mut pause, 0).await {
+            if !self.wait_for_retry(&error, &timeout, &mut backoff, 0).await {
                 break;
             }
             if self.resume_offset(&wanted).await.is_ok_and(|offset| offset < wanted.length) {
@@ -305,17 +305,16 @@ impl Checkpoints {
         &self,
         error: &RequestError,
         timeout: &StallTimer,
-        pause: &mut Duration,
+        backoff: &mut Backoff,
         mismatches: u32,
     ) -> bool {
-        let wait = error.retry_after.unwrap_or(*pause);
+        let wait = error.retry_after.unwrap_or(backoff.next_delay());
         let is_final =
             !error.is_resumable() || error.reason == Reason::Stalled && Instant::now() >= timeout.end();
         if is_final || mismatches > MISMATCHES || Instant::now() + wait >= timeout.end() {
             return false;
         }
         tokio::time::sleep(wait).await;
-        *pause = (*pause * 2).min(LONGEST_PAUSE);
         true
     }
 
@@ -445,7 +444,7 @@ impl Checkpoints {
     /// See [`RequestError`]; `Reason::NoCheckpoint` if there is none.
     pub async fn fetch(&self, index: Option<u64>) -> Result<Fetched, RequestError> {
         let timeout = StallTimer::new(self.timeout);
-        let mut pause = FIRST_PAUSE;
+        let mut backoff = Backoff::default();
         loop {
             let error = match timeout.bound(self.open(index, Bytes::new(), 0)).await {
                 Ok((checkpoint, chunks)) => {
@@ -453,7 +452,7 @@ impl Checkpoints {
                 }
                 Err(error) => error,
             };
-            if !self.wait_for_retry(&error, &timeout, &mut pause, 0).await {
+            if !self.wait_for_retry(&error, &timeout, &mut backoff, 0).await {
                 return Err(error);
             }
         }

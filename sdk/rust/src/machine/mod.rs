@@ -11,9 +11,10 @@ use crate::error::{AppendError, RequestError};
 use crate::retry::deadline_after;
 use crate::{AppendOptions, Client, Consistency, Entry, Outcome, Reason};
 use bytes::Bytes;
+use parking_lot::RwLock;
 use proposals::Proposals;
 use std::fmt;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout_at;
@@ -135,7 +136,7 @@ struct State<M: Machine> {
 
 impl<M: Machine> Shared<M> {
     fn read<T>(&self, read: impl FnOnce(&State<M>) -> T) -> Result<T, ReplicaError> {
-        let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
+        let state = self.state.read();
         state.failure.clone().map_or_else(|| Ok(read(&state)), Err)
     }
 
@@ -144,7 +145,7 @@ impl<M: Machine> Shared<M> {
         &self,
         change: impl FnOnce(&mut State<M>) -> Result<T, ReplicaError>,
     ) -> Result<T, ReplicaError> {
-        let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.write();
         if let Some(error) = &state.failure {
             return Err(error.clone());
         }
@@ -184,7 +185,7 @@ impl<M: Machine> Proposal<'_, M> {
 
 impl<M: Machine> Drop for Proposal<'_, M> {
     fn drop(&mut self) {
-        self.shared.state.write().unwrap_or_else(PoisonError::into_inner).proposals.end(self.applied);
+        self.shared.state.write().proposals.end(self.applied);
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::{Entry, Page, Source, entries, log, tail};
 use crate::error::{RequestError, failed};
-use crate::retry::{ATTEMPT_TIMEOUT, FIRST_PAUSE, IDLE_TIMEOUT, LONGEST_PAUSE, deadline_after, with_retries};
+use crate::retry::{ATTEMPT_TIMEOUT, Backoff, IDLE_TIMEOUT, deadline_after, with_retries};
 use crate::transport::Transport;
 use futures::stream::{BoxStream, Stream, StreamExt};
 use std::fmt;
@@ -135,21 +135,20 @@ struct Subscriber {
     /// Whether the member has reported the end of the backlog, which may still be in `page`.
     has_backlog_ended: bool,
     caught_up: Arc<AtomicBool>,
-    pause: Duration,
+    backoff: Backoff,
 }
 
 impl Subscriber {
     /// Waits before a reconnection, or returns the error if the disconnection has lasted too long.
     async fn back_off(&mut self, error: RequestError) -> Result<(), RequestError> {
         self.stream = None;
-        let wake = Instant::now() + self.pause;
+        let wake = Instant::now() + self.backoff.next_delay();
         if let Some(most) = self.give_up_after
             && wake >= *self.give_up_at.get_or_insert_with(|| deadline_after(most))
         {
             return Err(error);
         }
         self.channel.binding.closed.run_until_cancelled(tokio::time::sleep_until(wake)).await;
-        self.pause = (self.pause * 2).min(LONGEST_PAUSE);
         Ok(())
     }
 
@@ -173,7 +172,8 @@ impl Subscriber {
     }
 
     fn accept(&mut self, SubscribeResponse { entries, event }: SubscribeResponse) {
-        (self.pause, self.give_up_at) = (FIRST_PAUSE, None);
+        self.backoff.reset();
+        self.give_up_at = None;
         self.page.fill(entries, &self.seen);
         let Some(Event::CaughtUp(caught_up)) = event else { return };
         self.has_backlog_ended = true;
@@ -291,7 +291,7 @@ pub(crate) async fn subscribe(
         not_before,
         has_backlog_ended: false,
         caught_up: caught_up.clone(),
-        pause: FIRST_PAUSE,
+        backoff: Backoff::default(),
     };
     let entries = match first {
         Some(message) => {

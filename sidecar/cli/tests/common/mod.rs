@@ -360,7 +360,7 @@ impl Cluster {
     /// Tells a member with an empty disk which cluster it will join, as another member reports it.
     pub async fn let_join(&self, new: usize, other: usize) {
         let of_cluster = self.members[other].answers().await;
-        let digest: String = of_cluster.genesis_digest.iter().map(|byte| format!("{byte:02x}")).collect();
+        let digest = hex::encode(&of_cluster.genesis_digest);
         let cluster_id = format!("--cluster-id={}", self.cluster_id);
         let output = self.members[new].admin(&["join", &cluster_id, &format!("--genesis-digest={digest}")]);
         assert!(output.status.success(), "{}", stderr(&output));

@@ -3,6 +3,7 @@
 use super::file::{CheckpointWriter, FileId, WriteLock};
 use super::store::PENDING_TIMEOUT;
 use super::{CHUNK_BYTES, Checkpoints, Error, blocking, to_proto};
+use crate::backoff::Backoff;
 use crate::driver::{ApplicationState, RequestError};
 use bytes::Bytes;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -153,7 +154,7 @@ impl Checkpoints {
 
     /// Makes `member` fetch a checkpoint that is here, retrying until it has.
     async fn replicate_to(&self, checkpoint: Checkpoint, member: MemberId) -> MemberId {
-        let mut backoff = MIN_BACKOFF;
+        let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
         let mut logged_error = None;
         loop {
             let replicating = async {
@@ -172,8 +173,7 @@ impl Checkpoints {
                     }
                 }
             }
-            tokio::time::sleep(backoff).await;
-            backoff = (backoff * 2).min(MAX_BACKOFF);
+            tokio::time::sleep(backoff.next_delay()).await;
         }
     }
 

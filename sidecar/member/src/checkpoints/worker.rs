@@ -3,6 +3,7 @@
 
 use super::file::FileId;
 use super::{Checkpoints, blocking};
+use crate::backoff::Backoff;
 use crate::rate_limit::RateLimiter;
 use std::collections::HashMap;
 use std::time::Duration;
@@ -26,7 +27,7 @@ const READ_POINT_TIMEOUT: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub struct CheckpointWorker {
     checkpoints: Checkpoints,
-    backoff: Duration,
+    backoff: Backoff,
     /// The last logged reason why a checkpoint is missing.
     logged_error: String,
 }
@@ -34,7 +35,11 @@ pub struct CheckpointWorker {
 impl CheckpointWorker {
     /// A worker for `checkpoints`.
     pub fn new(checkpoints: Checkpoints) -> CheckpointWorker {
-        CheckpointWorker { checkpoints, backoff: MIN_BACKOFF, logged_error: String::new() }
+        CheckpointWorker {
+            checkpoints,
+            backoff: Backoff::new(MIN_BACKOFF, MAX_BACKOFF),
+            logged_error: String::new(),
+        }
     }
 
     /// Runs until the process stops.
@@ -54,11 +59,9 @@ impl CheckpointWorker {
             self.sweep(&named).await;
             let missing = self.fetch(&named).await;
             let wait = if missing > 0 {
-                let wait = self.backoff;
-                self.backoff = (self.backoff * 2).min(MAX_BACKOFF);
-                wait
+                self.backoff.next_delay()
             } else {
-                self.backoff = MIN_BACKOFF;
+                self.backoff.reset();
                 IDLE_INTERVAL
             };
             let wake = &self.checkpoints.0.wake;

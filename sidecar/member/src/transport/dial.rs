@@ -5,6 +5,7 @@ use super::port_probe::is_refused;
 use super::{
     CONNECTION_WINDOW, Contact, Context, GreetingError, LinkedPeer, PeerSource, STREAM_WINDOW, check_greeting,
 };
+use crate::backoff::Backoff;
 use crate::driver::{Command, Identity, Link as _};
 use crate::tls::Tls;
 use futures::{Stream, StreamExt};
@@ -150,7 +151,7 @@ impl Drop for Dialer {
 /// Dials an address repeatedly; gives up after `timeout` without success.
 async fn dial_loop(context: Context, address: String, timeout: Option<Duration>) {
     let mut contacts = context.contacts.subscribe();
-    let mut backoff = MIN_BACKOFF;
+    let mut backoff = Backoff::new(MIN_BACKOFF, MAX_BACKOFF);
     let mut logged = HashSet::new();
     let mut reached = Instant::now();
     loop {
@@ -161,9 +162,9 @@ async fn dial_loop(context: Context, address: String, timeout: Option<Duration>)
                 reached = Instant::now();
                 logged.clear();
                 if began.elapsed() > MAX_BACKOFF {
-                    backoff = MIN_BACKOFF;
+                    backoff.reset();
                 }
-                backoff
+                backoff.next_delay()
             }
             Err(DialError::Own) => REDUNDANT_BACKOFF,
             Err(DialError::AlreadyLinked) => {
@@ -172,7 +173,7 @@ async fn dial_loop(context: Context, address: String, timeout: Option<Duration>)
             }
             Err(DialError::Call(status)) if status.code() == Code::AlreadyExists => {
                 context.shared.note_duplicate(status.message());
-                backoff
+                backoff.next_delay()
             }
             Err(error) => {
                 let why = describe(&error);
@@ -181,14 +182,13 @@ async fn dial_loop(context: Context, address: String, timeout: Option<Duration>)
                     tracing::info!(address, why, "a peer cannot be reached; retrying");
                     logged.insert(why);
                 }
-                backoff
+                backoff.next_delay()
             }
         };
         // The address did not work or was not needed; a peer there will make itself known again.
         if timeout.is_some_and(|timeout| reached.elapsed() > timeout) {
             return;
         }
-        backoff = (backoff * 2).min(MAX_BACKOFF);
         let wait = jittered(wait);
         let wake = tokio::time::sleep(wait);
         tokio::pin!(wake);
@@ -199,7 +199,7 @@ async fn dial_loop(context: Context, address: String, timeout: Option<Duration>)
                     Ok(Contact { member, addresses })
                         if addresses.contains(&address) && !context.linked.lock().contains_key(&member) =>
                     {
-                        backoff = MIN_BACKOFF;
+                        backoff.reset();
                         break;
                     }
                     Ok(_) | Err(RecvError::Lagged(_)) => {}

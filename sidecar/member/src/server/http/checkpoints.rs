@@ -6,7 +6,6 @@ use crate::checkpoints::CHUNK_BYTES;
 use crate::server::failure;
 use crate::server::service::checkpoints::{CHUNK_TIMEOUT, stalled};
 use crate::server::service::{RequestContext, ResponseStream};
-use crate::views;
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use bytes::{Bytes, BytesMut};
@@ -59,7 +58,7 @@ pub(super) struct UploadProgress {
 
 fn to_json(checkpoint: &v1::Checkpoint, here: bool) -> Checkpoint {
     let v1::Checkpoint { index, length, digest } = checkpoint;
-    Checkpoint { index: *index, length: *length, digest: views::hex(digest), here }
+    Checkpoint { index: *index, length: *length, digest: hex::encode(digest), here }
 }
 
 pub(super) async fn list(service: &Service, incoming: ApiRequest) -> ApiResult {
@@ -197,7 +196,7 @@ pub(super) async fn fetch(service: &Service, incoming: ApiRequest) -> ApiResult 
     let (consistency, context) = (Some(incoming.query.consistency()?), &incoming.context);
     let request = FetchCheckpointRequest { index, consistency, ..FetchCheckpointRequest::default() };
     let (found, chunks) = open(service, context, request.clone()).await?;
-    let tag = format!("\"{}\"", views::hex(&found.digest));
+    let tag = format!("\"{}\"", hex::encode(&found.digest));
     let wanted = requested_range(&incoming.headers, &tag, found.length)?;
     let all = 0..found.length;
     let Range { start, end } = wanted.clone().unwrap_or(all);
