@@ -1,4 +1,4 @@
-//! The codec of every call: protobuf, with our own words for bytes that are no message.
+//! The codec of every request: protobuf, with our own words for bytes that are no message.
 //!
 //! The library's own codec says INTERNAL with no details, as if the fault were this side's.
 
@@ -99,7 +99,7 @@ fn compact<D: Message + Default>(message: D, taken: usize) -> D {
     D::decode(bytes::Bytes::from(message.encode_to_vec())).unwrap_or(message)
 }
 
-/// Of a request on the append stream whose tag was read only the append is given up: the other calls on the stream go on.
+/// Of a request on the append stream whose tag was read only the append is given up: the other requests on the stream continue.
 fn salvage(message: &mut dyn Any) -> bool {
     match message.downcast_mut::<AppendStreamRequest>() {
         Some(request) if request.tag != 0 => {

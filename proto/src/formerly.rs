@@ -60,7 +60,7 @@ pub type PeerCheckpointsClient =
 /// A client of the admin service of a member of either version.
 pub type AdminClient = crate::admin::v1::admin_client::AdminClient<Either<Admin>>;
 
-/// Puts another service's name into a call's path.
+/// Puts another service's name into a request's path.
 fn rename(uri: &mut http::Uri, from: &str, to: &str) {
     let method = uri.path().strip_prefix('/').and_then(|path| path.strip_prefix(from));
     let Some(method) = method.filter(|method| method.starts_with('/')) else { return };
@@ -188,15 +188,15 @@ impl<N: Renamed> Service<http::Request<Body>> for Either<N> {
             let body = body.collect().await?.to_bytes();
             let request = || http::Request::from_parts(parts.clone(), whole(&body));
             under.is_former = is_former.load(Ordering::Relaxed);
-            let answer = under.call(request()).await?;
-            if under.is_former || !is_unknown(&answer) {
-                return Ok(answer);
+            let response = under.call(request()).await?;
+            if under.is_former || !is_unknown(&response) {
+                return Ok(response);
             }
             again.is_former = true;
             poll_fn(|context| again.poll_ready(context)).await?;
-            let answer = again.call(request()).await?;
-            is_former.store(!is_unknown(&answer), Ordering::Relaxed);
-            Ok(answer)
+            let response = again.call(request()).await?;
+            is_former.store(!is_unknown(&response), Ordering::Relaxed);
+            Ok(response)
         })
     }
 }
@@ -206,8 +206,8 @@ fn whole(body: &Bytes) -> Body {
 }
 
 /// The other side has no such service, or no such method.
-fn is_unknown(answer: &http::Response<Body>) -> bool {
-    answer.headers().get("grpc-status").is_some_and(|status| status == "12")
+fn is_unknown(response: &http::Response<Body>) -> bool {
+    response.headers().get("grpc-status").is_some_and(|status| status == "12")
 }
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ fn named(file: &FileDescriptorProto, path: &[i32]) -> Option<String> {
     })
 }
 
-fn says_nothing(location: &Location) -> bool {
+fn is_silent(location: &Location) -> bool {
     location.leading_comments().trim().is_empty() && location.trailing_comments().trim().is_empty()
 }
 
@@ -36,7 +36,7 @@ fn every_part_is_documented() {
         for location in &file.source_code_info.as_ref().unwrap().location {
             let Some(name) = named(file, &location.path) else { continue };
             seen += 1;
-            if says_nothing(location) {
+            if is_silent(location) {
                 bare.push(format!("{}: {name}", file.name()));
             }
         }

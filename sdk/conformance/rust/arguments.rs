@@ -150,18 +150,18 @@ pub(crate) enum End {
 }
 
 pub(crate) fn entry(entry: Entry) -> Value {
-    let mut shown = json!({"index": entry.index});
+    let mut formatted = json!({"index": entry.index});
     match std::str::from_utf8(&entry.payload) {
-        Ok(text) => shown["text"] = text.into(),
-        Err(_) => shown["base64"] = BASE64_STANDARD.encode(&entry.payload).into(),
+        Ok(text) => formatted["text"] = text.into(),
+        Err(_) => formatted["base64"] = BASE64_STANDARD.encode(&entry.payload).into(),
     }
     if !entry.headers.is_empty() {
-        shown["headers"] = json!(entry.headers);
+        formatted["headers"] = json!(entry.headers);
     }
     if let Some(time) = entry.time {
-        shown["time"] = OffsetDateTime::from(time).format(&Rfc3339).unwrap_or_default().into();
+        formatted["time"] = OffsetDateTime::from(time).format(&Rfc3339).unwrap_or_default().into();
     }
-    shown
+    formatted
 }
 
 pub(crate) fn consumer(consumer: &Consumer) -> Value {

@@ -245,9 +245,9 @@ impl Adapter {
                     },
                 };
                 let mut state = Vec::new();
-                let mut shown = arguments::checkpoint(&fetched.copy_to(&mut state).await?);
-                shown["state"] = arguments::state(&state);
-                Ok(shown)
+                let mut formatted = arguments::checkpoint(&fetched.copy_to(&mut state).await?);
+                formatted["state"] = arguments::state(&state);
+                Ok(formatted)
             }
             "checkpoints" => {
                 let list = checkpoints.list().await?;
@@ -280,9 +280,9 @@ impl Adapter {
         match call {
             "machine_propose" => Ok(json!({"result": replica.propose(arguments.command.to_string()).await?})),
             "machine_query" => {
-                let ask = |machine: &TestMachine| machine.get(arguments.key.as_deref().unwrap_or_default());
+                let read = |machine: &TestMachine| machine.get(arguments.key.as_deref().unwrap_or_default());
                 let value =
-                    if arguments.local { replica.query_local(ask)? } else { replica.query(ask).await? };
+                    if arguments.local { replica.query_local(read)? } else { replica.query(read).await? };
                 Ok(json!({"value": value}))
             }
             "machine_stop" => {

@@ -34,7 +34,7 @@ const (
 //
 // Saved states of the application.
 type CheckpointsClient interface {
-	// Saves a state: one `begin`, then chunks, then one `finish`. Answers when a quorum has the state on disk and the
+	// Saves a state: one `begin`, then chunks, then one `finish`. Responds when a quorum has the state on disk and the
 	// log lists it. Without `finish` nothing is saved.
 	Save(ctx context.Context, opts ...grpc.CallOption) (grpc.ClientStreamingClient[SaveCheckpointRequest, SaveCheckpointResponse], error)
 	// Returns how much of a state this member has received, so that an interrupted Save can continue there.
@@ -111,7 +111,7 @@ func (c *checkpointsClient) List(ctx context.Context, in *ListCheckpointsRequest
 //
 // Saved states of the application.
 type CheckpointsServer interface {
-	// Saves a state: one `begin`, then chunks, then one `finish`. Answers when a quorum has the state on disk and the
+	// Saves a state: one `begin`, then chunks, then one `finish`. Responds when a quorum has the state on disk and the
 	// log lists it. Without `finish` nothing is saved.
 	Save(grpc.ClientStreamingServer[SaveCheckpointRequest, SaveCheckpointResponse]) error
 	// Returns how much of a state this member has received, so that an interrupted Save can continue there.

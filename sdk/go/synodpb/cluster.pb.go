@@ -33,11 +33,11 @@ const (
 	MemberState_MEMBER_STATE_UNINITIALIZED MemberState = 1
 	// It was initialized or told to join, and waits for its peers or for the log.
 	MemberState_MEMBER_STATE_JOINING MemberState = 2
-	// It has restarted and waits for the answers of a quorum.
+	// It has restarted and waits for the responses of a quorum.
 	MemberState_MEMBER_STATE_RECOVERING MemberState = 3
-	// It takes part in its cluster.
+	// It is active in its cluster.
 	MemberState_MEMBER_STATE_ACTIVE MemberState = 4
-	// Its disk is behind what its peers remember, so it no longer takes part.
+	// Its disk is behind what its peers remember, so it is no longer active.
 	MemberState_MEMBER_STATE_FENCED MemberState = 5
 	// It was removed from its cluster.
 	MemberState_MEMBER_STATE_REMOVED MemberState = 6
@@ -102,7 +102,7 @@ type Role int32
 const (
 	// A role that this version does not know.
 	Role_ROLE_UNSPECIFIED Role = 0
-	// None: it does not take part.
+	// None: it is not active.
 	Role_ROLE_NONE Role = 1
 	// It receives the log and has no vote.
 	Role_ROLE_LEARNER Role = 2
@@ -173,7 +173,7 @@ const (
 	Room_ROOM_LOW Room = 2
 	// Less than the reserve: appends are rejected.
 	Room_ROOM_FULL Room = 3
-	// Less than half of the reserve: entries of other members are refused too while a quorum has space for them.
+	// Less than half of the reserve: entries of other members are rejected too while a quorum has space for them.
 	Room_ROOM_SPENT Room = 4
 )
 
@@ -423,7 +423,7 @@ func (x *Configuration) GetOperationId() []byte {
 	return nil
 }
 
-// What the answering member knows about another one.
+// What the responding member knows about another one.
 type PeerStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Its id.
@@ -432,11 +432,11 @@ type PeerStatus struct {
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// Number of its latest known start.
 	Incarnation uint64 `protobuf:"varint,3,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
-	// Whether the answering member is connected to it.
+	// Whether the responding member is connected to it.
 	Connected bool `protobuf:"varint,4,opt,name=connected,proto3" json:"connected,omitempty"`
 	// Leader only: every slot up to this one is chosen and on the peer's disk.
 	DurableThrough uint64 `protobuf:"varint,5,opt,name=durable_through,json=durableThrough,proto3" json:"durable_through,omitempty"`
-	// Leader only: milliseconds since its last answer.
+	// Leader only: milliseconds since its last response.
 	SilentMs uint64 `protobuf:"varint,6,opt,name=silent_ms,json=silentMs,proto3" json:"silent_ms,omitempty"`
 	// Leader only: whether it has nearly all chosen entries.
 	CaughtUp      bool `protobuf:"varint,7,opt,name=caught_up,json=caughtUp,proto3" json:"caught_up,omitempty"`
@@ -676,7 +676,7 @@ type StatusResponse struct {
 	Peers []*PeerStatus `protobuf:"bytes,19,rep,name=peers,proto3" json:"peers,omitempty"`
 	// Removed members, in the order of their removal.
 	Removed []*RemovedMember `protobuf:"bytes,20,rep,name=removed,proto3" json:"removed,omitempty"`
-	// Whether it is ready, as /readyz reports it: it takes part and has caught up since its start.
+	// Whether it is ready, as /readyz reports it: it is active and has caught up since its start.
 	Ready bool `protobuf:"varint,21,opt,name=ready,proto3" json:"ready,omitempty"`
 	// Why it is not ready; empty if it is.
 	Reason string `protobuf:"bytes,22,opt,name=reason,proto3" json:"reason,omitempty"`
@@ -684,9 +684,9 @@ type StatusResponse struct {
 	Version string `protobuf:"bytes,23,opt,name=version,proto3" json:"version,omitempty"`
 	// The cluster's settings that this member has applied; unset if it belongs to no cluster.
 	Settings *Settings `protobuf:"bytes,24,opt,name=settings,proto3" json:"settings,omitempty"`
-	// Leader only: whether it has a lease, so that reads need no answer from its peers.
+	// Leader only: whether it has a lease, so that reads need no response from its peers.
 	Lease bool `protobuf:"varint,25,opt,name=lease,proto3" json:"lease,omitempty"`
-	// Number of reads that it has answered under a lease since its start.
+	// Number of reads that it has served under a lease since its start.
 	ReadsUnderLease uint64 `protobuf:"varint,26,opt,name=reads_under_lease,json=readsUnderLease,proto3" json:"reads_under_lease,omitempty"`
 	// The state of this member's disk.
 	Disk          *Disk `protobuf:"bytes,27,opt,name=disk,proto3" json:"disk,omitempty"`
@@ -916,7 +916,7 @@ func (x *StatusResponse) GetDisk() *Disk {
 // The state of a member's disk.
 type Disk struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Free for this program.
+	// Free bytes available to this process.
 	FreeBytes uint64 `protobuf:"varint,1,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
 	// Below it appends are rejected.
 	ReserveBytes uint64 `protobuf:"varint,2,opt,name=reserve_bytes,json=reserveBytes,proto3" json:"reserve_bytes,omitempty"`
@@ -924,7 +924,7 @@ type Disk struct {
 	Room Room `protobuf:"varint,3,opt,name=room,proto3,enum=synod.v1.Room" json:"room,omitempty"`
 	// The size of the file system; 0 if the member's version does not say.
 	TotalBytes uint64 `protobuf:"varint,4,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
-	// Whether it has completed no write for five seconds, although one is under way.
+	// Whether it has completed no write for five seconds, although one is in flight.
 	Hangs         bool `protobuf:"varint,5,opt,name=hangs,proto3" json:"hangs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1151,7 +1151,7 @@ type Settings struct {
 	Election *Election `protobuf:"bytes,2,opt,name=election,proto3" json:"election,omitempty"`
 	// How the leader confirms reads.
 	Reads *Reads `protobuf:"bytes,3,opt,name=reads,proto3" json:"reads,omitempty"`
-	// Bounds of calls and sessions.
+	// Bounds of requests and sessions.
 	Limits *Limits `protobuf:"bytes,4,opt,name=limits,proto3" json:"limits,omitempty"`
 	// How much of the log is kept.
 	Retention *Retention `protobuf:"bytes,5,opt,name=retention,proto3" json:"retention,omitempty"`
@@ -1292,7 +1292,7 @@ func (x *Election) GetTimeoutMs() uint32 {
 // How the leader confirms reads.
 type Reads struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Whether the leader may answer reads under a lease, without asking its peers.
+	// Whether the leader may serve reads under a lease, without asking its peers.
 	Leases bool `protobuf:"varint,1,opt,name=leases,proto3" json:"leases,omitempty"`
 	// Maximum difference in rate between the clocks of two members, in percent. If unset, it does not change; 5 at
 	// first.
@@ -1345,14 +1345,14 @@ func (x *Reads) GetClockDriftPercent() uint32 {
 	return 0
 }
 
-// Limits of calls and sessions; 0 for the default.
+// Limits of requests and sessions; 0 for the default.
 type Limits struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Maximum size of an entry in bytes, up to 1 MiB.
 	EntryBytes uint32 `protobuf:"varint,1,opt,name=entry_bytes,json=entryBytes,proto3" json:"entry_bytes,omitempty"`
-	// Maximum size of all entries of a call in bytes, up to 1 MiB.
+	// Maximum size of all entries of a request in bytes, up to 1 MiB.
 	CallBytes uint32 `protobuf:"varint,2,opt,name=call_bytes,json=callBytes,proto3" json:"call_bytes,omitempty"`
-	// Maximum number of remembered sessions, keys and answers.
+	// Maximum number of remembered sessions, keys and responses.
 	SessionRows uint32 `protobuf:"varint,3,opt,name=session_rows,json=sessionRows,proto3" json:"session_rows,omitempty"`
 	// How long a session may be idle before it expires, in milliseconds of log time.
 	SessionIdleMs uint64 `protobuf:"varint,4,opt,name=session_idle_ms,json=sessionIdleMs,proto3" json:"session_idle_ms,omitempty"`
@@ -1639,11 +1639,11 @@ type Member struct {
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// Whether it votes; otherwise it is a learner.
 	Voter bool `protobuf:"varint,3,opt,name=voter,proto3" json:"voter,omitempty"`
-	// Whether it leads, as far as the answering member knows.
+	// Whether it leads, as far as the responding member knows.
 	Leads bool `protobuf:"varint,4,opt,name=leads,proto3" json:"leads,omitempty"`
-	// Whether it is the answering member.
+	// Whether it is the responding member.
 	Asked bool `protobuf:"varint,5,opt,name=asked,proto3" json:"asked,omitempty"`
-	// Whether the answering member is connected to it, or is it.
+	// Whether the responding member is connected to it, or is it.
 	Connected     bool `protobuf:"varint,6,opt,name=connected,proto3" json:"connected,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1900,9 +1900,9 @@ type ServerLimits struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Maximum size of an entry in bytes.
 	EntryBytes uint64 `protobuf:"varint,1,opt,name=entry_bytes,json=entryBytes,proto3" json:"entry_bytes,omitempty"`
-	// Maximum size of all entries of a call in bytes.
+	// Maximum size of all entries of a request in bytes.
 	CallBytes uint64 `protobuf:"varint,2,opt,name=call_bytes,json=callBytes,proto3" json:"call_bytes,omitempty"`
-	// Maximum number of entries of a call.
+	// Maximum number of entries of a request.
 	CallEntries uint64 `protobuf:"varint,3,opt,name=call_entries,json=callEntries,proto3" json:"call_entries,omitempty"`
 	// Maximum length of an idempotency key in bytes.
 	KeyBytes uint64 `protobuf:"varint,4,opt,name=key_bytes,json=keyBytes,proto3" json:"key_bytes,omitempty"`
@@ -1914,7 +1914,7 @@ type ServerLimits struct {
 	Checkpoints uint64 `protobuf:"varint,7,opt,name=checkpoints,proto3" json:"checkpoints,omitempty"`
 	// Maximum number of headers of an entry.
 	Headers uint64 `protobuf:"varint,8,opt,name=headers,proto3" json:"headers,omitempty"`
-	// Maximum number of headers of all entries of a call.
+	// Maximum number of headers of all entries of a request.
 	CallHeaders uint64 `protobuf:"varint,9,opt,name=call_headers,json=callHeaders,proto3" json:"call_headers,omitempty"`
 	// Maximum length of a header's name in bytes.
 	HeaderNameBytes uint64 `protobuf:"varint,10,opt,name=header_name_bytes,json=headerNameBytes,proto3" json:"header_name_bytes,omitempty"`

@@ -94,7 +94,7 @@ func (x *RegisterConsumerRequest) GetExpiry() *durationpb.Duration {
 // The registered consumer.
 type RegisterConsumerResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Whether this call registered it. If not, it was registered before.
+	// Whether this request registered it. If not, it was registered before.
 	Created bool `protobuf:"varint,2,opt,name=created,proto3" json:"created,omitempty"`
 	// Its position: the last index that it has processed.
 	Index uint64 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
@@ -213,7 +213,7 @@ func (x *AdvanceConsumerRequest) GetIndex() uint64 {
 // The new position.
 type AdvanceConsumerResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The last processed index. It is higher than the requested one if another call had moved the consumer further.
+	// The last processed index. It is higher than the requested one if another request had moved the consumer further.
 	Index uint64 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
 	// Number of entries after its position that this member has applied.
 	Lag           uint64 `protobuf:"varint,2,opt,name=lag,proto3" json:"lag,omitempty"`
@@ -461,7 +461,7 @@ func (*RemoveConsumerResponse) Descriptor() ([]byte, []int) {
 // A request for all consumers.
 type ListConsumersRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// How fresh the answer must be.
+	// The read consistency.
 	Consistency   *Consistency `protobuf:"bytes,4,opt,name=consistency,proto3" json:"consistency,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -509,7 +509,7 @@ type GetConsumerRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Its name.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// How fresh the answer must be.
+	// The read consistency.
 	Consistency   *Consistency `protobuf:"bytes,2,opt,name=consistency,proto3" json:"consistency,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

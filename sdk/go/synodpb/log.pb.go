@@ -28,7 +28,7 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// How fresh an answer must be. The default is linearizable.
+// The read consistency. The default is linearizable.
 type Consistency struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The guarantee.
@@ -132,7 +132,7 @@ func (*Consistency_Sequential) isConsistency_Kind() {}
 
 func (*Consistency_StaleBounded) isConsistency_Kind() {}
 
-// Includes every append that any member acknowledged before the call.
+// Includes every append that any member acknowledged before the request.
 type Linearizable struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -216,7 +216,7 @@ func (x *Sequential) GetAtLeast() uint64 {
 	return 0
 }
 
-// Includes every append that was acknowledged at least this long before the call.
+// Includes every append that was acknowledged at least this long before the request.
 type StaleBounded struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The maximum age. Required.
@@ -262,7 +262,7 @@ func (x *StaleBounded) GetMax() *durationpb.Duration {
 	return nil
 }
 
-// Entries to append, and how to recognise a repeat of the call.
+// Entries to append, and how to recognize a retry.
 type AppendRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The payloads: 1 to 4,096 entries, 1 MiB together.
@@ -271,10 +271,10 @@ type AppendRequest struct {
 	NewEntries []*NewEntry `protobuf:"bytes,8,rep,name=new_entries,json=newEntries,proto3" json:"new_entries,omitempty"`
 	// Append only if this is the last index of the log; 0 for an empty log.
 	ExpectedIndex *uint64 `protobuf:"varint,2,opt,name=expected_index,json=expectedIndex,proto3,oneof" json:"expected_index,omitempty"`
-	// Append only if no later leadership than this fencing epoch, from WatchRole, has started; otherwise the call fails
+	// Append only if no later leadership than this fencing epoch, from WatchRole, has started; otherwise the request fails
 	// with FENCED. Needs format level 3.
 	Fence *uint64 `protobuf:"varint,7,opt,name=fence,proto3,oneof" json:"fence,omitempty"`
-	// How the log recognises a repeat of this call. If unset, a repeat is appended again.
+	// How the log recognizes a retry of this request. If unset, a retry is appended again.
 	//
 	// Types that are valid to be assigned to Identity:
 	//
@@ -441,15 +441,15 @@ func (x *NewEntry) GetHeaders() map[string]string {
 	return nil
 }
 
-// The position of a call in its session.
+// The position of a request in its session.
 type SessionCall struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The session's id, from OpenSession.
 	Session uint64 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
-	// The number of the call: 1 for the first, then one more each. A number after the next one is refused, so that a
-	// session's calls are appended in order. A call that failed with EXPECTED_INDEX has used its number.
+	// The number of the request: 1 for the first, then one more each. A number after the next one is rejected, so that a
+	// session's requests are appended in order. A request that failed with EXPECTED_INDEX has used its number.
 	Sequence uint64 `protobuf:"varint,2,opt,name=sequence,proto3" json:"sequence,omitempty"`
-	// The client has the answers to all calls up to this number, so the log may forget them.
+	// The client has the responses to all requests up to this number, so the log may forget them.
 	Acknowledged  uint64 `protobuf:"varint,3,opt,name=acknowledged,proto3" json:"acknowledged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -506,13 +506,13 @@ func (x *SessionCall) GetAcknowledged() uint64 {
 	return 0
 }
 
-// A key for one call, which the client may repeat even after a restart.
+// A key for one request, which the client may retry even after a restart.
 type IdempotencyKey struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 1 to 64 bytes.
 	Key []byte `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
 	// An index that the log had when the key was made. With it, a key so old that the log may have forgotten it is
-	// refused; without it, the entries would be appended again.
+	// rejected; without it, the entries would be appended again.
 	MintedAt      *uint64 `protobuf:"varint,2,opt,name=minted_at,json=mintedAt,proto3,oneof" json:"minted_at,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -795,7 +795,7 @@ func (*CloseSessionResponse) Descriptor() ([]byte, []int) {
 // One append of the stream.
 type AppendStreamRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Chosen by the caller, unique among its unanswered requests on this stream; not 0.
+	// Chosen by the caller, unique among its requests in flight on this stream; not 0.
 	Tag uint64 `protobuf:"varint,1,opt,name=tag,proto3" json:"tag,omitempty"`
 	// The append.
 	Append *AppendRequest `protobuf:"bytes,2,opt,name=append,proto3" json:"append,omitempty"`
@@ -1033,7 +1033,7 @@ type ReadRequest struct {
 	From uint64 `protobuf:"varint,1,opt,name=from,proto3" json:"from,omitempty"`
 	// Maximum number of entries, up to 4,096; 0 for the default, 1,024.
 	Limit uint64 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
-	// How fresh the answer must be.
+	// The read consistency.
 	Consistency *Consistency `protobuf:"bytes,6,opt,name=consistency,proto3" json:"consistency,omitempty"`
 	// Approximate maximum size of all payloads in bytes, up to 1 MiB; 0 for the default, 256 KiB. At least one entry is
 	// returned.
@@ -1328,7 +1328,7 @@ type SubscribeRequest_FirstRetained struct {
 }
 
 type SubscribeRequest_Now struct {
-	// After every entry that was acknowledged before the call.
+	// After every entry that was acknowledged before the request.
 	Now *Now `protobuf:"bytes,3,opt,name=now,proto3,oneof"`
 }
 
@@ -1363,7 +1363,7 @@ type SubscribeRequest_Until struct {
 }
 
 type SubscribeRequest_Tail struct {
-	// With the last entry that was acknowledged before the call.
+	// With the last entry that was acknowledged before the request.
 	Tail *AtTail `protobuf:"bytes,11,opt,name=tail,proto3,oneof"`
 }
 
@@ -1673,7 +1673,7 @@ func (x *Heartbeat) GetLastIndex() uint64 {
 // A request for the range of the log.
 type TailRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// How fresh the answer must be.
+	// The read consistency.
 	Consistency   *Consistency `protobuf:"bytes,4,opt,name=consistency,proto3" json:"consistency,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

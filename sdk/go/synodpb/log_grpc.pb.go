@@ -37,11 +37,11 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Appends, reads and subscriptions. Every member accepts every call.
+// Appends, reads and subscriptions. Every member accepts every request.
 type LogClient interface {
 	// Appends entries at consecutive indexes: all of them or none.
 	Append(ctx context.Context, in *AppendRequest, opts ...grpc.CallOption) (*AppendResponse, error)
-	// Appends many calls on one stream. An answer has the tag of its request; answers come in any order.
+	// Sends many appends on one stream. A response has the tag of its request; responses arrive in any order.
 	AppendStream(ctx context.Context, opts ...grpc.CallOption) (grpc.BidiStreamingClient[AppendStreamRequest, AppendStreamResponse], error)
 	// Returns a page of entries, the start of the next page, and the range of the log.
 	Read(ctx context.Context, in *ReadRequest, opts ...grpc.CallOption) (*ReadResponse, error)
@@ -149,11 +149,11 @@ func (c *logClient) CloseSession(ctx context.Context, in *CloseSessionRequest, o
 // All implementations must embed UnimplementedLogServer
 // for forward compatibility.
 //
-// Appends, reads and subscriptions. Every member accepts every call.
+// Appends, reads and subscriptions. Every member accepts every request.
 type LogServer interface {
 	// Appends entries at consecutive indexes: all of them or none.
 	Append(context.Context, *AppendRequest) (*AppendResponse, error)
-	// Appends many calls on one stream. An answer has the tag of its request; answers come in any order.
+	// Sends many appends on one stream. A response has the tag of its request; responses arrive in any order.
 	AppendStream(grpc.BidiStreamingServer[AppendStreamRequest, AppendStreamResponse]) error
 	// Returns a page of entries, the start of the next page, and the range of the log.
 	Read(context.Context, *ReadRequest) (*ReadResponse, error)

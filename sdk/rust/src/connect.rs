@@ -22,7 +22,7 @@ const STREAM_WINDOW: u32 = 1 << 20;
 const CONNECTION_WINDOW: u32 = (1 << 31) - 1;
 /// How long a connection with requests in progress may be silent before a keep-alive is sent.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
-/// How long the member may take to answer a keep-alive.
+/// How long the member may take to respond a keep-alive.
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The connections of one client. Appends and checkpoints have separate ones, so that readers cannot block

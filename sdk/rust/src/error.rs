@@ -86,8 +86,8 @@ impl RequestError {
     }
 
     /// Returns whether no member answered: the connection failed, or nothing came before the deadline. A
-    /// member that answers says what it waits for, also at the deadline.
-    pub fn is_unanswered(&self) -> bool {
+    /// member that responds says what it waits for, also at the deadline.
+    pub fn is_no_response(&self) -> bool {
         self.reason == Reason::Transport || self.is_late
     }
 
@@ -230,7 +230,7 @@ mod tests {
         assert!(error.outcome == Outcome::NotAppended && !error.is_resumable());
         let cut = RequestError::from_status(&Status::unavailable("gone"));
         assert_eq!((cut.reason, cut.outcome), (Reason::Transport, Outcome::Unspecified));
-        assert!(cut.is_resumable() && cut.is_unanswered() && !error.is_unanswered());
+        assert!(cut.is_resumable() && cut.is_no_response() && !error.is_no_response());
     }
 
     /// A member that is paused says nothing; one that waits for its peers says so at the deadline.
@@ -238,9 +238,9 @@ mod tests {
     fn silent_member_differs_from_waiting_member() {
         let waits = Failure::new(Reason::Deadline, "no quorum confirmed the read").to_status();
         let silent = Status::deadline_exceeded("timed out");
-        for (status, is_unanswered) in [(waits, false), (silent, true)] {
+        for (status, is_no_response) in [(waits, false), (silent, true)] {
             let error = RequestError::from_status(&status);
-            assert_eq!((error.reason, error.is_unanswered()), (Reason::Deadline, is_unanswered));
+            assert_eq!((error.reason, error.is_no_response()), (Reason::Deadline, is_no_response));
         }
     }
 

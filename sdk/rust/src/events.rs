@@ -23,7 +23,7 @@ pub enum ConnectionEvent {
     Connected,
     /// An open connection broke. The next request that needs it reopens it.
     Lost,
-    /// A connection could not be opened. Calls that need it are retried until their deadlines.
+    /// A connection could not be opened. Requests that need it are retried until their deadlines.
     Unreachable {
         /// The system's error message.
         message: String,

@@ -7,7 +7,6 @@ use futures::stream::{BoxStream, Stream};
 use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll};
-use std::time::Duration;
 use synod_proto::v1::cluster_client::ClusterClient;
 use synod_proto::v1::{Reason, WatchRoleRequest, WatchRoleResponse};
 use tonic::{Request, Streaming};

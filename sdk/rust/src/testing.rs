@@ -123,7 +123,7 @@ impl Cluster {
         }
     }
 
-    /// The leadership of a member; none if it does not lead or does not answer.
+    /// The leadership of a member; none if it does not lead or does not respond.
     async fn leads(&self, member: usize) -> Option<u64> {
         let client = self.client(member).ok()?;
         let status = tokio::time::timeout(STATUS_TIMEOUT, client.status()).await.ok()?.ok()?;

@@ -13,7 +13,7 @@ use tower::{Service, ServiceExt};
 
 /// The header with the log id.
 pub(crate) const LOG_HEADER: &str = "synod-log";
-/// The one request that is answered for any log.
+/// The one request that has its response for any log.
 const STATUS: &str = "/synod.v1.Cluster/Status";
 
 /// What all connections of a client share.

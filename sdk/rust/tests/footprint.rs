@@ -39,9 +39,9 @@ fn few_crates_come_along() {
 }
 
 /// Returns the public signatures of a file, from `pub` to the body or the semicolon.
-fn shown(source: &str) -> Vec<String> {
+fn formatted(source: &str) -> Vec<String> {
     let source = source.split("#[cfg(test)]").next().unwrap_or_default();
-    let mut shown = Vec::new();
+    let mut formatted = Vec::new();
     let mut lines = source.lines().map(str::trim);
     while let Some(line) = lines.next() {
         if !line.starts_with("pub ") && !line.starts_with("impl From<") && !line.starts_with("impl TryFrom<")
@@ -58,9 +58,9 @@ fn shown(source: &str) -> Vec<String> {
             let Some(more) = lines.next() else { break };
             signature = format!("{signature} {more}");
         }
-        shown.push(signature);
+        formatted.push(signature);
     }
-    shown
+    formatted
 }
 
 /// Regression: types of tonic and prost in signatures, so that their next version would break every
@@ -73,7 +73,7 @@ fn no_signature_shows_the_transport() {
     }
     let mut count = 0;
     for file in files.iter().filter(|file| file.is_file() && !file.ends_with("src/wire.rs")) {
-        for signature in shown(&std::fs::read_to_string(file).unwrap()) {
+        for signature in formatted(&std::fs::read_to_string(file).unwrap()) {
             count += 1;
             // Private items are not visible, and conversions from messages are between our own types.
             if signature == SHARED || signature.starts_with("impl From<v1::") {
@@ -89,5 +89,5 @@ fn no_signature_shows_the_transport() {
 #[test]
 fn a_type_of_the_transport_is_seen() {
     let source = "/// x\n    pub fn raw(\n        &self,\n        channel: Channel,\n    ) -> u8 {\n}\npub struct A {\n";
-    assert_eq!(shown(source), ["pub fn raw( &self, channel: Channel, ) -> u8 {", "pub struct A {"]);
+    assert_eq!(formatted(source), ["pub fn raw( &self, channel: Channel, ) -> u8 {", "pub struct A {"]);
 }

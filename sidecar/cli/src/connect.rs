@@ -45,7 +45,7 @@ impl Socket {
     }
 }
 
-/// A member, and how long it may take to answer.
+/// A member, and how long it may take to respond.
 #[derive(Clone, Debug, Args)]
 pub(super) struct Member {
     #[command(flatten)]
@@ -83,18 +83,18 @@ fn explain(error: anyhow::Error, socket: &Path, advice: &str) -> anyhow::Error {
 
 /// Why no member responds on a socket, and what to do. `advice` says how to name another one.
 fn unreachable_message(path: &Path, advice: &str) -> String {
-    let path_shown = path.display();
+    let display_path = path.display();
     match UnixStream::connect(path).map_err(|error| error.kind()) {
         Err(ErrorKind::NotFound) => {
-            format!("there is no socket at {path_shown}: does a member run here? {advice}")
+            format!("there is no socket at {display_path}: does a member run here? {advice}")
         }
         Err(ErrorKind::PermissionDenied) => {
-            format!("this user may not open {path_shown}: join the group that the file belongs to")
+            format!("this user may not open {display_path}: join the group that the file belongs to")
         }
         Err(ErrorKind::ConnectionRefused) => {
-            format!("no member listens on {path_shown}: start it")
+            format!("no member listens on {display_path}: start it")
         }
-        Err(_) | Ok(_) => format!("no member responds on {path_shown}"),
+        Err(_) | Ok(_) => format!("no member responds on {display_path}"),
     }
 }
 

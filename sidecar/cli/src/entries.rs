@@ -346,7 +346,7 @@ pub(super) async fn tail(options: TailOptions) -> anyhow::Result<()> {
         return print(client.subscribe_until(Start::Time(since), end).await?, form).await;
     }
     let mut from = options.from.unwrap_or_else(|| {
-        // There may be fewer entries than asked for, because the log was trimmed.
+        // There may be fewer entries than requested, because the log was trimmed.
         bounds.first_index.max(last.saturating_sub(options.count) + 1)
     });
     loop {
@@ -355,7 +355,7 @@ pub(super) async fn tail(options: TailOptions) -> anyhow::Result<()> {
             true => futures::stream::once(client.subscribe(from)).try_flatten().boxed(),
             false if limit == 0 => return Ok(()),
             false => {
-                // This member has applied what was asked for just now.
+                // This member has applied what was requested just now.
                 let consistency = Consistency::Sequential;
                 client
                     .read(
@@ -367,7 +367,7 @@ pub(super) async fn tail(options: TailOptions) -> anyhow::Result<()> {
         };
         let mut entries = entries.peekable();
         match Pin::new(&mut entries).peek().await {
-            // The log was trimmed since its bounds were asked for.
+            // The log was trimmed since its bounds were requested.
             Some(Err(RequestError { reason: Reason::Compacted, first_index: Some(first), .. }))
                 if options.from.is_none() && *first > from =>
             {
@@ -464,8 +464,8 @@ pub(super) fn write_entry(out: &mut impl Write, entry: &Entry, form: EntryFormat
         EntryFormat::As(Format::Json) => {
             let time = entry.time.and_then(|time| time.duration_since(UNIX_EPOCH).ok());
             let time = time.and_then(|since| u64::try_from(since.as_micros()).ok()).map(Time);
-            let shown = JsonEntry::new(entry.index, &entry.payload, time, entry.headers.clone());
-            writeln!(out, "{}", serde_json::to_string(&shown)?)
+            let formatted = JsonEntry::new(entry.index, &entry.payload, time, entry.headers.clone());
+            writeln!(out, "{}", serde_json::to_string(&formatted)?)
         }
     }
 }

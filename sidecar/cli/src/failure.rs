@@ -13,7 +13,7 @@ pub(super) enum FailureKind {
     Rejected,
     /// It may have been done.
     Unknown,
-    /// No member answers.
+    /// No member responds.
     Unreachable,
     /// It was done, but the result could not be printed.
     OutputFailed,
@@ -82,7 +82,7 @@ impl FailureKind {
             _ if error.is::<OutputFailed>() => FailureKind::OutputFailed,
             _ if error.is::<UnknownOutcome>() || error.chain().any(is_unknown) => FailureKind::Unknown,
             Some(failure) if failure.reason == Reason::OutcomeUnknown => FailureKind::Unknown,
-            Some(failure) if failure.is_unanswered() => FailureKind::Unreachable,
+            Some(failure) if failure.is_no_response() => FailureKind::Unreachable,
             _ => FailureKind::Rejected,
         }
     }

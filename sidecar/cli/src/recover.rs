@@ -57,7 +57,7 @@ struct RecoveryReport {
     /// Entries up to this index are not in the new log.
     begins_after_index: u64,
     /// Whether they are given up by `--begin-after`, even where a disk has them.
-    given_up: bool,
+    abandoned: bool,
     kept_through_slot: u64,
     of_which_known_chosen: u64,
     last_index: u64,
@@ -136,7 +136,7 @@ pub(super) fn recover(options: &RecoverOptions) -> anyhow::Result<()> {
         done: false,
         base: plan.base.to_string(),
         begins_after_index: plan.trimmed.0,
-        given_up: options.begin_after.is_some(),
+        abandoned: options.begin_after.is_some(),
         kept_through_slot: plan.kept_through.0,
         of_which_known_chosen: plan.chosen_through.0,
         last_index: plan.last_index.0,
@@ -312,7 +312,7 @@ fn print_report(plan: &RecoveryReport, output: Format) -> anyhow::Result<()> {
             format!("entries {} to {}, slots up to {}", begin + 1, plan.last_index, plan.kept_through_slot)
         }
     };
-    let given_up = match plan.given_up {
+    let abandoned = match plan.abandoned {
         true => format!("every entry up to {}, also those that a disk has", plan.begins_after_index),
         false => String::new(),
     };
@@ -330,7 +330,7 @@ fn print_report(plan: &RecoveryReport, output: Format) -> anyhow::Result<()> {
         ("Log of", plan.base.clone()),
         ("Kept", entries),
         ("Kept, unsure", format!("{unsure} slots that may never have been acknowledged")),
-        ("Given up", given_up),
+        ("Given up", abandoned),
         ("Lost", lost),
         ("Possibly lost", undecided.collect::<Vec<_>>().join("\n")),
         ("You could", later),

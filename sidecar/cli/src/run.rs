@@ -101,7 +101,7 @@ pub(super) struct Options {
     /// Stop when this process ends; it must be the one that started this member.
     #[arg(long, value_name = "PID")]
     end_with: Option<i32>,
-    /// Send spans of traced requests to this collector, by OTLP over gRPC without TLS. The caller decides whether a call is
+    /// Send spans of traced requests to this collector, by OTLP over gRPC without TLS. The caller decides whether a request is
     /// traced (docs/tracing.md).
     #[arg(long, env = "SYNOD_OTLP_ENDPOINT", value_name = "http://HOST:4317")]
     otlp_endpoint: Option<String>,

@@ -9,7 +9,7 @@ use synod_client::wire::channel;
 use synod_client::{
     AppendError, AppendOptions, Consistency, IdempotencyKey, Outcome, Reason, Repeats, RequestError,
 };
-use synod_proto::v1::append_stream_response::Outcome as Answer;
+use synod_proto::v1::append_stream_response::Outcome as Response;
 use synod_proto::v1::log_client::LogClient;
 use synod_proto::v1::subscribe_request::Start;
 use synod_proto::v1::{
@@ -52,8 +52,8 @@ async fn oversized_requests_are_rejected() {
     assert_eq!(error.reason, Reason::CallTooLarge, "{error}");
     assert_eq!(error.outcome, Outcome::NotAppended);
     let request = AppendStreamRequest { tag: 1, append: Some(huge()), timeout_ms: 0 };
-    let mut answers = log.append_stream(futures::stream::iter([request])).await.unwrap().into_inner();
-    let error = synod_client::wire::error(&answers.message().await.unwrap_err());
+    let mut status = log.append_stream(futures::stream::iter([request])).await.unwrap().into_inner();
+    let error = synod_client::wire::error(&status.message().await.unwrap_err());
     assert_eq!(error.reason, Reason::CallTooLarge, "{error}");
     let status =
         log.subscribe(SubscribeRequest { start: Some(Start::From(0)), end: None }).await.unwrap_err();
@@ -78,10 +78,10 @@ async fn unfinished_stream_reports_an_error() {
     let first = AppendStreamRequest { tag: 1, append: Some(append), timeout_ms: 0 };
     // The client has more to send.
     let requests = futures::stream::iter([first]).chain(futures::stream::pending());
-    let mut answers = log.append_stream(requests).await.unwrap().into_inner();
-    assert_eq!(answers.message().await.unwrap().map(|answer| answer.tag), Some(1));
+    let mut status = log.append_stream(requests).await.unwrap().into_inner();
+    assert_eq!(status.message().await.unwrap().map(|response| response.tag), Some(1));
     assert_eq!(cluster.members[0].terminate(), Some(0));
-    let ended = answers.message().await.expect_err("not all was read");
+    let ended = status.message().await.expect_err("not all was read");
     assert_eq!(synod_client::wire::error(&ended).reason, Reason::Stopping, "{ended}");
 }
 
@@ -122,25 +122,25 @@ async fn headers_out_of_their_bounds() {
     ] {
         let status = log.append(request.clone()).await.unwrap_err();
         let failure = Failure::from_status(&status).unwrap();
-        let told = (failure.reason(), failure.outcome());
-        assert_eq!(told, (reason, Outcome::NotAppended), "{status}");
+        let reported = (failure.reason(), failure.outcome());
+        assert_eq!(reported, (reason, Outcome::NotAppended), "{status}");
         let request = AppendStreamRequest { tag: 1, append: Some(request), timeout_ms: 0 };
-        let mut answers = log.append_stream(futures::stream::iter([request])).await.unwrap().into_inner();
-        let told = match answers.message().await {
-            Ok(Some(AppendStreamResponse { outcome: Some(Answer::Failure(failure)), .. })) => {
+        let mut status = log.append_stream(futures::stream::iter([request])).await.unwrap().into_inner();
+        let reported = match status.message().await {
+            Ok(Some(AppendStreamResponse { outcome: Some(Response::Failure(failure)), .. })) => {
                 failure.reason()
             }
             Err(status) => Failure::from_status(&status).unwrap().reason(),
             other => panic!("{other:?}"),
         };
-        assert_eq!(told, reason);
+        assert_eq!(reported, reason);
     }
     let client = cluster.members[0].client();
     assert_eq!(client.tail(Consistency::Linearizable).await.unwrap(), 0, "nothing reached the log");
     let within =
         [entry(0, &[(&longest, 1_024), ("a", 0)]), many(32), entry(mib - 10_000, &[("az-09", 1_000)])];
-    let answer = log.append(new(within.to_vec())).await.unwrap().into_inner();
-    assert_eq!(answer.last_index, 3);
+    let response = log.append(new(within.to_vec())).await.unwrap().into_inner();
+    assert_eq!(response.last_index, 3);
     let read: Vec<_> = client.read(1, Default::default()).try_collect().await.unwrap();
     let began = std::time::SystemTime::now() - TIMEOUT;
     for (entry, sent) in read.iter().zip(&within) {
@@ -178,7 +178,7 @@ impl Encoder for Raw {
     }
 }
 
-/// docs: reliability.md, fault 53: malformed protobuf ends its call, not the member.
+/// docs: reliability.md, fault 53: malformed protobuf ends its request, not the member.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn malformed_messages() {
@@ -196,7 +196,7 @@ async fn malformed_messages() {
     assert_eq!(cluster.members[0].client().append("fine").await.unwrap().first_index, 1);
 }
 
-/// Regression: an unreadable append ended the stream with all other calls on it.
+/// Regression: an unreadable append ended the stream with all other requests on it.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn malformed_append_fails_only_its_request() {
@@ -211,14 +211,14 @@ async fn malformed_append_fails_only_its_request() {
     client.ready().await.unwrap();
     let path = "/synod.v1.Log/AppendStream".parse().unwrap();
     let requests = tonic::Request::new(futures::stream::iter([good(1), bad, good(3)]));
-    let answers = client.streaming(requests, path, Raw).await.unwrap().into_inner();
-    let mut answers: Vec<AppendStreamResponse> = answers.try_collect().await.unwrap();
-    answers.sort_by_key(|answer| answer.tag);
-    assert_eq!(answers.iter().map(|answer| answer.tag).collect::<Vec<_>>(), [1, 2, 3]);
+    let status = client.streaming(requests, path, Raw).await.unwrap().into_inner();
+    let mut status: Vec<AppendStreamResponse> = status.try_collect().await.unwrap();
+    status.sort_by_key(|response| response.tag);
+    assert_eq!(status.iter().map(|response| response.tag).collect::<Vec<_>>(), [1, 2, 3]);
     for n in [0, 2] {
-        assert!(matches!(answers[n].outcome, Some(Answer::Appended(_))), "{answers:?}");
+        assert!(matches!(status[n].outcome, Some(Response::Appended(_))), "{status:?}");
     }
-    let Some(Answer::Failure(failure)) = &answers[1].outcome else { panic!("{answers:?}") };
+    let Some(Response::Failure(failure)) = &status[1].outcome else { panic!("{status:?}") };
     assert_eq!((failure.reason(), failure.outcome()), (Reason::Malformed, Outcome::NotAppended));
 }
 
@@ -233,7 +233,7 @@ async fn deadline_has_the_same_code_on_every_rpc() {
     }
     let member = &cluster.members[stays];
     until("the member knows of no leader", || async {
-        let leader = member.answers().await.leader;
+        let leader = member.status().await.leader;
         if leader.is_none() { Ok(()) } else { Err(leader) }
     })
     .await;
@@ -244,8 +244,8 @@ async fn deadline_has_the_same_code_on_every_rpc() {
     request.set_timeout(timely(2_000));
     let unary = log.append(request).await.unwrap_err();
     let request = AppendStreamRequest { tag: 1, append: Some(append()), timeout_ms: 2_000 };
-    let mut answers = log.append_stream(futures::stream::iter([request])).await.unwrap().into_inner();
-    let Some(Answer::Failure(streamed)) = answers.message().await.unwrap().unwrap().outcome else {
+    let mut status = log.append_stream(futures::stream::iter([request])).await.unwrap().into_inner();
+    let Some(Response::Failure(streamed)) = status.message().await.unwrap().unwrap().outcome else {
         panic!("it was appended without a quorum");
     };
     let mut request = tonic::Request::new(TailRequest::default());
@@ -277,17 +277,17 @@ async fn socket_paths() {
     // The socket of a dead process is replaced.
     member.socket = dir.path().join("m.sock");
     member.start();
-    member.answers().await;
+    member.status().await;
     member.kill();
     assert!(member.socket.exists());
     member.start();
-    member.answers().await;
+    member.status().await;
     // The socket of a running process is not.
     let mut other = Member::new(dir.path(), "other");
     other.socket = member.socket.clone();
     let output = other.run_to_end();
     assert!(stderr(&output).contains("in use by a running process"), "{}", stderr(&output));
-    member.answers().await;
+    member.status().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -303,7 +303,7 @@ async fn data_directories() {
         "{}",
         stderr(&output)
     );
-    owner.answers().await;
+    owner.status().await;
 
     let mut cluster = cluster;
     cluster.members[0].kill();
@@ -323,7 +323,7 @@ async fn data_directories() {
 /// docs: reliability.md, fault 11: a full disk rejects appends with a clear error, and reads continue.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn a_disk_without_room() {
+async fn full_disk() {
     let mut cluster = Cluster::of(1).await;
     let key = || {
         let repeats = Repeats::Key(IdempotencyKey::new("once").minted_at(0));
@@ -362,7 +362,7 @@ async fn a_full_disk_ends_the_process() {
     ];
     member.start();
     // The admin socket is on the small disk in the other namespace, so the command must run there.
-    let own = id(member.answers().await.member);
+    let own = id(member.status().await.member);
     let admin = binary()
         .args(["admin", "initialize", "--cluster-id", &uuid::Uuid::new_v4().to_string()])
         .arg(format!("--member={own}=small"))
@@ -379,9 +379,9 @@ async fn a_full_disk_ends_the_process() {
         appended += 1;
         assert!(appended < 100, "the disk never filled up");
     }
-    let (code, said) = member.end();
+    let (code, output) = member.end();
     assert_eq!(code, Some(1));
-    assert!(said.contains("is full: make the volume larger"), "{said}");
+    assert!(output.contains("is full: make the volume larger"), "{output}");
 }
 
 #[test]
@@ -409,7 +409,7 @@ fn command_lines() {
 async fn admin_calls() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
-    let own = id(member.answers().await.member);
+    let own = id(member.status().await.member);
     // Another genesis: first another cluster id, then another list.
     let elsewhere = format!("--cluster-id={}", uuid::Uuid::new_v4());
     let listed = format!("--member={own}=n0");
@@ -461,7 +461,7 @@ async fn names_are_rejected_before_the_log() {
     }
 }
 
-/// A member answers before it belongs to a cluster, and says what to do.
+/// A member responds before it belongs to a cluster, and says what to do.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn uninitialized_member_reports_its_state() {
@@ -489,8 +489,8 @@ async fn uninitialized_member_reports_its_state() {
     assert!((21..100).contains(&turned), "an idle member's loop turned {turned} times");
     cluster.initialize().await;
     until("ready on the health port", || async {
-        let answer = health("/readyz").await;
-        if answer.starts_with("HTTP/1.1 200") { Ok(()) } else { Err(answer) }
+        let response = health("/readyz").await;
+        if response.starts_with("HTTP/1.1 200") { Ok(()) } else { Err(response) }
     })
     .await;
     assert!(health("/metrics").await.contains("synod_last_index 0"));
@@ -498,13 +498,13 @@ async fn uninitialized_member_reports_its_state() {
 
 async fn http(address: std::net::SocketAddr, path: &str) -> String {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    let asking = async {
+    let requesting = async {
         let mut stream = tokio::net::TcpStream::connect(address).await?;
         let request = format!("GET {path} HTTP/1.1\r\nHost: synod\r\nConnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await?;
-        Ok::<_, std::io::Error>(answer)
+        let mut response = String::new();
+        stream.read_to_string(&mut response).await?;
+        Ok::<_, std::io::Error>(response)
     };
-    tokio::time::timeout(Duration::from_secs(10), asking).await.unwrap().unwrap()
+    tokio::time::timeout(Duration::from_secs(10), requesting).await.unwrap().unwrap()
 }

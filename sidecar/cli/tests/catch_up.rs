@@ -40,17 +40,17 @@ impl Appends {
 /// Waits until the log of `leader` is trimmed past a slot.
 async fn trimmed_past(leader: &Member, slot: u64) {
     until("the log goes on without it", || async {
-        let trimmed = leader.answers().await.trim_through;
+        let trimmed = leader.status().await.trim_through;
         if trimmed > slot { Ok(()) } else { Err((trimmed, slot)) }
     })
     .await;
 }
 
 /// Waits until a member has on disk everything that the leader now knows to be chosen.
-async fn is_there(member: &Member, leader: &Member) {
-    let target = leader.answers().await.chosen_through;
+async fn has_caught_up(member: &Member, leader: &Member) {
+    let target = leader.status().await.chosen_through;
     until("it is there", || async {
-        let durable = member.answers().await.durable_through;
+        let durable = member.status().await.durable_through;
         if durable >= target { Ok(()) } else { Err((durable, target)) }
     })
     .await;
@@ -78,32 +78,32 @@ async fn lagging_follower_catches_up() {
     let mut cluster = Cluster::of(3).await;
     let leader = cluster.leader().await;
     let late = (leader + 1) % 3;
-    let told = cluster.members[leader].admin(&["settings", "--retain-bytes", "1000000"]);
-    assert!(told.status.success(), "{}", stderr(&told));
+    let reported = cluster.members[leader].admin(&["settings", "--retain-bytes", "1000000"]);
+    assert!(reported.status.success(), "{}", stderr(&reported));
     let appends = Appends::start(&cluster.members[leader].client());
     for round in 0..6 {
-        let before = cluster.members[late].answers().await;
+        let before = cluster.members[late].status().await;
         cluster.members[late].kill();
         trimmed_past(&cluster.members[leader], before.chosen_through).await;
         cluster.members[late].start();
         if round % 2 == 0 {
             // Kill it again, wherever it is by then.
-            cluster.members[late].answers().await;
+            cluster.members[late].status().await;
             continue;
         }
         let late = &cluster.members[late];
         until("it installs a snapshot", || async {
-            let trimmed = late.answers().await.trim_through;
+            let trimmed = late.status().await.trim_through;
             if trimmed > before.chosen_through { Ok(()) } else { Err(trimmed) }
         })
         .await;
     }
     let (leader, late) = (&cluster.members[leader], &cluster.members[late]);
     for _ in 0..3 {
-        is_there(late, leader).await;
+        has_caught_up(late, leader).await;
     }
     appends.end().await;
-    is_there(late, leader).await;
+    has_caught_up(late, leader).await;
     // The last trim may still be in progress.
     let (has, should) = until("both read from where the log begins", || async {
         let first = first_index(leader).await;

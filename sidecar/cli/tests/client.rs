@@ -1,22 +1,14 @@
 //! The Rust SDK against real members.
 
-use crate::common::{Cluster, Member, until};
+use crate::common::long_timeout;
+use crate::common::{Cluster, until};
 use bytes::Bytes;
 use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt};
-use rustix::process::{Pid, Signal};
+use rustix::process::Signal;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use synod_client::{AppendOptions, Client, Consistency, ReadOptions, Reason, Start, Subscription, Until};
-
-fn signal(member: &Member, signal: Signal) {
-    let pid = Pid::from_raw(i32::try_from(member.process()).unwrap()).unwrap();
-    rustix::process::kill_process(pid, signal).unwrap();
-}
-
-fn patient() -> AppendOptions {
-    AppendOptions { timeout: Some(Duration::from_secs(60)), ..AppendOptions::default() }
-}
 
 /// Appends `count` entries in parallel, and returns their indexes in the order in which the
 /// futures were first polled.
@@ -26,7 +18,8 @@ async fn together(client: &Client, count: usize) -> Vec<u64> {
         let polled = &polled;
         async move {
             let place = polled.fetch_add(1, Ordering::Relaxed);
-            let appended = client.append_with(vec![Bytes::from(n.to_string())], patient()).await.unwrap();
+            let appended =
+                client.append_with(vec![Bytes::from(n.to_string())], long_timeout()).await.unwrap();
             (place, appended.first_index)
         }
     };
@@ -35,7 +28,7 @@ async fn together(client: &Client, count: usize) -> Vec<u64> {
     indexes.into_iter().map(|(_, index)| index).collect()
 }
 
-/// Regression: a call awaited twice before it took its place, so that later calls overtook it.
+/// Regression: a request awaited twice before it took its place, so that later requests overtook it.
 #[tokio::test(flavor = "multi_thread")]
 async fn appends_keep_submission_order() {
     let cluster = Cluster::of(1).await;
@@ -62,7 +55,7 @@ async fn appends_do_not_wait_for_readers() {
         assert_eq!(subscription.next().await.unwrap().unwrap().index, 1);
         unread.push(subscription);
     }
-    // Appends and other calls still work.
+    // Appends and other requests still work.
     let appended = client.append("after").await.unwrap();
     assert_eq!(client.tail(Consistency::Linearizable).await.unwrap(), appended.first_index);
     for mut subscription in unread {
@@ -93,13 +86,7 @@ async fn requests_to_a_paused_member_time_out() {
     let client = member.client();
     client.append("entry").await.unwrap();
     let client = client.timeout(Duration::from_millis(500));
-    signal(member, Signal::STOP);
-    let stat = format!("/proc/{}/stat", member.process());
-    until("it stands still", || async {
-        let stat = std::fs::read_to_string(&stat).unwrap();
-        if stat.contains(") T ") { Ok(()) } else { Err(stat) }
-    })
-    .await;
+    member.pause();
     for consistency in [Consistency::Linearizable, Consistency::Sequential] {
         assert!(client.tail(consistency).await.is_err());
         let read = client.read(1, ReadOptions { consistency, ..ReadOptions::default() });
@@ -107,7 +94,7 @@ async fn requests_to_a_paused_member_time_out() {
     }
     assert!(client.status().await.is_err());
     assert!(client.consumers().list(Consistency::Linearizable).await.is_err());
-    signal(member, Signal::CONT);
+    member.signal(Signal::CONT);
     until("it answers again", || async { client.status().await.map_err(|error| error.reason) }).await;
 }
 

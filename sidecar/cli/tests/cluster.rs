@@ -9,12 +9,12 @@ use synod_client::{AppendError, AppendOptions, Client, Consistency, ReadOptions}
 use synod_proto::v1::log_client::LogClient;
 use synod_proto::v1::{AppendRequest, MemberState, Role};
 
-fn patient() -> AppendOptions {
+fn long_timeout() -> AppendOptions {
     AppendOptions { timeout: Some(Duration::from_secs(30)), ..AppendOptions::default() }
 }
 
 async fn append(client: &Client, text: impl Into<Bytes>) -> u64 {
-    client.append_with(vec![text.into()], patient()).await.unwrap().first_index
+    client.append_with(vec![text.into()], long_timeout()).await.unwrap().first_index
 }
 
 async fn read_all(client: &Client, consistency: Consistency) -> Vec<String> {
@@ -46,7 +46,7 @@ async fn three_members_keep_one_log() {
     }
 }
 
-/// A call's entries share one slot; `expected_index` is checked when it is applied
+/// A request's entries share one slot; `expected_index` is checked when it is applied
 /// (docs: protocol.md, "Sessions").
 #[tokio::test(flavor = "multi_thread")]
 async fn batch_appends_are_atomic() {
@@ -54,7 +54,7 @@ async fn batch_appends_are_atomic() {
     let client = cluster.members[0].client();
     let many = client.append_many((0..100).map(|n| Bytes::from(format!("{n}"))).collect()).await.unwrap();
     assert_eq!((many.first_index, many.last_index), (1, 100));
-    let expecting = |index| AppendOptions { expected_index: Some(index), ..patient() };
+    let expecting = |index| AppendOptions { expected_index: Some(index), ..long_timeout() };
     let rejected = client.append_with(vec!["no".into()], expecting(99)).await;
     assert!(matches!(rejected, Err(AppendError::UnexpectedIndex { tail: 100 })), "{rejected:?}");
     assert_eq!(client.append_with(vec!["yes".into()], expecting(100)).await.unwrap().first_index, 101);
@@ -126,8 +126,8 @@ async fn members_are_added_and_removed() {
     let mut cluster = Cluster::of(3).await;
     append(&cluster.members[0].client(), "before").await;
     let new = cluster.add().await;
-    cluster.let_join(new, 0).await;
-    let new_id = id(cluster.members[new].answers().await.member);
+    cluster.join(new, 0).await;
+    let new_id = id(cluster.members[new].status().await.member);
     let change = |leader: usize, arguments: &[&str]| {
         let output = cluster.members[leader].admin(arguments);
         assert!(output.status.success(), "{arguments:?}: {}", stderr(&output));
@@ -137,7 +137,7 @@ async fn members_are_added_and_removed() {
     change(leader, &["promote", "--member", &new_id]);
     let (gone, gone_id) = {
         let gone = (leader + 1) % 3;
-        (gone, id(cluster.members[gone].answers().await.member))
+        (gone, id(cluster.members[gone].status().await.member))
     };
     change(leader, &["remove", "--member", &gone_id]);
     let removed = until("the removed member knows it", || async {
@@ -168,7 +168,7 @@ async fn members_are_added_and_removed() {
     assert!(stderr(&wrong).contains("belongs to member"), "{}", stderr(&wrong));
     let output = cluster.members[gone].admin(&["renew", "--member", &gone_id]);
     assert!(output.status.success(), "{}", stderr(&output));
-    let fresh = cluster.members[gone].answers().await;
+    let fresh = cluster.members[gone].status().await;
     assert_eq!(fresh.state(), MemberState::Uninitialized);
     assert_ne!(id(fresh.member), gone_id);
 }
@@ -180,15 +180,15 @@ async fn members_are_added_and_removed() {
 async fn a_bootstrap_member_that_waits_for_a_lost_one_starts_over() {
     let cluster = Cluster::empty(1).await;
     let member = &cluster.members[0];
-    let own = id(member.answers().await.member);
+    let own = id(member.status().await.member);
     let here = format!("--cluster-id={}", cluster.cluster_id);
     let listed = format!("--member={own}=n0");
     let output = member.admin(&["initialize", &here, &listed, "--member=00000000000000aa=n1"]);
     assert!(output.status.success(), "{}", stderr(&output));
-    assert_eq!(member.answers().await.state(), MemberState::Joining);
+    assert_eq!(member.status().await.state(), MemberState::Joining);
     let output = member.admin(&["renew", "--member", &own]);
     assert!(output.status.success(), "{}", stderr(&output));
-    let fresh = member.answers().await;
+    let fresh = member.status().await;
     assert_eq!(fresh.state(), MemberState::Uninitialized);
     let fresh = id(fresh.member);
     assert_ne!(fresh, own);
@@ -205,7 +205,7 @@ async fn leadership_is_transferred() {
     let cluster = Cluster::of(3).await;
     let leader = cluster.leader().await;
     let target = (leader + 1) % 3;
-    let target_id = id(cluster.members[target].answers().await.member);
+    let target_id = id(cluster.members[target].status().await.member);
     let output = cluster.members[leader].admin(&["transfer-leader", "--to", &target_id]);
     assert!(output.status.success(), "{}", stderr(&output));
     assert_eq!(cluster.leader().await, target);
@@ -265,15 +265,15 @@ async fn stopping_leader_transfers_leadership() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn requests_wait_for_the_next_leader() {
-    const CALLS: usize = 300;
+    const REQUESTS: usize = 300;
     let mut cluster = Cluster::of(3).await;
     let leader = cluster.leader().await;
     let follower = (leader + 1) % 3;
-    let dead = cluster.members[leader].answers().await.member;
+    let dead = cluster.members[leader].status().await.member;
     let log = LogClient::new(channel(&cluster.members[follower].socket).unwrap());
     cluster.members[leader].kill();
     until("the follower knows that the leader is gone", || async {
-        let status = cluster.members[follower].answers().await;
+        let status = cluster.members[follower].status().await;
         match status.peers.iter().any(|peer| peer.member == dead && peer.connected) {
             true => Err(status),
             false => Ok(()),
@@ -281,7 +281,7 @@ async fn requests_wait_for_the_next_leader() {
     })
     .await;
     let mut calls = tokio::task::JoinSet::new();
-    for number in 0..CALLS {
+    for number in 0..REQUESTS {
         let mut log = log.clone();
         calls.spawn(async move {
             let entries = vec![format!("call {number}").into()];
@@ -291,8 +291,8 @@ async fn requests_wait_for_the_next_leader() {
         });
     }
     let failed: Vec<_> = calls.join_all().await.into_iter().filter_map(Result::err).collect();
-    assert!(failed.is_empty(), "{} of {CALLS} calls failed: {:?}", failed.len(), failed.first());
+    assert!(failed.is_empty(), "{} of {REQUESTS} calls failed: {:?}", failed.len(), failed.first());
     let all = read_all(&cluster.members[follower].client(), Consistency::Linearizable).await;
-    assert_eq!(all.len(), CALLS);
-    assert_eq!(all.iter().collect::<std::collections::BTreeSet<_>>().len(), CALLS);
+    assert_eq!(all.len(), REQUESTS);
+    assert_eq!(all.iter().collect::<std::collections::BTreeSet<_>>().len(), REQUESTS);
 }

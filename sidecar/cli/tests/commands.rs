@@ -113,12 +113,12 @@ fn dev_runs_a_cluster() {
 }
 
 /// Runs a `dev` command that injects a fault into the cluster in `dir`.
-fn hurt(dir: &Path, arguments: &[&str]) -> std::process::Output {
+fn inject(dir: &Path, arguments: &[&str]) -> std::process::Output {
     binary().arg("dev").args(arguments).arg("--dir").arg(dir).output().unwrap()
 }
 
-fn hurts(dir: &Path, arguments: &[&str]) -> String {
-    let output = hurt(dir, arguments);
+fn inject_ok(dir: &Path, arguments: &[&str]) -> String {
+    let output = inject(dir, arguments);
     assert!(output.status.success(), "{arguments:?}: {}", stderr(&output));
     String::from_utf8(output.stdout).unwrap()
 }
@@ -138,33 +138,33 @@ fn dev_injects_faults() {
         assert_eq!(appended, format!("{number}\n"));
     };
     goes_on(0);
-    hurts(dir.path(), &["kill", "0"]);
+    inject_ok(dir.path(), &["kill", "0"]);
     goes_on(1);
-    assert_eq!(hurt(dir.path(), &["kill", "0"]).status.code(), Some(1));
-    hurts(dir.path(), &["start", "0"]);
+    assert_eq!(inject(dir.path(), &["kill", "0"]).status.code(), Some(1));
+    inject_ok(dir.path(), &["start", "0"]);
     assert!(at(sockets[0], &["wait", "--for", "ready"]).is_empty());
     goes_on(0);
-    hurts(dir.path(), &["pause", "1"]);
+    inject_ok(dir.path(), &["pause", "1"]);
     goes_on(2);
-    hurts(dir.path(), &["resume", "1"]);
+    inject_ok(dir.path(), &["resume", "1"]);
     goes_on(1);
-    hurts(dir.path(), &["cut", "2"]);
+    inject_ok(dir.path(), &["cut", "2"]);
     goes_on(0);
     let unknown =
         binary().args(["append", "--timeout", "1", "late", "--socket"]).arg(sockets[2]).output().unwrap();
     assert!(!unknown.status.success());
-    hurts(dir.path(), &["heal", "2"]);
-    hurts(dir.path(), &["slow", "0", "--by", "20"]);
-    let shown = json(&hurts(dir.path(), &["show"]));
+    inject_ok(dir.path(), &["heal", "2"]);
+    inject_ok(dir.path(), &["slow", "0", "--by", "20"]);
+    let printed = json(&inject_ok(dir.path(), &["show"]));
     assert_eq!(
-        (&shown[0]["slow_ms"], &shown[2]["is_cut"], &shown[1]["state"]),
+        (&printed[0]["slow_ms"], &printed[2]["is_cut"], &printed[1]["state"]),
         (&20.into(), &false.into(), &"running".into())
     );
     at(sockets[0], &["append", "--timeout", "60", "slow"]);
-    let missing = hurt(dir.path(), &["kill", "3"]);
+    let missing = inject(dir.path(), &["kill", "3"]);
     assert!(stderr(&missing).contains("the members are 0 to 2"), "{}", stderr(&missing));
     interrupt(dev);
-    let gone = hurt(dir.path(), &["kill", "0"]);
+    let gone = inject(dir.path(), &["kill", "0"]);
     assert!(stderr(&gone).contains("no dev cluster runs"), "{}", stderr(&gone));
 }
 
@@ -175,9 +175,9 @@ fn a_killed_leader_loses_nothing() {
     let folder = Path::new(env!("CARGO_BIN_EXE_synod")).parent().unwrap();
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/try/run");
     let output = std::process::Command::new(script).arg(folder).output().unwrap();
-    let said = String::from_utf8(output.stdout).unwrap();
-    assert!(output.status.success(), "{said} {}", String::from_utf8_lossy(&output.stderr));
-    assert!(said.ends_with("once each and in order.\n"), "{said}");
+    let text = String::from_utf8(output.stdout).unwrap();
+    assert!(output.status.success(), "{text} {}", String::from_utf8_lossy(&output.stderr));
+    assert!(text.ends_with("once each and in order.\n"), "{text}");
 }
 
 /// Lines are appended quickly and in order, and none is lost if the reader of the indexes ends.
@@ -204,12 +204,12 @@ fn start(socket: &Path, arguments: &[&str]) -> Child {
 /// The exit code of a command, and its failure as data if it printed that.
 fn failure(command: Child) -> (Option<i32>, Value) {
     let output = command.wait_with_output().unwrap();
-    let said = String::from_utf8(output.stdout).unwrap();
-    (output.status.code(), if said.is_empty() { Value::Null } else { json(&said)["error"].clone() })
+    let text = String::from_utf8(output.stdout).unwrap();
+    (output.status.code(), if text.is_empty() { Value::Null } else { json(&text)["error"].clone() })
 }
 
 /// Commands that ask a member for its log.
-const ASKING: [&[&str]; 11] = [
+const LOG_COMMANDS: [&[&str]; 11] = [
     &["append", "x"],
     &["append"],
     &["tail"],
@@ -236,20 +236,20 @@ async fn unreachable_member_differs_from_rejection() {
     };
     member.pause();
     let others: [&[&str]; 5] = [&["status"], &["members"], &["history"], &["probe"], &["wait"]];
-    let mut asked = Vec::new();
-    for arguments in ASKING.iter().chain(&others) {
+    let mut request = Vec::new();
+    for arguments in LOG_COMMANDS.iter().chain(&others) {
         for socket in [&member.socket, &missing] {
             let arguments = [*arguments, &["--timeout", "1"]].concat();
-            asked.push((start(socket, &arguments), arguments, socket));
+            request.push((start(socket, &arguments), arguments, socket));
         }
     }
-    for (command, arguments, socket) in asked {
+    for (command, arguments, socket) in request {
         assert_eq!(failure(command), (Some(4), Value::Null), "{arguments:?} {socket:?}");
     }
     assert_eq!(failure(start(&member.socket, &["wait", "--timeout", "0"])).0, Some(4));
     signal(rustix::process::Signal::CONT);
     at(&member.socket, &["wait", "--for", "socket", "--timeout", "0"]);
-    // The timeout is that of the whole command: the first one goes on trying when the second has given up.
+    // The timeout is that of the whole command: the first one keeps retrying when the second has given up.
     let mut long = start(&missing, &["append", "x", "--timeout", "3600"]);
     assert_eq!(failure(start(&missing, &["append", "x", "--timeout", "1"])).0, Some(4));
     assert!(long.try_wait().unwrap().is_none());
@@ -264,24 +264,24 @@ async fn inactive_member_reports_its_state() {
     let mut cluster = Cluster::of(2).await;
     let leader = cluster.leader().await;
     let gone = 1 - leader;
-    let id = crate::common::id(cluster.members[gone].answers().await.member);
+    let id = crate::common::id(cluster.members[gone].status().await.member);
     let removed = cluster.members[leader].admin(&["remove", "--member", &id]);
     assert!(removed.status.success(), "{}", stderr(&removed));
     crate::common::until("it knows that it is removed", || async {
-        let state = cluster.members[gone].answers().await.state();
+        let state = cluster.members[gone].status().await.state();
         if state == synod_proto::v1::MemberState::Removed { Ok(()) } else { Err(state) }
     })
     .await;
     let empty = cluster.add().await;
-    let mut asked = Vec::new();
-    for arguments in ASKING {
+    let mut request = Vec::new();
+    for arguments in LOG_COMMANDS {
         // A command that waited for the removed member would not end.
         for (member, timeout, state) in [(empty, "1", "UNINITIALIZED"), (gone, "86400", "REMOVED")] {
             let arguments = [arguments, &["-o", "json", "--timeout", timeout]].concat();
-            asked.push((start(&cluster.members[member].socket, &arguments), arguments, state));
+            request.push((start(&cluster.members[member].socket, &arguments), arguments, state));
         }
     }
-    for (command, arguments, state) in asked {
+    for (command, arguments, state) in request {
         let (code, error) = failure(command);
         assert_eq!((code, &error["reason"]), (Some(1), &"NOT_ACTIVE".into()), "{arguments:?} {error}");
         assert_eq!(error["state"], state, "{arguments:?}");
@@ -334,12 +334,12 @@ async fn exit_codes_report_the_outcome() {
         (output.status.code(), String::from_utf8(output.stdout).unwrap())
     };
     assert_eq!(run(&socket, &["append", "a"]).0, Some(0));
-    let (code, said) = run(&socket, &["append", "-o", "json", "--expected-index", "7", "b"]);
-    let error = &json(&said)["error"];
+    let (code, output) = run(&socket, &["append", "-o", "json", "--expected-index", "7", "b"]);
+    let error = &json(&output)["error"];
     assert_eq!((code, &error["outcome"]), (Some(1), &"refused".into()));
     assert_eq!((&error["reason"], &error["tail"]), (&"EXPECTED_INDEX".into(), &1.into()));
-    let (_, said) = run(&nobody, &["append", "-o", "json", "--timeout", "1", "b"]);
-    assert_eq!(json(&said)["error"]["outcome"], "unreachable");
+    let (_, output) = run(&nobody, &["append", "-o", "json", "--timeout", "1", "b"]);
+    assert_eq!(json(&output)["error"]["outcome"], "unreachable");
     assert_eq!(run(&socket, &["append", "--no-such-option"]).0, Some(2));
     assert_eq!(run(&socket, &["wait", "--timeout", "18446744073709551615"]).0, Some(2));
     for (command, done) in [
@@ -378,13 +378,13 @@ async fn lines_before_an_invalid_one_are_reported() {
     assert!(stderr(&output).contains("3000 lines are in the log, the last at index "), "{}", stderr(&output));
 }
 
-/// The leader removes itself, hands over, and takes no part any more: that is no failure.
+/// The leader removes itself, transfers leadership, and is no longer active: that is no failure.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn a_leader_may_be_asked_to_remove_itself() {
     let cluster = Cluster::of(3).await;
     let leader = &cluster.members[cluster.leader().await];
-    let id = crate::common::id(leader.answers().await.member);
+    let id = crate::common::id(leader.status().await.member);
     let removed = leader.admin(&["remove", "--member", &id]);
     assert!(removed.status.success(), "{}", stderr(&removed));
 }
@@ -420,7 +420,7 @@ async fn entries_are_escaped() {
     reads(&["1\ta\\n2\\tb\\u{1b}[31m", "2\ttwo\\nlines\\xff"]);
     at(socket, &["append", "three"]);
     reads(&["3\tthree"]);
-    assert!(at_nobody(&["completion", "bash"]).contains("consumers"));
+    assert!(without_member(&["completion", "bash"]).contains("consumers"));
 }
 
 /// A leader that stops right after an append records what is chosen, so that its disk shows every acknowledged
@@ -463,7 +463,7 @@ async fn read_by_index_and_print_role() {
     assert_eq!(at(socket, &["role"]), format!("leader\t{epoch}\n"));
 }
 
-fn at_nobody(arguments: &[&str]) -> String {
+fn without_member(arguments: &[&str]) -> String {
     let output = binary().args(arguments).output().unwrap();
     assert!(output.status.success(), "{}", stderr(&output));
     String::from_utf8(output.stdout).unwrap()

@@ -1,14 +1,10 @@
 //! Consumers: durable named positions that hold back trimming (docs: socket.md, "Consumers").
 
+use crate::common::append_numbers;
 use crate::common::{Cluster, Member, binary, stderr, until};
-use bytes::Bytes;
 use futures::TryStreamExt;
 use serde_json::Value;
-use synod_client::{Client, Consistency, Consumer, ReadOptions, Reason, RequestError};
-
-async fn append(client: &Client, count: usize) -> u64 {
-    client.append_many((0..count).map(|n| Bytes::from(format!("{n}"))).collect()).await.unwrap().last_index
-}
+use synod_client::{Consistency, Consumer, ReadOptions, Reason, RequestError};
 
 async fn retain(cluster: &Cluster, entries: &str) {
     let output = cluster.members[0].admin(&["settings", "--retain-entries", entries]);
@@ -23,7 +19,7 @@ async fn first_index(member: &Member) -> u64 {
 async fn trimmed_past(cluster: &Cluster, index: u64) {
     let client = cluster.members[0].client();
     until("the log is trimmed", || async {
-        append(&client, 10).await;
+        append_numbers(&client, 10).await;
         let mut first = Vec::new();
         for member in &cluster.members {
             first.push(first_index(member).await);
@@ -47,7 +43,7 @@ fn listed(consumers: &[Consumer]) -> Vec<(&str, u64, u64)> {
 #[tokio::test(flavor = "multi_thread")]
 async fn positions_are_durable_and_only_advance() {
     let mut cluster = Cluster::of(3).await;
-    append(&cluster.members[0].client(), 20).await;
+    append_numbers(&cluster.members[0].client(), 20).await;
     let consumers: Vec<_> = cluster.members.iter().map(|member| member.client().consumers()).collect();
     assert_eq!(consumers[0].register("b").await.unwrap(), 0);
     // Through another member, which may be behind: it finds what was acknowledged.
@@ -83,7 +79,7 @@ async fn positions_are_durable_and_only_advance() {
 async fn rejections_have_reasons() {
     let cluster = Cluster::of(1).await;
     let client = cluster.members[0].client();
-    append(&client, 3).await;
+    append_numbers(&client, 3).await;
     let consumers = client.consumers();
     let before = synod_client::wire::status(&client).await.unwrap().applied_slot;
     assert_eq!(reason(consumers.register("").await), Reason::Invalid);
@@ -110,12 +106,12 @@ async fn the_slowest_consumer_holds_back_the_trim() {
     let cluster = Cluster::of(3).await;
     let client = cluster.members[0].client();
     let consumers = client.consumers();
-    append(&client, 50).await;
+    append_numbers(&client, 50).await;
     consumers.register_at("slow", 40).await.unwrap();
     consumers.register_at("fast", 50).await.unwrap();
     retain(&cluster, "16").await;
     for _ in 0..100 {
-        append(&client, 10).await;
+        append_numbers(&client, 10).await;
         consumers.advance("fast", client.tail(Consistency::Sequential).await.unwrap()).await.unwrap();
     }
     for member in &cluster.members {
@@ -148,27 +144,27 @@ fn run(member: &Member, arguments: &[&str]) -> std::process::Output {
 async fn cli_matches_the_api() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
-    append(&member.client(), 5).await;
-    let said = |arguments: &[&str]| {
+    append_numbers(&member.client(), 5).await;
+    let output = |arguments: &[&str]| {
         let output = run(member, arguments);
         assert!(output.status.success(), "{arguments:?}: {}", stderr(&output));
         String::from_utf8(output.stdout).unwrap()
     };
-    assert!(said(&["list"]).contains("No consumer"));
-    assert_eq!(said(&["register", "billing"]), "0\n");
-    assert_eq!(said(&["advance", "billing", "2"]), "2\n");
+    assert!(output(&["list"]).contains("No consumer"));
+    assert_eq!(output(&["register", "billing"]), "0\n");
+    assert_eq!(output(&["advance", "billing", "2"]), "2\n");
     let json = |text: String| serde_json::from_str::<Value>(&text).unwrap();
-    assert_eq!(json(said(&["register", "mail", "--index", "5", "-o", "json"]))["index"], 5);
-    let list = json(said(&["list", "-o", "json"]));
+    assert_eq!(json(output(&["register", "mail", "--index", "5", "-o", "json"]))["index"], 5);
+    let list = json(output(&["list", "-o", "json"]));
     assert_eq!(list["consumers"][0]["name"], "billing");
     assert_eq!((&list["consumers"][0]["lag"], &list["last_index"]), (&Value::from(3), &Value::from(5)));
-    let text = said(&["list"]);
+    let text = output(&["list"]);
     assert!(text.contains("billing") && text.lines().all(|line| line.len() <= 80), "{text}");
-    assert_eq!(said(&["seek", "billing", "1"]), "1\n");
-    assert_eq!(said(&["register", "billing", "--expiry", "3600"]), "1\n");
+    assert_eq!(output(&["seek", "billing", "1"]), "1\n");
+    assert_eq!(output(&["register", "billing", "--expiry", "3600"]), "1\n");
     let short = run(member, &["register", "billing", "--expiry", "9"]);
     assert!(!short.status.success() && stderr(&short).contains("10 s"), "{}", stderr(&short));
-    said(&["remove", "mail"]);
+    output(&["remove", "mail"]);
     let unknown = run(member, &["advance", "mail", "3"]);
     assert!(!unknown.status.success() && stderr(&unknown).contains("register it first"));
     for arguments in [&["consumers", "--help"][..], &["consumers", "register", "--help"]] {

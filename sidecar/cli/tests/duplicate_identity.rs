@@ -1,20 +1,13 @@
 //! A second process on a copy of a running member's volume (docs: protocol.md, "Identity and amnesia").
 
+use crate::common::copy_log;
 use crate::common::{Cluster, Member, TIMEOUT, until};
-use std::path::Path;
 use synod_client::AppendOptions;
 use synod_proto::v1::MemberState;
 
 async fn append(member: &Member) {
     let options = AppendOptions { timeout: Some(TIMEOUT), ..AppendOptions::default() };
     member.client().append_with(vec!["entry".into()], options).await.unwrap();
-}
-
-fn copy_log(from: &Path, to: &Path) {
-    std::fs::create_dir_all(to.join("log")).unwrap();
-    for file in std::fs::read_dir(from.join("log")).unwrap().map(Result::unwrap) {
-        std::fs::copy(file.path(), to.join("log").join(file.file_name())).unwrap();
-    }
 }
 
 /// Returns a cluster, and a member on a copy of the volume of its member 1, which has written more since.
@@ -28,7 +21,7 @@ async fn with_copy() -> (Cluster, Member) {
     append(&cluster.members[1]).await;
     until("every member is connected to the original", || async {
         for member in &cluster.members {
-            let peers = member.answers().await.peers;
+            let peers = member.status().await.peers;
             if !peers.iter().all(|peer| peer.connected) {
                 return Err(peers);
             }
@@ -45,13 +38,13 @@ async fn a_copy_is_rejected_and_reported_and_the_original_continues() {
     let (mut cluster, mut copy) = with_copy().await;
     copy.start();
     for member in cluster.members.iter().chain([&copy]) {
-        member.answers().await;
+        member.status().await;
         until("the member reports the duplicate", || async {
             (member.metric("synod_duplicate_identities_total") > 0).then_some(()).ok_or(&member.name)
         })
         .await;
     }
-    let status = copy.answers().await;
+    let status = copy.status().await;
     assert!(
         status.state() == MemberState::Recovering && status.reason.contains("duplicate identity"),
         "{status:?}"
@@ -69,7 +62,7 @@ async fn a_copy_that_was_fenced_while_the_original_was_down_does_not_keep_it_out
     cluster.members[1].terminate();
     copy.start();
     until("the copy is fenced", || async {
-        let status = copy.answers().await;
+        let status = copy.status().await;
         (status.state() == MemberState::Fenced).then_some(()).ok_or(status.reason)
     })
     .await;

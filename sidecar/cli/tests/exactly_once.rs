@@ -1,6 +1,8 @@
 //! Sessions, keys, freshness of reads and settings, from the view of an application (docs: protocol.md,
 //! "Sessions: exactly once" and "Leases and reads").
 
+use crate::common::long_timeout;
+use crate::common::read_all;
 use crate::common::{Cluster, Member, stderr, until};
 use bytes::Bytes;
 use futures::TryStreamExt;
@@ -8,7 +10,7 @@ use serde_json::Value;
 use std::time::Duration;
 use synod_client::wire::channel;
 use synod_client::{
-    AppendError, AppendOptions, Client, Consistency, IdempotencyKey, Outcome, ReadOptions, Reason, Repeats,
+    AppendError, AppendOptions, Consistency, IdempotencyKey, Outcome, ReadOptions, Reason, Repeats,
     RequestError,
 };
 use synod_proto::v1::append_request::Identity;
@@ -37,7 +39,7 @@ async fn append(member: &Member, request: AppendRequest) -> Result<AppendRespons
     Ok(log(member).append(request).await.map_err(|status| synod_client::wire::error(&status))?.into_inner())
 }
 
-/// Repeats a request until the log has decided it, as a client may do if its calls have an identity.
+/// Repeats a request until the log has decided it, as a client may do if its requests have an identity.
 async fn decided(member: &Member, request: AppendRequest) -> Result<AppendResponse, RequestError> {
     until("the log decides", || async {
         match append(member, request.clone()).await {
@@ -53,15 +55,6 @@ async fn open_session(member: &Member) -> u64 {
         .await
         .into_inner()
         .session
-}
-
-fn patient() -> AppendOptions {
-    AppendOptions { timeout: Some(Duration::from_secs(60)), ..AppendOptions::default() }
-}
-
-async fn read_all(client: &Client) -> Vec<String> {
-    let entries: Vec<_> = client.read(1, ReadOptions::default()).try_collect().await.unwrap();
-    entries.iter().map(|entry| String::from_utf8(entry.payload.to_vec()).unwrap()).collect()
 }
 
 fn settings(member: &Member, change: &[&str]) -> Value {
@@ -95,19 +88,19 @@ async fn a_retry_across_a_leader_kill_is_one_entry() {
 }
 
 /// docs: reliability.md, fault 39: retries by the SDK, with many appends in progress while their member is
-/// repeatedly killed: each entry is appended once, in the order of the calls.
+/// repeatedly killed: each entry is appended once, in the order of the requests.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_member_costs_no_append() {
-    const CALLS: usize = 200;
+    const REQUESTS: usize = 200;
     let mut cluster = Cluster::of(3).await;
     let client = cluster.members[0].client();
     let mut in_flight = futures::stream::FuturesOrdered::new();
     let mut indexes = Vec::new();
     for round in 0..3 {
-        for n in 0..CALLS {
+        for n in 0..REQUESTS {
             let (client, text) = (client.clone(), format!("{round} {n}"));
-            let append = async move { client.append_with(vec![text.into()], patient()).await };
-            // The first poll determines the order of the calls.
+            let append = async move { client.append_with(vec![text.into()], long_timeout()).await };
+            // The first poll determines the order of the requests.
             let mut append = Box::pin(tokio::task::unconstrained(append));
             assert!(futures::poll!(&mut append).is_pending());
             in_flight.push_back(append);
@@ -119,9 +112,9 @@ async fn a_killed_member_costs_no_append() {
     while let Some(appended) = in_flight.try_next().await.unwrap() {
         indexes.push(appended.first_index);
     }
-    assert_eq!(indexes, (1..=3 * CALLS as u64).collect::<Vec<_>>());
+    assert_eq!(indexes, (1..=3 * REQUESTS as u64).collect::<Vec<_>>());
     let expected: Vec<String> =
-        (0..3).flat_map(|round| (0..CALLS).map(move |n| format!("{round} {n}"))).collect();
+        (0..3).flat_map(|round| (0..REQUESTS).map(move |n| format!("{round} {n}"))).collect();
     assert_eq!(read_all(&client).await, expected);
 }
 
@@ -134,7 +127,7 @@ async fn retry_after_expiry_reports_the_expiry() {
     let session = open_session(member).await;
     let first = append(member, call(session, 1, "first")).await.unwrap();
     let client = member.client();
-    assert_eq!(client.append_with(vec!["sdk".into()], patient()).await.unwrap().first_index, 2);
+    assert_eq!(client.append_with(vec!["sdk".into()], long_timeout()).await.unwrap().first_index, 2);
     assert_eq!(settings(member, &["--session-idle-ms", "1000", "--session-rows", "16"])["version"], 2);
     // Log time advances with appends.
     let expired = until("the session expires", || {
@@ -154,10 +147,10 @@ async fn retry_after_expiry_reports_the_expiry() {
         assert_eq!((error.reason, error.outcome), (Reason::SessionExpired, Outcome::Unknown));
     }
     // The SDK had nothing in progress, so it opens another session by itself.
-    let next = client.append_with(vec!["next".into()], patient()).await.unwrap();
+    let next = client.append_with(vec!["next".into()], long_timeout()).await.unwrap();
     assert_eq!((next.first_index, next.repeated), (count + 1, false));
-    let minted = next.first_index;
-    let mut seen = minted;
+    let new_key = next.first_index;
+    let mut seen = new_key;
     // More keys than the table has rows: they wait until the first one is old enough to be removed.
     for n in 0..20 {
         let (key, before) = (format!("key {n}"), seen);
@@ -178,10 +171,10 @@ async fn retry_after_expiry_reports_the_expiry() {
         })
         .await;
     }
-    let error = append(member, keyed("key 0", Some(minted), "key 0")).await.unwrap_err();
+    let error = append(member, keyed("key 0", Some(new_key), "key 0")).await.unwrap_err();
     assert_eq!((error.reason, error.outcome), (Reason::KeyExpired, Outcome::Unknown));
-    let key = IdempotencyKey::new("key 0").minted_at(minted);
-    let options = AppendOptions { repeats: Repeats::Key(key), ..patient() };
+    let key = IdempotencyKey::new("key 0").minted_at(new_key);
+    let options = AppendOptions { repeats: Repeats::Key(key), ..long_timeout() };
     let outcome = client.append_with(vec!["key 0".into()], options).await;
     assert!(
         matches!(outcome, Err(AppendError::OutcomeUnknown(ref e)) if e.reason == Reason::KeyExpired),
@@ -222,7 +215,7 @@ async fn a_closed_client_is_forgotten() {
     let member = &cluster.members[0];
     for n in 1..=2 {
         let client = member.client();
-        let in_flight = client.append_with(vec!["entry".into()], patient());
+        let in_flight = client.append_with(vec!["entry".into()], long_timeout());
         let (appended, ()) = tokio::join!(in_flight, async {
             tokio::task::yield_now().await;
             client.close().await;
@@ -289,17 +282,17 @@ async fn sequential_never_goes_back() {
     let waiting = tokio::spawn(async move { waiting.tail(behind).await.unwrap().into_inner().last_index });
     let client = cluster.members[other].client();
     for _ in 0..2 {
-        client.append_with(vec!["entry".into()], patient()).await.unwrap();
+        client.append_with(vec!["entry".into()], long_timeout()).await.unwrap();
     }
     assert!(waiting.await.unwrap() >= 2);
     for n in 3..40 {
-        let appended = client.append_with(vec!["entry".into()], patient()).await.unwrap();
+        let appended = client.append_with(vec!["entry".into()], long_timeout()).await.unwrap();
         assert_eq!(appended.first_index, n);
         assert!(client.tail(Consistency::Sequential).await.unwrap() >= n, "its own append is not there");
         if n % 12 == 0 {
             cluster.members[other].kill();
             cluster.members[other].start();
-            cluster.members[other].answers().await;
+            cluster.members[other].status().await;
             assert!(client.tail(Consistency::Sequential).await.unwrap() >= n, "the log went back");
         }
     }
@@ -316,7 +309,7 @@ async fn reads_after_a_leader_change() {
     for round in 1..=2 {
         let leader = cluster.leader().await;
         let through = cluster.members[leader].client();
-        let index = through.append_with(vec!["entry".into()], patient()).await.unwrap().first_index;
+        let index = through.append_with(vec!["entry".into()], long_timeout()).await.unwrap().first_index;
         cluster.members[leader].kill();
         for reader in [(leader + 1) % 3, (leader + 2) % 3] {
             let client = cluster.members[reader].client();
@@ -330,7 +323,7 @@ async fn reads_after_a_leader_change() {
 }
 
 /// docs: protocol.md, "Leases and reads"; operator-rules.md, rule 10: an entry in the log turns leases on or
-/// off; with leases the leader answers without a round.
+/// off; with leases the leader responds without a round.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn leases_are_switched_by_a_log_entry() {
@@ -339,7 +332,7 @@ async fn leases_are_switched_by_a_log_entry() {
     let member = &cluster.members[leader];
     let under_lease = || member.metric("synod_reads_under_lease_total");
     let client = member.client();
-    client.append_with(vec!["entry".into()], patient()).await.unwrap();
+    client.append_with(vec!["entry".into()], long_timeout()).await.unwrap();
     assert_eq!(settings(member, &[])["leases"], false);
     for _ in 0..5 {
         assert_eq!(client.tail(Consistency::Linearizable).await.unwrap(), 1);

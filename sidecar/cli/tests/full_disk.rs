@@ -26,7 +26,7 @@ async fn cluster(mounts: &Mounts, mebibytes: u64) -> (Cluster, Vec<PathBuf>) {
     let mut places = Vec::new();
     let cluster = Cluster::prepared(3, |member| {
         let at = member.data_dir.clone();
-        member.said = Some(said(member));
+        member.log_file = Some(output(member));
         member.extra = vec!["--disk-reserve".to_owned(), RESERVE.to_string()];
         member.data_dir = mounts.memory(&at, mebibytes);
         places.push(at);
@@ -36,13 +36,13 @@ async fn cluster(mounts: &Mounts, mebibytes: u64) -> (Cluster, Vec<PathBuf>) {
     (cluster, places)
 }
 
-fn said(member: &Member) -> PathBuf {
+fn output(member: &Member) -> PathBuf {
     member.socket.with_extension("said")
 }
 
 /// How often a member has logged these words.
 fn times(member: &Member, words: &str) -> usize {
-    std::fs::read_to_string(said(member)).unwrap().matches(words).count()
+    std::fs::read_to_string(output(member)).unwrap().matches(words).count()
 }
 
 /// Appends one entry. Its outcome must be known, or the test fails.
@@ -139,7 +139,7 @@ async fn full_disks_reject_appends_only() {
         assert_eq!(times(member, "the disk is almost full: appends are rejected"), 1);
         assert_eq!(member.metric("synod_disk_low"), 1);
         assert!(member.metric("synod_disk_free_bytes") < RESERVE);
-        let disk = member.answers().await.disk.unwrap();
+        let disk = member.status().await.disk.unwrap();
         assert_eq!((disk.room(), disk.reserve_bytes), (Room::Full, RESERVE));
         assert!(member.ready().await.ready, "reads go on");
     }
@@ -216,7 +216,7 @@ async fn removing_a_forgotten_consumer_frees_a_full_disk() {
         append(member, "small".into()).await.unwrap();
     }
     let error = loop {
-        // The leader decides on marks once per heartbeat, so the disk must not fill within a few of them.
+        // The leader decides on snapshot points once per heartbeat, so the disk must not fill within a few of them.
         tokio::time::sleep(Duration::from_millis(10)).await;
         if let Err(error) = append(member, vec![b'x'; ENTRY].into()).await {
             break error;
@@ -248,7 +248,7 @@ async fn one_member_without_space_and_one_down() {
     for _ in 0..250 {
         append(&cluster.members[leader], vec![b'x'; 20_000].into()).await.unwrap();
     }
-    let lost = id(cluster.members[down].answers().await.member);
+    let lost = id(cluster.members[down].status().await.member);
     cluster.members[down].kill();
     let member = &cluster.members[leader];
     until("appends are rejected", || async {
@@ -256,11 +256,11 @@ async fn one_member_without_space_and_one_down() {
         append(member, "x".into()).await.err().filter(|error| error.reason == Reason::DiskFull).ok_or(())
     })
     .await;
-    assert!(times(member, "are no quorum") > 0, "{:?}", member.last_words());
+    assert!(times(member, "are no quorum") > 0, "{:?}", member.log_tail());
     retain(&cluster, 200 * MIB).await;
     let new = cluster.add().await;
-    cluster.let_join(new, leader).await;
-    let new = id(cluster.members[new].answers().await.member);
+    cluster.join(new, leader).await;
+    let new = id(cluster.members[new].status().await.member);
     let add = ["add-learner", "--member", &new, "--name", "n3"];
     for change in [&add[..], &["promote", "--member", &new], &["remove", "--member", &lost]] {
         let output = cluster.members[leader].admin(change);
@@ -296,7 +296,7 @@ async fn a_trim_frees_a_member_that_drops_entries() {
 }
 
 /// Someone else fills one of three disks to the last byte, the leader's or another: the other
-/// members continue. The affected member starts with its reserve, serves reads, and takes part again
+/// members continue. The affected member starts with its reserve, serves reads, and becomes active again
 /// when there is space.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
@@ -308,7 +308,7 @@ async fn one_disk_without_a_byte_left() {
         let leader = cluster.leader().await;
         let victim = if round % 2 == 0 { leader } else { (leader + 1) % 3 };
         let member = &cluster.members[victim];
-        let (told, starts) = (times(member, FULL), member.starts);
+        let (reported, starts) = (times(member, FULL), member.starts);
         let filler = Filler::new(&member.data_dir, 0);
         let other = (victim + 1) % 3;
         for _ in 0..8 {
@@ -326,10 +326,10 @@ async fn one_disk_without_a_byte_left() {
         let rejects = |client: Client| async move {
             if is_rejected(client).await? { Ok(()) } else { Err("it takes appends".to_owned()) }
         };
-        member.kept_running("it refuses appends", rejects).await;
+        member.until_with_restarts("it refuses appends", rejects).await;
         // It starts with its reserve, and does not end again.
         let ends = member.starts - starts + usize::from(member.has_ended());
-        assert!(ends <= 1 && ends == times(member, FULL) - told, "{ends} ends; {:?}", member.last_words());
+        assert!(ends <= 1 && ends == times(member, FULL) - reported, "{ends} ends; {:?}", member.log_tail());
         let read: Result<Vec<_>, _> =
             member.client().read(1, reading(Consistency::Sequential)).try_collect().await;
         assert!(read.unwrap().len() as u64 + 8 * 2 > last, "what it had is read");
@@ -337,7 +337,7 @@ async fn one_disk_without_a_byte_left() {
         let takes = |client: Client| async move {
             if is_rejected(client).await? { Err("it is full".to_owned()) } else { Ok(()) }
         };
-        member.kept_running("it takes appends again", takes).await;
+        member.until_with_restarts("it takes appends again", takes).await;
         member.ready().await;
         for member in &cluster.members {
             assert_eq!(length(member).await.1, 1);
@@ -382,7 +382,7 @@ async fn a_member_starts_without_an_inode_left() {
 async fn the_smallest_volume_takes_appends() {
     let mounts = Mounts::new();
     let cluster = Cluster::prepared(1, |member| {
-        member.said = Some(said(member));
+        member.log_file = Some(output(member));
         member.wrapper = ["env", "-u", "SYNOD_DISK_RESERVE"].map(String::from).into();
         member.data_dir = mounts.memory(&member.data_dir, 64);
     })
@@ -401,7 +401,7 @@ async fn a_member_without_space_waits_for_it() {
     let mounts = Mounts::new();
     let admin = free_address();
     let mut cluster = Cluster::prepared(1, |member| {
-        member.said = Some(said(member));
+        member.log_file = Some(output(member));
         member.extra = vec![format!("--disk-reserve={RESERVE}"), format!("--admin-listen={admin}")];
         member.data_dir = mounts.memory(&member.data_dir, 96);
     })
@@ -414,7 +414,7 @@ async fn a_member_without_space_waits_for_it() {
     member.kill();
     std::fs::remove_file(ballast).unwrap();
     let filler = Filler::new(&member.data_dir, 0);
-    // One channel for all calls, as the operator has.
+    // One channel for all requests, as the operator has.
     let client = AdminClient::new(Endpoint::from_shared(format!("http://{admin}")).unwrap().connect_lazy());
     let status = || async { client.clone().status(StatusRequest {}).await };
     let waits = || async {

@@ -15,7 +15,7 @@ use synod_paxos::configuration::{Change, ConfigurationEntry};
 use synod_paxos::value::Value as Entry;
 use synod_paxos::{MemberId, Row, row};
 
-fn shown(output: &Output) -> Value {
+fn printed(output: &Output) -> Value {
     serde_json::from_slice(&output.stdout).unwrap_or_else(|_| panic!("{}", stderr(output)))
 }
 
@@ -57,19 +57,19 @@ async fn recovery_keeps_application_checkpoints() {
     let state: Vec<u8> = (0..3_000_000_u32).flat_map(u32::to_le_bytes).take(3_000_000).collect();
     let cluster = stopped(&state).await;
     let dirs: Vec<&Path> = cluster.members.iter().map(|member| member.data_dir.as_path()).collect();
-    let sound = shown(&verified(dirs[2]));
+    let sound = printed(&verified(dirs[2]));
     assert_eq!((&sound["healthy"], &sound["checkpoints"]), (&json!(true), &json!(1)));
 
     // One member has lost the file, and another has it with a flipped byte.
     fs::remove_file(checkpoint_file(dirs[0])).unwrap();
-    let missing = shown(&verified(dirs[0]));
+    let missing = printed(&verified(dirs[0]));
     assert_eq!((&missing["healthy"], &missing["missing_checkpoints"]), (&json!(true), &json!(1)));
     let flipped = checkpoint_file(dirs[1]);
     let file = fs::File::options().write(true).open(&flipped).unwrap();
     file.write_all_at(&[state[1_500_000] ^ 1], 1_500_000).unwrap();
     let damaged = verified(dirs[1]);
     assert!(!damaged.status.success());
-    let damaged = shown(&damaged)["damaged"].to_string();
+    let damaged = printed(&damaged)["damaged"].to_string();
     assert!(damaged.contains("block 1 fails its checksum") && damaged.contains("checkpoints/"), "{damaged}");
 
     let to = cluster.dir.path().join("new");
@@ -79,10 +79,10 @@ async fn recovery_keeps_application_checkpoints() {
         command(&[&base[..], &["--name", "new", "-o", "json"], more].concat())
     };
     // Without an intact copy, the checkpoint is reported as lost; nothing is done yet.
-    let lost = shown(&recover([0, 1], &[]));
+    let lost = printed(&recover([0, 1], &[]));
     assert_eq!((&lost["done"], &lost["checkpoints"][0]["from"]), (&json!(false), &Value::Null));
     assert_eq!(lost["checkpoints"][0]["index"], json!(3));
-    let plan = shown(&recover([0, 2], &[]));
+    let plan = printed(&recover([0, 2], &[]));
     assert_eq!(plan["checkpoints"][0]["from"], json!(dirs[2]));
     // A copy, as a member that was killed needs it, has the checkpoint as well.
     let closed = cluster.dir.path().join("closed");
@@ -90,10 +90,10 @@ async fn recovery_keeps_application_checkpoints() {
     assert!(command(&["inspect", from, "--copy-to", copy]).status.success());
     let of_copy =
         command(&["recover", "--from", copy, "--to", to.to_str().unwrap(), "--name", "new", "-o", "json"]);
-    assert_eq!(shown(&of_copy)["checkpoints"][0]["from"], json!(copy));
+    assert_eq!(printed(&of_copy)["checkpoints"][0]["from"], json!(copy));
     let destroyed = plan["must_be_destroyed"][0].as_str().unwrap();
     let confirm = plan["confirm"].as_str().unwrap();
-    let done = shown(&recover([0, 2], &["--destroyed", destroyed, "--confirm", confirm]));
+    let done = printed(&recover([0, 2], &["--destroyed", destroyed, "--confirm", confirm]));
     assert_eq!(done["done"], json!(true));
 
     // The new member serves the state and the entries after it, and accepts appends.
@@ -138,20 +138,20 @@ async fn undecodable_entry_is_skipped_only_on_request() {
     };
     let rejected = recover(&[]);
     assert!(!rejected.status.success());
-    let told = stderr(&rejected);
-    let option = told.split("add --skip ").nth(1).unwrap_or_else(|| panic!("{told}"));
+    let reported = stderr(&rejected);
+    let option = reported.split("add --skip ").nth(1).unwrap_or_else(|| panic!("{reported}"));
     let named = option.split_whitespace().next().unwrap().trim_end_matches(':').to_owned();
-    assert!(named.starts_with(&format!("{}:", slot.0)), "{told}");
+    assert!(named.starts_with(&format!("{}:", slot.0)), "{reported}");
     let other = recover(&["--skip", &format!("{}:{}", slot.0, "0".repeat(64))]);
     assert!(stderr(&other).contains("holds no entry that can be left out"), "{}", stderr(&other));
 
-    let plan = shown(&recover(&["--skip", &named]));
+    let plan = printed(&recover(&["--skip", &named]));
     assert_eq!((&plan["done"], &plan["skipped_slots"][0]["slot"]), (&json!(false), &json!(slot.0)));
     let lost: Vec<&str> =
         plan["must_be_destroyed"].as_array().unwrap().iter().map(|member| member.as_str().unwrap()).collect();
     let confirm = plan["confirm"].as_str().unwrap();
     let attested = ["--skip", &named, "--destroyed", lost[0], "--destroyed", lost[1], "--confirm", confirm];
-    assert_eq!(shown(&recover(&attested))["done"], json!(true));
+    assert_eq!(printed(&recover(&attested))["done"], json!(true));
     let mut new = Member::new(cluster.dir.path(), "new");
     new.start();
     new.ready().await;
@@ -170,11 +170,11 @@ async fn nothing_is_recovered_without_a_report() {
     for member in &cluster.members {
         all.extend(["--from", member.data_dir.to_str().unwrap()]);
     }
-    let report = shown(&command(&all));
+    let report = printed(&command(&all));
     assert_eq!((&report["done"], &report["must_be_destroyed"]), (&json!(false), &json!([])));
     assert!(!to.exists());
     all.extend(["--confirm", report["confirm"].as_str().unwrap()]);
-    assert_eq!(shown(&command(&all))["done"], json!(true));
+    assert_eq!(printed(&command(&all))["done"], json!(true));
 }
 
 /// Copies of the members that were taken one after the other while the log continued. If they are started
@@ -191,8 +191,9 @@ async fn recovery_from_copies_of_different_times() {
         for _ in 0..5 {
             appended += 1;
             let client = cluster.members[(n + 1) % 3].client();
-            let patient = AppendOptions { timeout: Some(crate::common::TIMEOUT), ..AppendOptions::default() };
-            client.append_with(vec![Bytes::from(format!("entry {appended}"))], patient).await.unwrap();
+            let long_timeout =
+                AppendOptions { timeout: Some(crate::common::TIMEOUT), ..AppendOptions::default() };
+            client.append_with(vec![Bytes::from(format!("entry {appended}"))], long_timeout).await.unwrap();
         }
         // Stop a member, copy it and start it again; the log continues without it.
         let member = &mut cluster.members[n];
@@ -215,7 +216,7 @@ async fn recovery_from_copies_of_different_times() {
         from.iter().for_each(|dir| all.extend(["--from", dir.to_str().unwrap()]));
         command(&[&all[..], more].concat())
     };
-    let report = shown(&recover(&copies[2..], &to, &[]));
+    let report = printed(&recover(&copies[2..], &to, &[]));
     let destroyed: Vec<String> = report["must_be_destroyed"]
         .as_array()
         .unwrap()
@@ -224,7 +225,7 @@ async fn recovery_from_copies_of_different_times() {
         .collect();
     let mut more: Vec<&str> = destroyed.iter().map(String::as_str).collect();
     more.extend(["--confirm", report["confirm"].as_str().unwrap()]);
-    assert_eq!(shown(&recover(&copies[2..], &to, &more))["done"], json!(true));
+    assert_eq!(printed(&recover(&copies[2..], &to, &more))["done"], json!(true));
     let mut new = Member::new(&place, "from-one");
     new.data_dir = to;
     new.start();
@@ -243,9 +244,9 @@ async fn recovery_from_copies_of_different_times() {
     let to = place.join("from-all");
     let rejected = stderr(&recover(&copies, &to, &[]));
     assert!(rejected.contains("--fenced"), "{rejected}");
-    let report = shown(&recover(&copies, &to, &["--fenced"]));
+    let report = printed(&recover(&copies, &to, &["--fenced"]));
     assert_eq!((&report["last_index"], &report["must_be_destroyed"]), (&json!(appended), &json!([])));
     assert_eq!(report["fenced"].as_array().unwrap().len(), 1);
     let confirm = report["confirm"].as_str().unwrap();
-    assert_eq!(shown(&recover(&copies, &to, &["--fenced", "--confirm", confirm]))["done"], json!(true));
+    assert_eq!(printed(&recover(&copies, &to, &["--fenced", "--confirm", confirm]))["done"], json!(true));
 }

@@ -3,7 +3,7 @@
 //! `SYNOD_MEMORY_SECONDS` sets how long the disk hangs, `SYNOD_MEMORY_KEYS` the number of keys in each
 //! snapshot; with either, the test prints its measurements.
 
-use crate::common::mounts::{Mounts, stand_still};
+use crate::common::mounts::{Mounts, freeze};
 use crate::common::{Cluster, Member, stderr, until};
 use bytes::Bytes;
 use std::sync::Arc;
@@ -16,9 +16,9 @@ use tokio::task::JoinSet;
 const MEMORY: u64 = 256 << 20;
 const CLIENTS: usize = 16;
 const ENTRY: usize = 500_000;
-/// Number of marks that a log keeps while a forgotten consumer prevents trimming.
-const MARKS: u64 = 32;
-/// Appends between two looks at the marks.
+/// Number of snapshot points that a log keeps while a forgotten consumer prevents trimming.
+const SNAPSHOT_POINTS: u64 = 32;
+/// Appends between two looks at the snapshot points.
 const ROUNDS: usize = 50;
 /// Keyed appends in progress at the same time.
 const IN_FLIGHT: usize = 256;
@@ -33,7 +33,7 @@ fn options() -> AppendOptions {
 }
 
 /// Prints and checks each member's peak memory, in MiB.
-fn judge(what: &str, members: &[Member]) {
+fn verify(what: &str, members: &[Member]) {
     let peaks: Vec<u64> = members.iter().map(|member| member.peak_memory() >> 20).collect();
     println!("{what}: at most {peaks:?} MiB resident");
     assert!(peaks.iter().all(|peak| (1..=MEMORY >> 20).contains(peak)), "{what}: {peaks:?} MiB");
@@ -64,9 +64,9 @@ async fn follower_with_a_hung_disk() {
             }
         });
     }
-    let mut standing = stand_still(&follower.data_dir, seconds as f64);
+    let mut received_bytes = freeze(&follower.data_dir, seconds as f64);
     let before = acknowledged.load(Ordering::Relaxed);
-    assert!(tokio::task::spawn_blocking(move || standing.wait()).await.unwrap().unwrap().success());
+    assert!(tokio::task::spawn_blocking(move || received_bytes.wait()).await.unwrap().unwrap().success());
     let meanwhile = acknowledged.load(Ordering::Relaxed) - before;
     stop.store(true, Ordering::Relaxed);
     clients.join_all().await;
@@ -79,10 +79,10 @@ async fn follower_with_a_hung_disk() {
     let what = format!("{} MB appended in {seconds} s", meanwhile * ENTRY as u64 / 1_000_000);
     // More than the queue could hold without its bound.
     assert!(meanwhile as usize * ENTRY > 16 << 20, "{what}: the others did not go on");
-    judge(&what, &cluster.members);
+    verify(&what, &cluster.members);
 }
 
-/// A forgotten consumer and a full table of keys: every mark has a snapshot, which is kept on disk.
+/// A forgotten consumer and a full table of keys: every snapshot point has a snapshot, which is kept on disk.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "suite: process"]
 async fn snapshots_that_a_forgotten_consumer_holds() {
@@ -107,26 +107,26 @@ async fn snapshots_that_a_forgotten_consumer_holds() {
     appends.join_all().await;
     let output = cluster.members[leader].admin(&["settings", "--retain-entries", "1000"]);
     assert!(output.status.success(), "{}", stderr(&output));
-    // At most one mark per heartbeat, and only after a number of entries.
-    while cluster.members.iter().any(|member| member.metric("synod_marks") < MARKS) {
+    // At most one snapshot point per heartbeat, and only after a number of entries.
+    while cluster.members.iter().any(|member| member.metric("synod_marks") < SNAPSHOT_POINTS) {
         for _ in 0..ROUNDS {
             client.append_with(vec![Bytes::from_static(b"on"); 60], options()).await.unwrap();
         }
     }
-    judge(&format!("{keys} keys"), &cluster.members);
+    verify(&format!("{keys} keys"), &cluster.members);
     for member in &mut cluster.members {
         member.terminate();
-        let said = crate::common::command(&["verify", member.data_dir.to_str().unwrap()]);
-        let said = String::from_utf8_lossy(&said.stdout).into_owned();
-        let words: Vec<&str> = said.split_whitespace().collect();
+        let output = crate::common::command(&["verify", member.data_dir.to_str().unwrap()]);
+        let output = String::from_utf8_lossy(&output.stdout).into_owned();
+        let words: Vec<&str> = output.split_whitespace().collect();
         let at = words.iter().position(|word| word.starts_with("snapshots")).unwrap();
         let snapshots: u64 = words[at - 1].parse().unwrap();
-        assert!(snapshots >= MARKS, "it was to hold many snapshots: {said}");
+        assert!(snapshots >= SNAPSHOT_POINTS, "it was to hold many snapshots: {output}");
         println!("{} holds {snapshots} snapshots", member.name);
         member.start();
     }
     for member in &cluster.members {
         member.ready().await;
     }
-    judge(&format!("{keys} keys, started again"), &cluster.members);
+    verify(&format!("{keys} keys, started again"), &cluster.members);
 }

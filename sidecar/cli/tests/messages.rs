@@ -30,9 +30,9 @@ async fn full_output_is_not_reported_as_full_disk() {
     );
     for arguments in [&["tail"][..], &["status"], &["status", "-o", "json"], &["completion", "bash"]] {
         let output = unprinted(socket, arguments);
-        let said = stderr(&output);
-        assert_eq!(output.status.code(), Some(1), "{said}");
-        assert!(said.starts_with("synod: cannot print the response: "), "{arguments:?}: {said}");
+        let errors = stderr(&output);
+        assert_eq!(output.status.code(), Some(1), "{errors}");
+        assert!(errors.starts_with("synod: cannot print the response: "), "{arguments:?}: {errors}");
     }
 }
 
@@ -77,9 +77,9 @@ async fn outcome_is_reported_once_and_only_for_appends() {
         let options =
             AppendOptions { repeats, timeout: Some(Duration::from_millis(300)), ..AppendOptions::default() };
         let error = client.append_with(vec!["entry".into()], options).await.unwrap_err();
-        let told = error.to_string();
-        assert!(told.matches("appended").count() == 1, "{told}");
-        assert!(matches!(error, AppendError::NotAppended(_) | AppendError::OutcomeUnknown(_)), "{told}");
+        let reported = error.to_string();
+        assert!(reported.matches("appended").count() == 1, "{reported}");
+        assert!(matches!(error, AppendError::NotAppended(_) | AppendError::OutcomeUnknown(_)), "{reported}");
     }
     let consumer = client.consumers().register("billing").await.unwrap_err().to_string();
     assert!(!consumer.contains("append"), "{consumer}");
@@ -94,9 +94,9 @@ async fn numbers_agree_with_their_nouns() {
     let cluster = Cluster::of(1).await;
     let client = cluster.members[0].client();
     let large = vec![Bytes::from(vec![b'x'; 600 << 10]); 2];
-    let told = client.append_many(large).await.unwrap_err().to_string();
+    let reported = client.append_many(large).await.unwrap_err().to_string();
     assert_eq!(
-        told,
+        reported,
         "not appended: the call is over its limits, 4096 entries and 1048576 bytes, with 2 and 1228800: split it into \
          several requests (CALL_TOO_LARGE)"
     );
@@ -104,6 +104,6 @@ async fn numbers_agree_with_their_nouns() {
     let status = String::from_utf8(status.stdout).unwrap();
     assert!(status.contains("1 voter, 0 learners"), "{status}");
     // A member has a name for people in addition to its id.
-    let named = format!("{} (n0)", crate::common::id(cluster.members[0].answers().await.member));
+    let named = format!("{} (n0)", crate::common::id(cluster.members[0].status().await.member));
     assert_eq!(status.matches(&named).count(), 2, "{status}");
 }

@@ -1,4 +1,4 @@
-//! The metrics of calls on the health port.
+//! The metrics of requests on the health port.
 
 use crate::common::{Cluster, Member, until};
 use futures::{StreamExt, TryStreamExt};
@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use synod_client::{AppendOptions, Until};
 
 /// All metrics by name and labels. Fails if the output is not valid OpenMetrics.
-fn told(member: &Member) -> BTreeMap<String, u64> {
+fn scrape(member: &Member) -> BTreeMap<String, u64> {
     let text = member.metrics();
     let (_, body) = text.split_once("\r\n\r\n").unwrap();
     let (mut kinds, mut numbers) = (BTreeMap::new(), BTreeMap::new());
@@ -82,9 +82,9 @@ async fn requests_are_counted_by_name_and_reason() {
         (format!("synod_build_info{{version=\"{}\"}}", env!("CARGO_PKG_VERSION")), 1),
     ];
     until("everything has ended", || async {
-        let told = told(member);
-        let wrong = expected.iter().find(|(name, count)| told.get(name) != Some(count));
-        wrong.map_or(Ok(()), |(name, count)| Err((name, count, told.get(name).copied())))
+        let scrape = scrape(member);
+        let wrong = expected.iter().find(|(name, count)| scrape.get(name) != Some(count));
+        wrong.map_or(Ok(()), |(name, count)| Err((name, count, scrape.get(name).copied())))
     })
     .await;
 }

@@ -75,9 +75,9 @@ fn directory(damaged: &[u64]) -> tempfile::TempDir {
 fn a_directory_is_shown_checked_and_exported_without_a_change() {
     let dir = directory(&[]);
     let before = bytes(dir.path());
-    let shown = json(&run(&["inspect", text(dir.path()), "-o", "json"]));
-    assert_eq!((&shown["last_index"], &shown["chosen_through"]), (&Json::from(3), &Json::from(3)));
-    assert_eq!(shown["configuration"]["voters"].as_object().unwrap().len(), 3);
+    let printed = json(&run(&["inspect", text(dir.path()), "-o", "json"]));
+    assert_eq!((&printed["last_index"], &printed["chosen_through"]), (&Json::from(3), &Json::from(3)));
+    assert_eq!(printed["configuration"]["voters"].as_object().unwrap().len(), 3);
     let people = run(&["inspect", text(dir.path())]);
     let people = String::from_utf8(people.stdout).unwrap();
     assert!(people.lines().all(|line| line.chars().count() <= 80), "{people}");
@@ -130,10 +130,10 @@ fn a_damaged_snapshot_is_named_and_not_used() {
     std::fs::write(&path, file).unwrap();
     let verified = run(&["verify", text(dir.path())]);
     assert!(!verified.status.success());
-    let said = String::from_utf8(verified.stdout).unwrap();
-    assert!(said.contains("slot 3 fails its checksum"), "{said}");
-    let shown = json(&run(&["inspect", text(dir.path()), "-o", "json"]));
-    assert_eq!((&shown["last_index"], &shown["snapshots"]), (&Json::from(3), &Json::Array(Vec::new())));
+    let output = String::from_utf8(verified.stdout).unwrap();
+    assert!(output.contains("slot 3 fails its checksum"), "{output}");
+    let printed = json(&run(&["inspect", text(dir.path()), "-o", "json"]));
+    assert_eq!((&printed["last_index"], &printed["snapshots"]), (&Json::from(3), &Json::Array(Vec::new())));
     // The log begins at the first slot, and needs no snapshot.
     let to = dir.path().join("new");
     let recover = ["recover", "--from", text(dir.path()), "--to", text(&to), "--name", "log-0", "-o", "json"];
@@ -196,10 +196,10 @@ fn every_segment_is_checked_and_damage_is_named() {
     }
     drop(opened);
     let before = bytes(dir.path());
-    let shown = json(&run(&["inspect", text(dir.path()), "-o", "json"]));
-    let segments = shown["segments"].as_array().unwrap();
+    let printed = json(&run(&["inspect", text(dir.path()), "-o", "json"]));
+    let segments = printed["segments"].as_array().unwrap();
     assert!(segments.len() > 4, "{segments:?}");
-    assert_eq!((&shown["last_index"], &shown["rows"]), (&Json::from(40), &Json::from(40)));
+    assert_eq!((&printed["last_index"], &printed["rows"]), (&Json::from(40), &Json::from(40)));
     let verified = json(&run(&["verify", text(dir.path()), "-o", "json"]));
     assert_eq!((&verified["rows"], &verified["entries"]), (&Json::from(40), &Json::from(40)));
     let exported = run(&["export", text(dir.path())]);
@@ -235,8 +235,8 @@ fn format_1_directory_is_inspected_in_a_copy() {
     let before = std::fs::read(dir.path().join(LEGACY)).unwrap();
     let rejected = run(&["inspect", text(dir.path())]);
     assert!(String::from_utf8(rejected.stderr).unwrap().contains("written by an older version"));
-    let shown = json(&run(&["inspect", text(dir.path()), "--copy-to", text(to.path()), "-o", "json"]));
-    assert_eq!((&shown["trim_through"], &shown["rows"]), (&Json::from(3), &Json::from(1)));
+    let printed = json(&run(&["inspect", text(dir.path()), "--copy-to", text(to.path()), "-o", "json"]));
+    assert_eq!((&printed["trim_through"], &printed["rows"]), (&Json::from(3), &Json::from(1)));
     assert_eq!(std::fs::read(dir.path().join(LEGACY)).unwrap(), before);
 }
 

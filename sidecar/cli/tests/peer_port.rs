@@ -14,14 +14,14 @@ async fn removed_member_is_denied_by_every_data_service() {
     let cluster = Cluster::of(3).await;
     let leader = cluster.leader().await;
     let [server, member, removed] = [0, 1, 2].map(|n| &cluster.members[(leader + n) % 3]);
-    let (member, removed) = (member.answers().await.member, removed.answers().await.member);
+    let (member, removed) = (member.status().await.member, removed.status().await.member);
     let output = server.admin(&["remove", "--member", &id(removed)]);
     assert!(output.status.success(), "{}", stderr(&output));
     server.client().append("after the removal").await.unwrap();
     let saved = server.client().checkpoints().save(1, Cursor::new(b"state".to_vec())).await.unwrap();
     let checkpoint =
         Some(Checkpoint { index: 1, length: saved.length, digest: saved.digest.to_vec().into() });
-    let status = server.answers().await;
+    let status = server.status().await;
     let channel = Endpoint::from_shared(format!("http://{}", server.peer)).unwrap().connect().await.unwrap();
     let codes = async |from: u64| {
         let between = Some(Between {
@@ -52,12 +52,12 @@ async fn plaintext_peer_port_off_loopback_needs_insecure() {
     let dir = tempfile::tempdir().unwrap();
     let mut member = Member::new(dir.path(), "open");
     member.peer = "0.0.0.0:0".parse().unwrap();
-    member.said = Some(dir.path().join("output"));
+    member.log_file = Some(dir.path().join("output"));
     member.start();
     until("the start fails", || std::future::ready(member.has_ended().then_some(()).ok_or("it runs"))).await;
     let output = std::fs::read_to_string(dir.path().join("output")).unwrap();
     assert!(output.contains("the peer port would be open") && output.contains("--insecure"), "{output}");
     member.extra.push("--insecure".into());
     member.start();
-    member.answers().await;
+    member.status().await;
 }

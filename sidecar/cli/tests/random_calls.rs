@@ -1,5 +1,5 @@
-//! Sends random messages to every call of the socket, based on its descriptor: values at their bounds,
-//! omitted and repeated fields, and invalid bytes. Each call gets a response with a reason, and no other call
+//! Sends random messages to every request of the socket, based on its descriptor: values at their bounds,
+//! omitted and repeated fields, and invalid bytes. Each request gets a response with a reason, and no other request
 //! on the socket is affected.
 
 use crate::common::{Cluster, TIMEOUT};
@@ -14,7 +14,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
-use synod_proto::v1::append_stream_response::Outcome as Answer;
+use synod_proto::v1::append_stream_response::Outcome as Response;
 use synod_proto::v1::log_client::LogClient;
 use synod_proto::v1::{AppendStreamResponse, Failure, Outcome, Reason, TailRequest};
 use tokio::net::UnixStream;
@@ -23,7 +23,7 @@ use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 
-/// How often each call is made.
+/// How often each request is made.
 const ROUNDS: usize = 150;
 /// Largest number of messages that are sent and read on a stream.
 const STREAMED: usize = 4;
@@ -67,9 +67,9 @@ impl Decoder for Raw {
 }
 
 /// A deterministic random number generator (xorshift).
-struct Dice(u64);
+struct Generator(u64);
 
-impl Dice {
+impl Generator {
     fn roll(&mut self) -> u64 {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
@@ -87,24 +87,39 @@ impl Dice {
     }
 }
 
-fn number(dice: &mut Dice) -> u64 {
-    let any = dice.roll();
-    dice.one(&[0, 1, 1, 2, 3, 7, 100, 4_096, 4_097, 1 << 20, u64::from(u32::MAX), 1 << 63, u64::MAX, any])
+fn number(generator: &mut Generator) -> u64 {
+    let any = generator.roll();
+    generator.one(&[
+        0,
+        1,
+        1,
+        2,
+        3,
+        7,
+        100,
+        4_096,
+        4_097,
+        1 << 20,
+        u64::from(u32::MAX),
+        1 << 63,
+        u64::MAX,
+        any,
+    ])
 }
 
-fn text(dice: &mut Dice) -> Vec<u8> {
-    let long = "x".repeat(dice.one(&[1, 64, 65, 253, 254, 5_000]));
+fn text(generator: &mut Generator) -> Vec<u8> {
+    let long = "x".repeat(generator.one(&[1, 64, 65, 253, 254, 5_000]));
     let words = ["", "a", "billing", "gr\u{fc}n", "a\nb", "\u{0}", "\u{1f980}", "a/b", long.as_str()];
-    dice.one(&words).as_bytes().to_vec()
+    generator.one(&words).as_bytes().to_vec()
 }
 
-fn bytes(dice: &mut Dice) -> Vec<u8> {
-    let length = match dice.of(60) {
+fn bytes(generator: &mut Generator) -> Vec<u8> {
+    let length = match generator.of(60) {
         // Occasionally beyond the limit for an entry.
         0 => (1 << 20) + 1,
-        _ => dice.one(&[0, 1, 15, 16, 17, 32, 64, 65, 1_000]),
+        _ => generator.one(&[0, 1, 15, 16, 17, 32, 64, 65, 1_000]),
     };
-    let filler = u8::try_from(dice.of(256)).unwrap();
+    let filler = u8::try_from(generator.of(256)).unwrap();
     vec![filler; length]
 }
 
@@ -130,34 +145,40 @@ fn delimited(field: &FieldDescriptorProto, bytes: &[u8], into: &mut Vec<u8>) {
 }
 
 impl Descriptors {
-    fn field(&self, field: &FieldDescriptorProto, dice: &mut Dice, depth: usize, into: &mut Vec<u8>) {
+    fn field(
+        &self,
+        field: &FieldDescriptorProto,
+        generator: &mut Generator,
+        depth: usize,
+        into: &mut Vec<u8>,
+    ) {
         match field.r#type() {
-            Type::Message => delimited(field, &self.message(field.type_name(), dice, depth + 1), into),
+            Type::Message => delimited(field, &self.message(field.type_name(), generator, depth + 1), into),
             Type::String => {
-                let mut value = text(dice);
-                if dice.of(12) == 0 {
+                let mut value = text(generator);
+                if generator.of(12) == 0 {
                     // Invalid UTF-8.
                     value.push(0xff);
                 }
                 delimited(field, &value, into);
             }
-            Type::Bytes => delimited(field, &bytes(dice), into),
+            Type::Bytes => delimited(field, &bytes(generator), into),
             Type::Fixed64 | Type::Sfixed64 | Type::Double => {
                 key(field, 1, into);
-                into.extend(number(dice).to_le_bytes());
+                into.extend(number(generator).to_le_bytes());
             }
             Type::Fixed32 | Type::Sfixed32 | Type::Float => {
                 key(field, 5, into);
-                into.extend((number(dice) as u32).to_le_bytes());
+                into.extend((number(generator) as u32).to_le_bytes());
             }
             _ => {
                 key(field, 0, into);
-                varint(number(dice), into);
+                varint(number(generator), into);
             }
         }
     }
 
-    fn message(&self, name: &str, dice: &mut Dice, depth: usize) -> Vec<u8> {
+    fn message(&self, name: &str, generator: &mut Generator, depth: usize) -> Vec<u8> {
         let mut out = Vec::new();
         let message = &self.0[name];
         if depth > 4 {
@@ -168,35 +189,35 @@ impl Descriptors {
             // Of mutually exclusive fields mostly one, and occasionally several.
             if let Some(group) = field.oneof_index.filter(|_| !field.proto3_optional()) {
                 let members = message.field.iter().filter(|f| f.oneof_index == Some(group)).count();
-                let wanted = *chosen.entry(group).or_insert_with(|| dice.of(members + 1));
+                let wanted = *chosen.entry(group).or_insert_with(|| generator.of(members + 1));
                 let place = message.field.iter().filter(|f| f.oneof_index == Some(group));
                 let place = place.take_while(|f| f.number() != field.number()).count();
-                if place != wanted && dice.of(20) > 0 {
+                if place != wanted && generator.of(20) > 0 {
                     continue;
                 }
-            } else if dice.of(2) == 0 {
+            } else if generator.of(2) == 0 {
                 continue;
             }
             let count = match field.label() {
-                Label::Repeated if dice.of(40) == 0 => 5_000,
-                Label::Repeated => dice.one(&[0, 1, 1, 2, 5]),
+                Label::Repeated if generator.of(40) == 0 => 5_000,
+                Label::Repeated => generator.one(&[0, 1, 1, 2, 5]),
                 // If a field is repeated, the last one counts.
-                _ => 1 + usize::from(dice.of(30) == 0),
+                _ => 1 + usize::from(generator.of(30) == 0),
             };
             // Either many small ones, or few that try the limit on bytes.
             let before = out.len();
             for _ in 0..count {
-                self.field(field, dice, depth, &mut out);
+                self.field(field, generator, depth, &mut out);
                 if out.len() - before > 3 << 20 {
                     break;
                 }
             }
         }
-        match dice.of(25) {
+        match generator.of(25) {
             // An unknown field, a missing end, or additional bytes.
             0 => out.extend([0xf8, 0x7f, 0x01]),
-            1 => out.truncate(dice.of(out.len() + 1)),
-            2 => out.extend((0..dice.of(9)).map(|n| n as u8 ^ 0xa5)),
+            1 => out.truncate(generator.of(out.len() + 1)),
+            2 => out.extend((0..generator.of(9)).map(|n| n as u8 ^ 0xa5)),
             _ => {}
         }
         out
@@ -249,7 +270,7 @@ fn counted(socket: &Path) -> (Channel, Arc<AtomicUsize>) {
     (Endpoint::from_static("http://synod.socket").connect_with_connector_lazy(connect), connections)
 }
 
-/// Makes a call, and returns its responses until it ends or pauses. `Err` if it failed.
+/// Makes a request, and returns its responses until it ends or pauses. `Err` if it failed.
 async fn call(
     channel: Channel,
     method: &Method,
@@ -260,22 +281,22 @@ async fn call(
     grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
     let mut request = Request::new(futures::stream::iter(messages));
     request.set_timeout(timeout);
-    let answer = grpc.streaming(request, method.path.clone(), Raw).await?;
-    let (mut answers, mut taken) = (answer.into_inner().take(STREAMED), Vec::new());
+    let response = grpc.streaming(request, method.path.clone(), Raw).await?;
+    let (mut status, mut taken) = (response.into_inner().take(STREAMED), Vec::new());
     // An endless stream pauses once it has sent everything.
-    while let Ok(Some(answer)) = tokio::time::timeout(Duration::from_millis(100), answers.next()).await {
-        taken.push(answer?);
+    while let Ok(Some(response)) = tokio::time::timeout(Duration::from_millis(100), status.next()).await {
+        taken.push(response?);
     }
     Ok(taken)
 }
 
-/// Whether the client's own timer ended the call, so that no response of the member arrived.
+/// Whether the client's own timer ended the request, so that no response of the member arrived.
 fn is_local(status: &Status) -> bool {
     let source = std::error::Error::source(status);
     std::iter::successors(source, |error| error.source()).any(|error| error.is::<tonic::TimeoutExpired>())
 }
 
-/// What is wrong with the error of a call; `None` if it is as it should be.
+/// What is wrong with the error of a request; `None` if it is as it should be.
 fn fault(method: &Method, status: &Status) -> Option<&'static str> {
     let Some(failure) = Failure::from_status(status) else { return Some("it has no details") };
     let is_append = method.path.path().ends_with("Log/Append");
@@ -293,10 +314,10 @@ fn fault(method: &Method, status: &Status) -> Option<&'static str> {
 }
 
 /// The reason of a failed append on a stream.
-fn streamed(answer: Bytes) -> Option<&'static str> {
-    match AppendStreamResponse::decode(answer).unwrap().outcome.expect("an answer has an outcome") {
-        Answer::Appended(_) => None,
-        Answer::Failure(failure) => {
+fn streamed(response: Bytes) -> Option<&'static str> {
+    match AppendStreamResponse::decode(response).unwrap().outcome.expect("an answer has an outcome") {
+        Response::Appended(_) => None,
+        Response::Failure(failure) => {
             assert_ne!(failure.outcome(), Outcome::Unspecified, "{failure:?}");
             assert!(!matches!(failure.reason(), Reason::Unspecified | Reason::Internal), "{failure:?}");
             Some(failure.reason().word())
@@ -318,26 +339,26 @@ async fn random_requests_fail_only_with_a_reason() {
     let client = cluster.members[0].client();
     client.append("the first entry").await.unwrap();
     client.checkpoints().save(1, std::io::Cursor::new(b"state")).await.unwrap();
-    let mut dice = Dice(seed);
+    let mut generator = Generator(seed);
     let (mut judged, mut local) = (0, 0);
     let mut reasons = BTreeSet::new();
     let mut done = BTreeSet::new();
     for round in 0..ROUNDS {
         for method in &methods {
-            let count = if method.takes_stream { dice.of(STREAMED + 1) } else { 1 };
+            let count = if method.takes_stream { generator.of(STREAMED + 1) } else { 1 };
             let messages: Vec<Bytes> =
-                (0..count).map(|_| descriptors.message(&method.request, &mut dice, 0).into()).collect();
-            let timeout = Duration::from_millis(dice.one(&[20, 2_000, 2_000, 2_000, 2_000]));
-            let shown = || -> Vec<BytesMut> {
+                (0..count).map(|_| descriptors.message(&method.request, &mut generator, 0).into()).collect();
+            let timeout = Duration::from_millis(generator.one(&[20, 2_000, 2_000, 2_000, 2_000]));
+            let printed = || -> Vec<BytesMut> {
                 messages.iter().map(|message| message[..message.len().min(200)].into()).collect()
             };
             let calling = call(channel.clone(), method, messages.clone(), timeout);
             let outcome = tokio::time::timeout(TIMEOUT, calling).await;
-            match outcome.unwrap_or_else(|_| panic!("{method:?} hangs: {:?}", shown())) {
-                Ok(answers) => {
+            match outcome.unwrap_or_else(|_| panic!("{method:?} hangs: {:?}", printed())) {
+                Ok(status) => {
                     done.insert(method.path.path());
                     if method.path.path().ends_with("/AppendStream") {
-                        answers.into_iter().for_each(|answer| reasons.extend(streamed(answer)));
+                        status.into_iter().for_each(|response| reasons.extend(streamed(response)));
                     }
                     judged += 1;
                 }
@@ -345,7 +366,7 @@ async fn random_requests_fail_only_with_a_reason() {
                 Err(status) => {
                     judged += 1;
                     let fault = fault(method, &status);
-                    assert_eq!(fault, None, "round {round}: {method:?} {:?}: {status:?}", shown());
+                    assert_eq!(fault, None, "round {round}: {method:?} {:?}: {status:?}", printed());
                     reasons.insert(Failure::from_status(&status).unwrap().reason().word());
                 }
             }
@@ -357,7 +378,7 @@ async fn random_requests_fail_only_with_a_reason() {
     assert_eq!((connections.load(Ordering::Relaxed), others.load(Ordering::Relaxed)), (1, 1));
     println!("reasons: {reasons:?}");
     assert!(local * 10 < judged, "{local} calls of {judged} ended before their answer");
-    // The random messages were useful: every call succeeded at least once, and failed for many reasons.
+    // The random messages were useful: every request succeeded at least once, and failed for many reasons.
     let silent = methods.iter().map(|method| method.path.path()).filter(|path| !done.contains(path));
     // Save is an exception, because a random state never matches the announced one.
     let silent: Vec<_> = silent.filter(|path| !path.ends_with("Checkpoints/Save")).collect();

@@ -1,6 +1,7 @@
 //! Reads that fail temporarily although no byte is damaged: no member ends because of an old row, none is
-//! marked as damaged permanently, and requests are answered in the end (docs: reliability.md, fault 4).
+//! marked as damaged permanently, and requests have their responses in the end (docs: reliability.md, fault 4).
 
+use crate::common::long_timeout;
 use crate::common::{Cluster, Member, preload, until};
 use bytes::Bytes;
 use futures::TryStreamExt;
@@ -77,7 +78,7 @@ impl Reads {
         fs::rename(&written, &self.fail).unwrap();
     }
 
-    fn mend(&self) {
+    fn repair(&self) {
         fs::remove_file(&self.fail).unwrap();
     }
 
@@ -91,9 +92,8 @@ fn payload(number: usize) -> Bytes {
 }
 
 async fn append_all(client: &Client) {
-    let patient = || AppendOptions { timeout: Some(crate::common::TIMEOUT), ..AppendOptions::default() };
     for number in 0..ENTRIES {
-        client.append_with(vec![payload(number)], patient()).await.unwrap();
+        client.append_with(vec![payload(number)], long_timeout()).await.unwrap();
     }
 }
 
@@ -110,21 +110,21 @@ async fn reads_all(member: &Member) {
     until("a read of all entries", || async {
         match read_all(member).await {
             Ok(ENTRIES) => Ok(()),
-            other => Err((other, member.last_words())),
+            other => Err((other, member.log_tail())),
         }
     })
     .await;
 }
 
 async fn failing(errno: i32) {
-    let said = [(); 3].map(|()| tempfile::NamedTempFile::new().unwrap());
+    let output = [(); 3].map(|()| tempfile::NamedTempFile::new().unwrap());
     let mut cluster = Cluster::empty(3).await;
     let mut reads = Vec::new();
-    for (member, said) in cluster.members.iter_mut().zip(&said) {
+    for (member, output) in cluster.members.iter_mut().zip(&output) {
         member.kill();
         let its = Reads::new(member);
         member.wrapper.clone_from(&its.wrapper);
-        member.said = Some(said.path().to_owned());
+        member.log_file = Some(output.path().to_owned());
         // The scrubber is affected by the failing reads, too.
         member.extra = ["--scrub-every", "1", "--scrub-rate", "1000"].map(str::to_owned).to_vec();
         member.start();
@@ -151,17 +151,17 @@ async fn failing(errno: i32) {
     .await;
     cluster.members[leader].client().append_with(vec![Bytes::new()], AppendOptions::default()).await.unwrap();
     for at in [leader, victim] {
-        reads[at].mend();
+        reads[at].repair();
     }
     for at in [leader, victim, behind] {
         let member = &mut cluster.members[at];
-        assert!(!member.has_ended(), "{} has ended: {:?}", member.name, member.last_words());
+        assert!(!member.has_ended(), "{} has ended: {:?}", member.name, member.log_tail());
         until("a read of all entries", || async {
             let options = ReadOptions { consistency: Consistency::Sequential, ..ReadOptions::default() };
             let entries: Result<Vec<_>, _> = member.client().read(1, options).try_collect().await;
             match entries {
                 Ok(entries) if entries.len() == ENTRIES + 1 => Ok(()),
-                other => Err((other.map(|entries| entries.len()), member.last_words())),
+                other => Err((other.map(|entries| entries.len()), member.log_tail())),
             }
         })
         .await;
@@ -170,13 +170,13 @@ async fn failing(errno: i32) {
         until("no row stays unhealed", || async {
             match member.metric("synod_rows_unhealed") {
                 0 => Ok(()),
-                unhealed => Err((unhealed, member.last_words())),
+                unhealed => Err((unhealed, member.log_tail())),
             }
         })
         .await;
     }
     for at in [leader, victim, behind] {
-        assert!(!cluster.members[at].has_ended(), "{:?}", cluster.members[at].last_words());
+        assert!(!cluster.members[at].has_ended(), "{:?}", cluster.members[at].log_tail());
     }
 }
 

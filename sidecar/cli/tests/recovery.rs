@@ -35,7 +35,7 @@ fn expected(through: u64) -> Vec<Bytes> {
     (1..=through).map(|entry| Bytes::from(format!("entry {entry}"))).collect()
 }
 
-fn asked(cluster: &Cluster, survivors: &[u64]) -> PlanRecoveryRequest {
+fn request(cluster: &Cluster, survivors: &[u64]) -> PlanRecoveryRequest {
     let cluster_id = Bytes::copy_from_slice(cluster.cluster_id.as_bytes());
     PlanRecoveryRequest { cluster_id, survivors: survivors.to_vec() }
 }
@@ -43,8 +43,8 @@ fn asked(cluster: &Cluster, survivors: &[u64]) -> PlanRecoveryRequest {
 /// The plan, once the member knows that its leader is gone.
 async fn planned(cluster: &Cluster, at: usize, survivors: &[u64]) -> PlanRecoveryResponse {
     until("a plan", || async {
-        let answer = admin(&cluster.members[at]).plan_recovery(asked(cluster, survivors)).await;
-        answer.map(tonic::Response::into_inner)
+        let response = admin(&cluster.members[at]).plan_recovery(request(cluster, survivors)).await;
+        response.map(tonic::Response::into_inner)
     })
     .await
 }
@@ -59,8 +59,8 @@ fn order(cluster: &Cluster, plan: &PlanRecoveryResponse, new: uuid::Uuid) -> Rec
     }
 }
 
-fn rejected<T: std::fmt::Debug>(answer: Result<T, Status>, words: &str) {
-    let status = answer.unwrap_err();
+fn rejected<T: std::fmt::Debug>(response: Result<T, Status>, words: &str) {
+    let status = response.unwrap_err();
     assert!(status.message().contains(words), "{status:?}");
     assert_eq!(status.code(), Code::FailedPrecondition, "{status:?}");
 }
@@ -68,7 +68,7 @@ fn rejected<T: std::fmt::Debug>(answer: Result<T, Status>, words: &str) {
 async fn ids(cluster: &Cluster) -> Vec<u64> {
     let mut ids = Vec::new();
     for member in &cluster.members {
-        ids.push(member.answers().await.member);
+        ids.push(member.status().await.member);
     }
     ids
 }
@@ -88,7 +88,7 @@ async fn single_survivor_recovers_and_rejects_old_members() {
     let mut cluster = Cluster::of(3).await;
     let ids = ids(&cluster).await;
     append(&cluster.members[0], 1..=20).await;
-    let plan = asked(&cluster, &ids[..1]);
+    let plan = request(&cluster, &ids[..1]);
     rejected(admin(&cluster.members[0]).plan_recovery(plan).await, "nothing has to be recovered");
     // A copy of a disk that is said to be destroyed.
     assert_eq!(cluster.members[2].terminate(), Some(0));
@@ -126,19 +126,19 @@ async fn single_survivor_recovers_and_rejects_old_members() {
     // The disk that was said to be destroyed comes back.
     copy(&copied, &cluster.members[2].data_dir);
     cluster.members[2].start();
-    let old = cluster.members[2].answers().await;
+    let old = cluster.members[2].status().await;
     assert_eq!((old.member, &old.cluster_id[..]), (ids[2], &cluster.cluster_id.as_bytes()[..]));
     append(&cluster.members[0], 22..=22).await;
-    let still = cluster.members[2].answers().await;
+    let still = cluster.members[2].status().await;
     assert_ne!(still.state(), MemberState::Active, "{still:?}");
-    let config = cluster.members[0].answers().await.configuration.unwrap();
+    let config = cluster.members[0].status().await.configuration.unwrap();
     assert_eq!(config.members.iter().map(|member| member.member).collect::<Vec<_>>(), [bootstrap_member]);
     // It is started over only when it is told which log was left.
     let renew = RenewRequest { member: ids[2], ..RenewRequest::default() };
     rejected(admin(&cluster.members[2]).renew(renew.clone()).await, "takes part in its cluster");
     let left_cluster_id = Bytes::copy_from_slice(cluster.cluster_id.as_bytes());
     admin(&cluster.members[2]).renew(RenewRequest { left_cluster_id, ..renew }).await.unwrap();
-    assert_eq!(cluster.members[2].answers().await.state(), MemberState::Uninitialized);
+    assert_eq!(cluster.members[2].status().await.state(), MemberState::Uninitialized);
 }
 
 /// Two of five are left. One was stopped while the log went on, so that only the other has the end.
@@ -154,22 +154,22 @@ async fn what_only_another_survivor_has_is_kept() {
     append(&cluster.members[leader], 6..=40).await;
     let reaches =
         |status: StatusResponse| if status.last_index == 40 { Ok(()) } else { Err(status.last_index) };
-    until("the other survivor has the end", || async { reaches(cluster.members[ahead].answers().await) })
+    until("the other survivor has the end", || async { reaches(cluster.members[ahead].status().await) })
         .await;
     for number in (0..5).filter(|number| ![behind, ahead].contains(number)) {
         destroy(&mut cluster.members[number]);
     }
     cluster.members[behind].start();
-    cluster.members[behind].answers().await;
+    cluster.members[behind].status().await;
 
-    // Alone it would lose the end; and as long as the other one answers, it has to be named.
-    let answer = until("a refusal", || async {
-        match admin(&cluster.members[behind]).plan_recovery(asked(&cluster, &[ids[behind]])).await {
+    // Alone it would lose the end; and as long as the other one responds, it has to be named.
+    let response = until("a refusal", || async {
+        match admin(&cluster.members[behind]).plan_recovery(request(&cluster, &[ids[behind]])).await {
             Err(status) if status.message().contains("name it among the survivors") => Ok(status),
             other => Err(format!("{other:?}")),
         }
     });
-    assert!(answer.await.message().contains(&crate::common::id(ids[ahead])));
+    assert!(response.await.message().contains(&crate::common::id(ids[ahead])));
     let survivors = [ids[behind], ids[ahead]];
     let plan = planned(&cluster, behind, &survivors).await;
     assert_eq!((plan.last_index, plan.survivors.len(), plan.must_be_destroyed.len()), (40, 2, 3), "{plan:?}");
@@ -202,7 +202,7 @@ async fn a_kill_at_any_moment_leaves_the_old_log_or_the_new_one() {
         cluster.members[0].kill();
         drop(recovering.await.unwrap());
         cluster.members[0].start();
-        let status = cluster.members[0].answers().await;
+        let status = cluster.members[0].status().await;
         if status.cluster_id == new.as_bytes()[..] {
             break;
         }
@@ -232,7 +232,7 @@ async fn a_recovery_has_the_log_in_memory_once() {
     destroy(&mut cluster.members[1]);
     destroy(&mut cluster.members[2]);
     cluster.members[0].start();
-    cluster.members[0].answers().await;
+    cluster.members[0].status().await;
     let before = cluster.members[0].peak_memory();
     let plan = planned(&cluster, 0, &ids[..1]).await;
     let new = uuid::Uuid::new_v4();
@@ -250,7 +250,7 @@ async fn leader_can_use_its_fence_after_a_recovery_and_in_a_new_log() {
     append(&cluster.members[0], 1..=3).await;
     let client = cluster.members[0].client();
     let socket = cluster.members[0].socket.clone();
-    let old = cluster.members[0].answers().await.fencing_epoch;
+    let old = cluster.members[0].status().await.fencing_epoch;
     cluster.members.drain(1..).for_each(|mut member| destroy(&mut member));
     let plan = planned(&cluster, 0, &ids[..1]).await;
     admin(&cluster.members[0]).recover(order(&cluster, &plan, uuid::Uuid::new_v4())).await.unwrap();
@@ -303,7 +303,7 @@ async fn restored_copy_becomes_its_own_log(size: usize) {
         for _ in 0..2 {
             member.kill();
             member.start();
-            let status = member.answers().await;
+            let status = member.status().await;
             assert_eq!(status.state(), MemberState::Halted);
             assert!(status.reason.contains("a copy from namespace prod"), "{}", status.reason);
         }

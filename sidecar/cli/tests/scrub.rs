@@ -1,6 +1,7 @@
 //! The scrubber finds damage on a running member's disk before the data is needed (docs: storage.md, "The
 //! scrubber"; reliability.md, fault 4).
 
+use crate::common::long_timeout;
 use crate::common::{Cluster, Member, stderr, until};
 use bytes::Bytes;
 use futures::TryStreamExt;
@@ -8,7 +9,7 @@ use std::fs;
 use std::io::Read;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use synod_client::{AppendOptions, Client, Consistency, ReadOptions};
+use synod_client::{Client, Consistency, ReadOptions};
 
 const ENTRIES: usize = 40;
 
@@ -56,9 +57,8 @@ async fn scrubbed() -> (Cluster, usize) {
 }
 
 async fn append_all(client: &Client) {
-    let patient = || AppendOptions { timeout: Some(crate::common::TIMEOUT), ..AppendOptions::default() };
     for number in 0..ENTRIES {
-        client.append_with(vec![payload(number)], patient()).await.unwrap();
+        client.append_with(vec![payload(number)], long_timeout()).await.unwrap();
     }
 }
 
@@ -79,7 +79,7 @@ fn verify(mut cluster: Cluster, member: usize) {
     assert!(verified.status.success(), "{}{}", String::from_utf8_lossy(&verified.stdout), stderr(&verified));
 }
 
-/// Property: a flipped bit in a closed segment is found, healed from a peer and counted while the member
+/// Property: a flipped bit in a closed segment is found, repaired from a peer and counted while the member
 /// runs, and the member serves what was appended.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_flipped_bit_is_found_and_healed() {
@@ -145,7 +145,7 @@ async fn reads_all(client: &Client) {
 }
 
 /// Property: unreadable pages of an old segment end no member and no read: readers wait while the rows
-/// are healed from peers.
+/// are repaired from peers.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn a_reader_of_lost_pages_waits_while_they_heal() {
@@ -186,7 +186,7 @@ async fn a_segment_of_which_nothing_is_left_heals() {
 }
 
 /// Property: if the newest segment is damaged while its member is down, the member continues in the next one,
-/// and the lost rows are healed.
+/// and the lost rows are repaired.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn start_on_damaged_newest_segment_opens_a_new_one() {
@@ -210,22 +210,22 @@ async fn start_on_damaged_newest_segment_opens_a_new_one() {
     verify(cluster, follower);
 }
 
-/// Property: a flipped bit in a snapshot is found as well, and healed from memory; a trimmed log may begin
+/// Property: a flipped bit in a snapshot is found as well, and repaired from memory; a trimmed log may begin
 /// with any of them.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn a_flipped_bit_in_a_snapshot_is_found_and_healed() {
     let (cluster, follower) = scrubbed().await;
     let victim = &cluster.members[follower];
-    // A mark after every tenth entry, and nothing to trim.
-    let told = cluster.members[0].admin(&["settings", "--retain-entries", &(2 * ENTRIES).to_string()]);
-    assert!(told.status.success(), "{}", stderr(&told));
+    // A snapshot point after every tenth entry, and nothing to trim.
+    let reported = cluster.members[0].admin(&["settings", "--retain-entries", &(2 * ENTRIES).to_string()]);
+    assert!(reported.status.success(), "{}", stderr(&reported));
     let name = "a consumer that is in each snapshot";
     victim.client().consumers().register(name).await.unwrap();
     append_all(&victim.client()).await;
     two_passes(victim).await;
     assert_eq!(victim.metric("synod_snapshots_healed_total"), 0);
-    // When its mark was chosen determines which segment contains a snapshot.
+    // When its snapshot point was chosen determines which segment contains a snapshot.
     let mut flipped = 0;
     let client = victim.client();
     until("the damage is found and healed", || {

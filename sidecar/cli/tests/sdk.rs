@@ -1,17 +1,18 @@
 //! What the Rust SDK reports about its member, and how long it waits.
 
-use crate::common::{Cluster, Member, TIMEOUT, until};
+use crate::common::read_all;
+use crate::common::{Cluster, TIMEOUT, until};
 use bytes::Bytes;
 use futures::{Stream, StreamExt, TryStreamExt};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use std::collections::HashMap;
 use std::time::Duration;
 use synod_client::{
-    AppendError, AppendOptions, Client, ConnectionEvent, Consistency, IdempotencyKey, ReadOptions, Reason,
-    Repeats, SubscribeOptions,
+    AppendError, AppendOptions, ConnectionEvent, Consistency, IdempotencyKey, Reason, Repeats,
+    SubscribeOptions,
 };
 
-fn minted() -> AppendOptions {
+fn new_key() -> AppendOptions {
     AppendOptions {
         repeats: Repeats::Minted,
         timeout: Some(Duration::from_secs(60)),
@@ -23,26 +24,20 @@ async fn next<S: Stream + Unpin>(stream: &mut S) -> S::Item {
     tokio::time::timeout(TIMEOUT, stream.next()).await.expect("something comes").expect("it goes on")
 }
 
-async fn read_all(client: &Client) -> Vec<String> {
-    let entries = client.read(1, ReadOptions::default());
-    let text = |entry: synod_client::Entry| String::from_utf8(entry.payload.to_vec()).unwrap();
-    entries.map_ok(text).try_collect().await.unwrap()
-}
-
 /// docs: decisions/0047: exactly once with a key that the SDK creates, across killed leaders
 /// and a killed member.
 #[tokio::test(flavor = "multi_thread")]
 async fn minted_keys_append_exactly_once() {
-    const CALLS: usize = 100;
+    const REQUESTS: usize = 100;
     let mut cluster = Cluster::of(3).await;
     let leader = cluster.leader().await;
     let through = (leader + 1) % 3;
     let client = cluster.members[through].client();
     let mut in_flight = futures::stream::FuturesUnordered::new();
     for round in 0..3 {
-        for n in 0..CALLS {
+        for n in 0..REQUESTS {
             let (client, text) = (client.clone(), format!("{round} {n}"));
-            in_flight.push(async move { client.append_with(vec![text.into()], minted()).await });
+            in_flight.push(async move { client.append_with(vec![text.into()], new_key()).await });
         }
         in_flight.try_next().await.unwrap().unwrap();
         let victim = if round == 1 { cluster.leader().await } else { through };
@@ -54,7 +49,7 @@ async fn minted_keys_append_exactly_once() {
     for text in read_all(&client).await {
         *counts.entry(text).or_insert(0) += 1;
     }
-    assert_eq!(counts.len(), 3 * CALLS);
+    assert_eq!(counts.len(), 3 * REQUESTS);
     assert!(counts.values().all(|count| *count == 1), "{counts:?}");
 }
 
@@ -65,11 +60,11 @@ async fn an_append_by_a_minted_key_needs_no_session() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
     let client = member.client();
-    assert_eq!(client.append_with(vec!["first".into()], minted()).await.unwrap().first_index, 1);
+    assert_eq!(client.append_with(vec!["first".into()], new_key()).await.unwrap().first_index, 1);
     assert_eq!(member.metric("synod_session_rows"), 1);
     client.close().await;
     assert_eq!(member.metric("synod_session_rows"), 1);
-    let conditional = AppendOptions { expected_index: Some(7), ..minted() };
+    let conditional = AppendOptions { expected_index: Some(7), ..new_key() };
     let rejected = member.client().append_with(vec!["never".into()], conditional).await.unwrap_err();
     assert_eq!(rejected.to_string(), "not appended: the last index is 1, not the expected one");
 }
@@ -82,7 +77,7 @@ async fn a_minted_key_is_as_old_as_the_append() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
     let quiet = member.client();
-    assert_eq!(quiet.append_with(vec!["first".into()], minted()).await.unwrap().first_index, 1);
+    assert_eq!(quiet.append_with(vec!["first".into()], new_key()).await.unwrap().first_index, 1);
     let settings = ["settings", "--session-idle-ms", "1000", "--session-rows", "16"];
     assert!(member.admin(&settings).status.success());
     let busy = member.client();
@@ -91,7 +86,7 @@ async fn a_minted_key_is_as_old_as_the_append() {
     until("the log has forgotten keys", || async {
         // Log time advances with appends; the keys of others fill the table.
         busy.append_with(vec![Bytes::new()], passing()).await.map_err(|error| error.to_string())?;
-        drop(busy.append_with(vec![Bytes::new()], minted()).await);
+        drop(busy.append_with(vec![Bytes::new()], new_key()).await);
         let options = AppendOptions { repeats: Repeats::Key(key()), ..AppendOptions::default() };
         match busy.append_with(vec!["old".into()], options).await {
             Err(AppendError::OutcomeUnknown(error)) if error.reason == Reason::KeyExpired => Ok(()),
@@ -101,7 +96,7 @@ async fn a_minted_key_is_as_old_as_the_append() {
     .await;
     let appended = until("there is a row for a young key", || async {
         busy.append_with(vec![Bytes::new()], passing()).await.map_err(|error| error.to_string())?;
-        match quiet.append_with(vec!["last".into()], minted()).await {
+        match quiet.append_with(vec!["last".into()], new_key()).await {
             Err(AppendError::NotAppended(error)) if error.reason == Reason::TooManyKeys => {
                 Err(error.to_string())
             }
@@ -111,11 +106,6 @@ async fn a_minted_key_is_as_old_as_the_append() {
     .await;
     assert_eq!(appended.first_index, quiet.tail(Consistency::Linearizable).await.unwrap());
     assert!(!appended.repeated);
-}
-
-fn signal(member: &Member, signal: Signal) {
-    let pid = Pid::from_raw(i32::try_from(member.process()).unwrap()).unwrap();
-    kill_process(pid, signal).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -187,7 +177,7 @@ async fn subscription_honors_give_up_after() {
     let timeout = Some(Duration::from_millis(200));
     let options = SubscribeOptions { give_up_after: timeout, ..SubscribeOptions::default() };
     let mut entries = client.subscribe_with(1, options).await.unwrap();
-    let mut patient = client.subscribe(2).await.unwrap();
+    let mut long_timeout = client.subscribe(2).await.unwrap();
     assert_eq!(next(&mut entries).await.unwrap().index, 1);
     cluster.members[0].kill();
     assert_eq!(next(&mut entries).await.unwrap_err().reason, Reason::Transport);
@@ -195,10 +185,10 @@ async fn subscription_honors_give_up_after() {
     // A subscription that cannot begin fails at the timeout; an accepted one without a limit continues when the member is back.
     let hasty = client.clone().timeout(Duration::from_millis(200));
     assert_eq!(hasty.subscribe(1).await.unwrap_err().reason, Reason::Transport);
-    assert!(futures::poll!(patient.next()).is_pending());
+    assert!(futures::poll!(long_timeout.next()).is_pending());
     cluster.members[0].start();
     client.append("entry").await.unwrap();
-    assert_eq!(next(&mut patient).await.unwrap().index, 2);
+    assert_eq!(next(&mut long_timeout).await.unwrap().index, 2);
 }
 
 /// Regression: closing must not wait without a limit for a member that hangs.
@@ -214,7 +204,7 @@ async fn close_does_not_wait_for_a_paused_member() {
     let mut append = Box::pin(client.append_with(vec!["under way".into()], endless));
     assert!(futures::poll!(&mut append).is_pending());
     tokio::time::timeout(TIMEOUT, client.close()).await.expect("it ends");
-    signal(&cluster.members[0], Signal::CONT);
+    cluster.members[0].signal(Signal::CONT);
     let error = append.await.unwrap_err();
     assert!(
         matches!(&error, AppendError::OutcomeUnknown(error) if error.reason == Reason::Closed),

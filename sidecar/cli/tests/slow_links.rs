@@ -1,7 +1,7 @@
 //! Real processes on links of a few megabytes per second, with entries of one megabyte
 //! (docs: reliability.md, "Slow links").
 
-use crate::common::narrow::Narrow;
+use crate::common::throttled_link::ThrottledLink;
 use crate::common::{Cluster, free_address, until};
 use bytes::Bytes;
 use futures::TryStreamExt;
@@ -16,7 +16,7 @@ const ENTRY: usize = 1_000_000;
 const APPEND_TIMEOUT: Duration = Duration::from_secs(240);
 /// Largest number of bytes on all links for each acknowledged byte: one from the follower to the leader, one
 /// to each of two followers, and part of it again if a connection was given up.
-const MOST_SENT: f64 = 3.5;
+const MAX_SENT: f64 = 3.5;
 
 /// Rate of a link in each direction, in bytes per second; `SYNOD_LINK_RATE` overrides it.
 fn rate() -> u64 {
@@ -24,12 +24,12 @@ fn rate() -> u64 {
 }
 
 /// Three members with such links.
-async fn cluster() -> (Cluster, Vec<Narrow>) {
+async fn cluster() -> (Cluster, Vec<ThrottledLink>) {
     // Create the links first: a member announces its address when it starts.
     let mut links = Vec::new();
     let listens: Vec<_> = (0..3).map(|_| free_address()).collect();
     for member in &listens {
-        links.push(Narrow::to(*member, rate()).await);
+        links.push(ThrottledLink::to(*member, rate()).await);
     }
     let mut places = listens.iter().zip(&links);
     let cluster = Cluster::prepared(3, |member| {
@@ -63,8 +63,8 @@ fn append_all(cluster: &Cluster, at: usize) -> JoinSet<(usize, Result<u64, Appen
     appends
 }
 
-fn sent(links: &[Narrow]) -> u64 {
-    links.iter().map(Narrow::passed).sum()
+fn sent(links: &[ThrottledLink]) -> u64 {
+    links.iter().map(ThrottledLink::passed).sum()
 }
 
 /// Property: every value crosses a narrow link once (docs: reliability.md, "Slow links"; in the reported
@@ -86,7 +86,7 @@ async fn a_value_crosses_a_narrow_link_once() {
         rate(),
         began.elapsed().as_secs_f64()
     );
-    assert!(share <= MOST_SENT, "{share:.2} bytes were sent for each that was acknowledged");
+    assert!(share <= MAX_SENT, "{share:.2} bytes were sent for each that was acknowledged");
 }
 
 /// Property: with large undecided values on narrow links, a new leader is elected, and its log contains

@@ -1,4 +1,4 @@
-//! The calls of the socket, in the form that a client in any language makes them.
+//! The requests of the socket, in the form that a client in any language makes them.
 
 use crate::common::{Cluster, Member, until};
 use futures::TryStreamExt;
@@ -153,11 +153,11 @@ async fn a_subscription_says_when_it_has_caught_up() {
         .await
         .unwrap()
         .into_inner();
-    let mut said = Vec::new();
-    while said.last() != Some(&Some(4)) {
-        said.push(caught_up(&whole.message().await.unwrap().unwrap()));
+    let mut output = Vec::new();
+    while output.last() != Some(&Some(4)) {
+        output.push(caught_up(&whole.message().await.unwrap().unwrap()));
     }
-    assert_eq!(said.iter().flatten().count(), 1);
+    assert_eq!(output.iter().flatten().count(), 1);
     let missing = log(member).subscribe(SubscribeRequest::default()).await.unwrap_err();
     assert_eq!(reason(&missing), Reason::Index);
 }
@@ -175,7 +175,7 @@ async fn inactive_member_serves_nothing() {
         .await
         .unwrap()
         .into_inner();
-    let id = crate::common::id(cluster.members[gone].answers().await.member);
+    let id = crate::common::id(cluster.members[gone].status().await.member);
     let removed = cluster.members[stays].admin(&["remove", "--member", &id]);
     assert!(removed.status.success(), "{}", crate::common::stderr(&removed));
     let ended = loop {
@@ -189,7 +189,7 @@ async fn inactive_member_serves_nothing() {
     let mut empty = Member::new(cluster.dir.path(), "empty");
     std::fs::write(&empty.peers_file, "").unwrap();
     empty.start();
-    empty.answers().await;
+    empty.status().await;
     cluster.members.push(empty);
     let last = cluster.members.len() - 1;
     for (n, state) in [(gone, MemberState::Removed), (last, MemberState::Uninitialized)] {
@@ -233,8 +233,8 @@ async fn responses_carry_log_id_and_mismatch_is_rejected() {
     let member = &cluster.members[0];
     append(member, 1).await;
     let name = cluster.cluster_id.to_string();
-    let answer = log(member).tail(TailRequest::default()).await.unwrap();
-    assert_eq!(answer.metadata().get("synod-log").unwrap(), name.as_str());
+    let response = log(member).tail(TailRequest::default()).await.unwrap();
+    assert_eq!(response.metadata().get("synod-log").unwrap(), name.as_str());
     let wanting = |log: &str| {
         let mut request = Request::new(TailRequest::default());
         request.metadata_mut().insert("synod-log", MetadataValue::try_from(log).unwrap());
@@ -268,7 +268,7 @@ async fn a_role_is_watched_across_a_change() {
     let first = before.message().await.unwrap().unwrap();
     assert!(first.leads && first.fencing_epoch > 0, "{first:?}");
     assert!(!after.message().await.unwrap().unwrap().leads);
-    let to = crate::common::id(cluster.members[next].answers().await.member);
+    let to = crate::common::id(cluster.members[next].status().await.member);
     until("leadership is handed over", || async {
         let output = cluster.members[leader].admin(&["transfer-leader", "--to", &to]);
         if output.status.success() { Ok(()) } else { Err(crate::common::stderr(&output)) }
@@ -375,7 +375,7 @@ async fn health_and_descriptors_are_served() {
     let mut empty = Member::new(cluster.dir.path(), "empty");
     std::fs::write(&empty.peers_file, "").unwrap();
     empty.start();
-    empty.answers().await;
+    empty.status().await;
     cluster.members.push(empty);
     for (member, wanted) in cluster.members.iter().zip([1, 2]) {
         for service in ["", "synod.v1.Log"] {
@@ -392,14 +392,14 @@ async fn health_and_descriptors_are_served() {
             assert!(health.check(HealthCheckRequest { service: "none".to_owned() }).await.is_err());
         }
     }
-    let ask = async |question: MessageRequest| {
+    let query = async |question: MessageRequest| {
         let request = ServerReflectionRequest { host: String::new(), message_request: Some(question) };
         let mut reflection = ServerReflectionClient::new(channel(&cluster.members[0].socket).unwrap());
-        let answers = reflection.server_reflection_info(futures::stream::iter([request])).await.unwrap();
-        let answers: Vec<ServerReflectionResponse> = answers.into_inner().try_collect().await.unwrap();
-        answers.into_iter().next().unwrap().message_response.unwrap()
+        let status = reflection.server_reflection_info(futures::stream::iter([request])).await.unwrap();
+        let status: Vec<ServerReflectionResponse> = status.into_inner().try_collect().await.unwrap();
+        status.into_iter().next().unwrap().message_response.unwrap()
     };
-    let list = ask(MessageRequest::ListServices(String::new())).await;
+    let list = query(MessageRequest::ListServices(String::new())).await;
     let MessageResponse::ListServicesResponse(list) = list else { panic!("{list:?}") };
     let mut names: Vec<_> = list.service.into_iter().map(|service| service.name).collect();
     names.sort();
@@ -417,7 +417,7 @@ async fn health_and_descriptors_are_served() {
     );
     // The details of a failure.
     for name in ["google.rpc.Status", "google.rpc.ErrorInfo", "google.rpc.RetryInfo", "synod.v1.Failure"] {
-        let file = ask(MessageRequest::FileContainingSymbol(name.to_owned())).await;
+        let file = query(MessageRequest::FileContainingSymbol(name.to_owned())).await;
         assert!(matches!(file, MessageResponse::FileDescriptorResponse(_)), "{name}: {file:?}");
     }
 }

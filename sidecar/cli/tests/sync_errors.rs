@@ -35,7 +35,7 @@ async fn start() -> (Cluster, PathBuf) {
     let cluster = Cluster::prepared(1, |member| {
         fail = member.data_dir.with_extension("fail");
         member.wrapper = preload::wrapper(SOURCE, &member.data_dir.with_extension("so"), &[("FAIL", &fail)]);
-        member.said = Some(member.data_dir.with_extension("said"));
+        member.log_file = Some(member.data_dir.with_extension("said"));
     })
     .await;
     cluster.form().await;
@@ -76,6 +76,6 @@ async fn a_failed_sync_of_the_checkpoint_directory_is_not_ignored() {
     fs::write(&fail, "/checkpoints").unwrap();
     member.start();
     until("the member ends", || std::future::ready(member.has_ended().then_some(()).ok_or("it runs"))).await;
-    let said = fs::read_to_string(member.said.as_ref().unwrap()).unwrap();
-    assert!(said.contains("checkpoints cannot be used"), "{said}");
+    let output = fs::read_to_string(member.log_file.as_ref().unwrap()).unwrap();
+    assert!(output.contains("checkpoints cannot be used"), "{output}");
 }

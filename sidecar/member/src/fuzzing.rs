@@ -67,7 +67,7 @@ pub fn value(bytes: &[u8]) {
     let bytes = Bytes::copy_from_slice(bytes);
     let Ok(value) = Value::decode(bytes.clone()) else { return };
     assert_eq!(value.encode(), bytes, "{value:?}");
-    // The entries that a value adds can be counted whatever set of calls is listed as rejected.
+    // The entries that a value adds can be counted whatever set of requests is listed as rejected.
     let count = |skipped: &[u32]| value::entries_added(bytes.clone(), skipped).map(|entries| entries.len());
     assert!(count(&[0, 3, u32::MAX]).is_ok_and(|fewer| count(&[]).is_ok_and(|all| fewer <= all)));
 }

@@ -6,7 +6,7 @@ mod supervisor;
 
 use crate::checkpoints::{CheckpointWorker, Checkpoints, PeerCheckpointsService, blocking};
 use crate::connections::{
-    self, Accept, Budgets, CallMetrics, Incoming, KnownPeers, Limits, ListenerLimits, ServeOptions,
+    self, Accept, Budgets, Incoming, KnownPeers, Limits, ListenerLimits, RequestMetrics, ServeOptions,
     SocketMetrics,
 };
 use crate::descriptors;
@@ -48,7 +48,7 @@ pub const ADMIN_SOCKET: &str = "admin.sock";
 const ADMIN_MODE: u32 = 0o600;
 /// Longest time that a leadership transfer may take before a stop.
 const LEADER_TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
-/// Grace period for open calls at shutdown.
+/// Grace period for open requests at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 /// Timeout of a ping to a peer. It is long because the response may queue behind data on a slow link.
@@ -135,7 +135,7 @@ pub struct Member {
     shared: Arc<Shared>,
     supervisor: JoinHandle<Result<(), StartError>>,
     tasks: Vec<JoinHandle<()>>,
-    /// Listeners on Unix sockets: at a stop, their open calls get time to finish.
+    /// Listeners on Unix sockets: at a stop, their open requests get time to finish.
     servers: Vec<JoinHandle<()>>,
     /// Socket files that this member created.
     bound: Vec<SocketFile>,
@@ -149,7 +149,7 @@ struct Services {
     checkpoints: Checkpoints,
     listener_limits: ListenerLimits,
     socket_metrics: SocketMetrics,
-    calls: CallMetrics,
+    requests: RequestMetrics,
 }
 
 /// Rejects ports that anyone on the network could use to read the log or change the cluster.
@@ -189,14 +189,22 @@ async fn check_origin(config: &Config, disk: &Opened) -> Option<String> {
 fn identity(config: &Config, disk: &Opened, peer_address: SocketAddr) -> Identity {
     let genesis = disk.state.genesis.as_ref().map(|genesis| (genesis.cluster, genesis.digest()));
     let advertise = &config.advertise;
-    Identity {
+    let identity = Identity {
         member: disk.state.member,
         incarnation: disk.state.incarnation,
         name: config.name.clone(),
         namespace: config.namespace.clone(),
         address: if advertise.is_empty() { peer_address.to_string() } else { advertise.clone() },
         cluster: genesis.or(disk.state.joined),
-    }
+    };
+    tracing::info!(
+        member = %identity.member,
+        incarnation = identity.incarnation.0,
+        cluster = identity.cluster.map(|(cluster, _)| cluster.to_string()),
+        dir = %config.data_dir.display(),
+        "the disk is open"
+    );
+    identity
 }
 
 impl Member {
@@ -239,13 +247,6 @@ impl Member {
         let disk = opener.open().await?;
         crate::checkpoints::sync_existing(&config.data_dir)?;
         let identity = identity(&config, &disk, peer_address);
-        tracing::info!(
-            member = %identity.member,
-            incarnation = identity.incarnation.0,
-            cluster = identity.cluster.map(|(cluster, _)| cluster.to_string()),
-            dir = %config.data_dir.display(),
-            "the disk is open"
-        );
         let identity = watch::Sender::new(identity);
         let metrics = Arc::new(Metrics::default());
         let restored = check_origin(&config, &disk).await;
@@ -265,12 +266,12 @@ impl Member {
         };
         let supervisor =
             tokio::spawn(supervisor.run(driver, renewal_queue, replacement_queue).in_current_span());
-        let place = (config.data_dir.clone(), config.name.clone());
-        let recovery = Recovery::new(context.clone(), checkpoints.clone(), place, replacements);
+        let location = (config.data_dir.clone(), config.name.clone());
+        let recovery = Recovery::new(context.clone(), checkpoints.clone(), location, replacements);
         let admin = AdminService::new(shared.clone(), renewals, recovery);
         let socket_metrics = metrics.sockets.clone();
-        let calls = metrics.calls.clone();
-        let services = Services { admin, checkpoints, listener_limits, socket_metrics, calls };
+        let requests = metrics.requests.clone();
+        let services = Services { admin, checkpoints, listener_limits, socket_metrics, requests };
         let (servers, bound) = (Vec::new(), Vec::new());
         let mut member = Member { shared, supervisor, tasks, servers, bound, config, peer_address };
         if let Err(error) = member.listen(&context, peer_listener, &services).await {
@@ -288,7 +289,7 @@ impl Member {
         peer_listener: TcpListener,
         services: &Services,
     ) -> Result<(), StartError> {
-        let Services { admin, checkpoints, listener_limits, socket_metrics, calls } = services;
+        let Services { admin, checkpoints, listener_limits, socket_metrics, requests } = services;
         let secured =
             |listener, limits| Incoming::new(listener, limits, context.tls.clone(), context.known.clone());
         let streams = PeerService::server(context.clone());
@@ -315,7 +316,7 @@ impl Member {
         self.tasks
             .push(tokio::spawn(standard_services::report(reporter, self.shared.clone()).in_current_span()));
         let service = Arc::new(Service::new(checkpoints.clone()));
-        let applications = server::grpc::routes(&service, calls).add_service(health);
+        let applications = server::grpc::routes(&service, requests).add_service(health);
         // No check by user id: only the sidecar's own user can open the file.
         let own = admin.server(Access::Listener);
         let router = applications
@@ -327,14 +328,14 @@ impl Member {
         let budgets = Budgets::new(server::failure::rejection_status, socket_metrics);
         let options = |allowed: &[u32], http_api| {
             let (budgets, allowed) = (budgets.clone(), allowed.to_vec());
-            ServeOptions { budgets, allowed, http_api, observer: observer(calls) }
+            ServeOptions { budgets, allowed, http_api, observer: observer(requests) }
         };
         self.serve_unix(router, (path, ADMIN_MODE), listener_limits.admin_socket, options(&[], None)).await?;
         // The application socket opens last, so that an application that can connect is also served.
-        let place = (self.config.socket.clone(), self.config.socket_mode);
+        let location = (self.config.socket.clone(), self.config.socket_mode);
         let http_api = server::http::http_api(&service);
         let options = options(&self.config.allowed_uids, Some(http_api));
-        self.serve_unix(applications, place, listener_limits.socket, options).await
+        self.serve_unix(applications, location, listener_limits.socket, options).await
     }
 
     async fn serve_unix(
@@ -355,7 +356,7 @@ impl Member {
     }
 
     fn start_background_tasks(&mut self, context: &Context, services: Services, metrics: Arc<Metrics>) {
-        let Services { checkpoints, admin: _, listener_limits: _, socket_metrics: _, calls: _ } = services;
+        let Services { checkpoints, admin: _, listener_limits: _, socket_metrics: _, requests: _ } = services;
         let worker = CheckpointWorker::new(checkpoints);
         self.tasks.push(tokio::spawn(worker.run().in_current_span()));
         let scrubber = Scrubber {
@@ -410,7 +411,7 @@ impl Member {
         }
     }
 
-    /// Rejects new calls, gives open ones a few seconds to finish, stops the core and closes the disk.
+    /// Rejects new requests, gives open ones a few seconds to finish, stops the core and closes the disk.
     pub async fn stop(mut self) {
         // Remove the socket files while the listeners are open: no other process can have created its own in
         // their place yet.

@@ -1,4 +1,4 @@
-//! The scrubber: rereads the whole log in the background at intervals, and has damaged rows healed from peers
+//! The scrubber: rereads the whole log in the background at intervals, and has damaged rows repaired from peers
 //! (docs: storage.md, "The scrubber"; protocol.md, "Integrity").
 
 use crate::rate_limit::RateLimiter;
@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 const STEP_BYTES: u64 = 1 << 20;
 /// How long a damaged row may stay unhealed before it is reported.
 const HEAL_TIMEOUT: Duration = Duration::from_secs(60);
-/// Interval between checks for rows that wait to be healed.
+/// Interval between checks for rows that wait to be repaired.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Settings of the scrubber.

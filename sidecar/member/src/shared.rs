@@ -23,7 +23,7 @@ struct Duplicates {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Phase {
     Running,
-    /// New calls are rejected; open calls of clients still complete, which may need the peers.
+    /// New calls are rejected; open requests of clients still complete, which may need the peers.
     Draining,
     Closing,
 }
@@ -135,7 +135,7 @@ impl Shared {
         self.identity.clone()
     }
 
-    /// Starts the stop: streams of clients end and new calls are rejected; open calls continue.
+    /// Starts the stop: streams of clients end and new requests are rejected; open requests continue.
     pub fn stop(&self) {
         self.phase.send_if_modified(|phase| {
             std::mem::replace(phase, (*phase).max(Phase::Draining)) < Phase::Draining

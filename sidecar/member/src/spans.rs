@@ -1,4 +1,4 @@
-//! Spans of calls, sent to an OTLP collector if one is configured (docs: tracing.md).
+//! Spans of requests, sent to an OTLP collector if one is configured (docs: tracing.md).
 
 use opentelemetry::propagation::{Extractor, TextMapPropagator};
 use opentelemetry::trace::{
@@ -29,7 +29,7 @@ static TRACER: OnceLock<SdkTracer> = OnceLock::new();
 pub struct ExportGuard(SdkTracerProvider);
 
 /// Starts to send spans to the collector at `endpoint`, over plain gRPC, under the member's name. Callers
-/// decide what is traced: a call without a sampled `traceparent` makes no span.
+/// decide what is traced: a request without a sampled `traceparent` makes no span.
 ///
 /// # Errors
 /// If `endpoint` is not a valid address.
@@ -78,8 +78,8 @@ impl Extractor for Headers<'_> {
 pub struct Span(opentelemetry_sdk::trace::Span);
 
 impl Span {
-    /// Starts the span of a call; `None` if its caller does not trace it.
-    pub(crate) fn of_call(call: &'static str, headers: &HeaderMap) -> Option<Span> {
+    /// Starts the span of a request; `None` if its caller does not trace it.
+    pub(crate) fn of_request(call: &'static str, headers: &HeaderMap) -> Option<Span> {
         let tracer = TRACER.get()?;
         headers.get(TRACEPARENT)?;
         let parent = TraceContextPropagator::new().extract_with_context(&Context::new(), &Headers(headers));
@@ -88,7 +88,7 @@ impl Span {
         sampled.then(|| Span(builder().start_with_context(tracer, &parent)))
     }
 
-    /// Ends the span with the outcome of the call.
+    /// Ends the span with the outcome of the request.
     pub(crate) fn end(mut self, reason: &'static str, is_ok: bool) {
         self.0.set_attribute(KeyValue::new("synod.reason", reason));
         self.0.set_status(if is_ok { Status::Ok } else { Status::error(reason) });
@@ -96,7 +96,7 @@ impl Span {
     }
 }
 
-/// The `traceparent` that a call passes on: that of its span here, or else the one that its caller sent.
+/// The `traceparent` that a request passes on: that of its span here, or else the one that its caller sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Trace(pub String);
 
@@ -128,14 +128,14 @@ pub(crate) fn is_on() -> bool {
 }
 
 /// Records the delivery of an entry to a subscriber. If the entry's append was traced, this is a span of that
-/// trace, linked to the subscriber's own call.
+/// trace, linked to the subscriber's own request.
 pub(crate) fn delivered(traceparent: &str, index: u64, call: Option<&Trace>) {
     let (Some(tracer), Some(parent)) = (TRACER.get(), context(traceparent)) else { return };
     if !parent.span().span_context().is_sampled() {
         return;
     }
-    let of_call = call.and_then(|call| context(&call.0));
-    let links = of_call.map(|call| Link::with_context(call.span().span_context().clone()));
+    let of_request = call.and_then(|call| context(&call.0));
+    let links = of_request.map(|call| Link::with_context(call.span().span_context().clone()));
     let index = i64::try_from(index).unwrap_or(i64::MAX);
     let builder = tracer.span_builder(DELIVERED).with_kind(SpanKind::Consumer);
     let builder = builder.with_attributes([KeyValue::new("synod.index", index)]);

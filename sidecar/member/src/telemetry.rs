@@ -1,6 +1,6 @@
 //! Metrics.
 
-use crate::connections::{CallMetrics, SocketMetrics};
+use crate::connections::{RequestMetrics, SocketMetrics};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
@@ -13,10 +13,10 @@ pub struct Metrics {
     /// Connections, calls and messages that the sockets rejected or ended.
     pub sockets: SocketMetrics,
     /// Calls on the sockets.
-    pub calls: CallMetrics,
+    pub requests: RequestMetrics,
     /// Append calls received from clients.
-    pub append_calls: Counter,
-    /// Entries in those calls.
+    pub append_requests: Counter,
+    /// Entries in those requests.
     pub append_entries: Counter,
     /// Append calls that succeeded.
     pub appended: Counter,
@@ -68,8 +68,8 @@ impl Default for Metrics {
     fn default() -> Metrics {
         Metrics {
             sockets: SocketMetrics::default(),
-            calls: CallMetrics::default(),
-            append_calls: Counter::default(),
+            requests: RequestMetrics::default(),
+            append_requests: Counter::default(),
             append_entries: Counter::default(),
             appended: Counter::default(),
             append_duplicates: Counter::default(),

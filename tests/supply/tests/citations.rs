@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use synod_supply::workspace;
 
 /// At least so many citations and links there are: a search that finds fewer has gone blind.
-const LEAST_CITATIONS: usize = 150;
-const LEAST_LINKS: usize = 100;
+const MIN_CITATIONS: usize = 150;
+const MIN_LINKS: usize = 100;
 
 /// Words that lead to a section of their own, and what the section is called.
 const SERIES: [(&str, &str); 6] = [
@@ -25,7 +25,7 @@ const SERIES: [(&str, &str); 6] = [
 
 /// One place that a comment leads to.
 #[derive(Debug, PartialEq, Eq)]
-struct Place {
+struct Target {
     section: String,
     /// None: the whole section.
     number: Option<u32>,
@@ -37,7 +37,7 @@ struct Citation {
     line: usize,
     /// From the top of the repository.
     page: String,
-    places: Vec<Place>,
+    places: Vec<Target>,
 }
 
 /// Files below `folder` with one of these endings, without what is built or fetched.
@@ -101,8 +101,8 @@ fn page(path: &str) -> Option<String> {
 }
 
 /// The sections and numbers that follow the name of a page.
-fn places(mut rest: &str) -> Vec<Place> {
-    let mut places: Vec<Place> = Vec::new();
+fn places(mut rest: &str) -> Vec<Target> {
+    let mut places: Vec<Target> = Vec::new();
     let mut section: Option<String> = None;
     let mut range_from: Option<u32> = None;
     loop {
@@ -113,7 +113,7 @@ fn places(mut rest: &str) -> Vec<Place> {
             rest = after;
         }
         if let Some((quoted, after)) = rest.strip_prefix('"').and_then(|after| after.split_once('"')) {
-            places.push(Place { section: quoted.to_owned(), number: None });
+            places.push(Target { section: quoted.to_owned(), number: None });
             section = Some(quoted.to_owned());
             rest = after;
         } else if let Some((word, of)) = SERIES.iter().find(|(word, _)| rest.starts_with(word)) {
@@ -127,7 +127,7 @@ fn places(mut rest: &str) -> Vec<Place> {
                 return places;
             };
             for number in range_from.take().map_or(number, |from| from + 1)..=number {
-                places.push(Place { section: section.clone(), number: Some(number) });
+                places.push(Target { section: section.clone(), number: Some(number) });
             }
             rest = &rest[digits..];
         }
@@ -179,7 +179,7 @@ fn has_item(lines: &[&str], number: u32) -> bool {
 fn faults(citation: &Citation, page: Option<&str>) -> Vec<String> {
     let Some(page) = page else { return vec![format!("there is no {}", citation.page)] };
     let mut faults = Vec::new();
-    for Place { section: name, number } in &citation.places {
+    for Target { section: name, number } in &citation.places {
         match (section(page, name), number) {
             (None, _) => faults.push(format!("{} has no section \"{name}\"", citation.page)),
             (Some(lines), Some(number)) if !has_item(&lines, *number) => {
@@ -242,7 +242,7 @@ fn every_citation_leads_somewhere() {
                 .extend(faults(&citation, page.as_deref()).into_iter().map(|fault| format!("{at}: {fault}")));
         }
     }
-    assert!(count >= LEAST_CITATIONS, "only {count} citations were found");
+    assert!(count >= MIN_CITATIONS, "only {count} citations were found");
     assert!(broken.is_empty(), "citations that lead nowhere:\n{}", broken.join("\n"));
 }
 
@@ -269,7 +269,7 @@ fn every_link_between_documents_leads_somewhere() {
             }
         }
     }
-    assert!(count >= LEAST_LINKS, "only {count} links were found");
+    assert!(count >= MIN_LINKS, "only {count} links were found");
     assert!(broken.is_empty(), "links that lead nowhere:\n{}", broken.join("\n"));
 }
 

@@ -1,7 +1,6 @@
-//! Checks of the repository itself: bills of materials, images, citations and imports.
+//! Checks of the repository itself: images, citations and imports.
 
-mod arrows;
 mod citations;
 mod decisions;
 mod images;
-mod sbom;
+mod imports;

@@ -143,7 +143,7 @@ impl<'a> Model<'a> {
                     self.client.append_entries(entries, options).await.expect_err("an invalid append");
                 // It is rejected, and not retried until its timeout.
                 assert!(
-                    !matches!(&error, AppendError::NotAppended(error) if error.is_unanswered()),
+                    !matches!(&error, AppendError::NotAppended(error) if error.is_no_response()),
                     "{invalid:?}: {error}"
                 );
                 Expected::Absent

@@ -34,7 +34,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 use tonic::Code;
 
-/// Maximum number of unanswered requests of one client.
+/// Maximum number of requests in flight of one client.
 const IN_FLIGHT: usize = 4_096;
 /// Maximum size of the session's requests in flight, in bytes. Together with the other requests it stays below the
 /// member's limit for all its clients, 64 MiB.
@@ -184,7 +184,7 @@ struct Sessionless {
 enum Command {
     Ordered(Job),
     Sessionless(Sessionless),
-    /// Answered when all earlier requests are answered and the session is closed.
+    /// Answered when all earlier requests have their responses and the session is closed.
     Close(oneshot::Sender<()>),
 }
 

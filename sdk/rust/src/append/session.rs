@@ -79,7 +79,7 @@ impl Caller {
 }
 
 impl SessionAppend {
-    /// Turns the request into a filler: its caller is answered, but its number must still be used up.
+    /// Turns the request into a filler: its caller has its response, but its number must still be used up.
     fn make_filler(&mut self) {
         self.content = vec![Bytes::new()].into();
         self.condition = Condition { expected_index: Some(NEVER), fence: None };
@@ -105,7 +105,7 @@ enum Flow {
 pub(super) enum Next {
     /// Continue with the requests that are ready.
     Continue,
-    /// Wait before the failed requests are retried, at least as long as the member asked for.
+    /// Wait before the failed requests are retried, at least as long as the member requested.
     Pause(Option<Duration>),
 }
 
@@ -123,7 +123,7 @@ pub(super) struct Ordered {
     bytes: Arc<Semaphore>,
     in_flight: usize,
     flow: Flow,
-    /// Whether the session has expired; handled once all requests in flight are answered.
+    /// Whether the session has expired; handled once all requests in flight have their responses.
     expired: bool,
     /// The error of the last failed attempt.
     last_error: Option<RequestError>,
@@ -148,7 +148,7 @@ impl Ordered {
         }
     }
 
-    /// Whether every caller is answered.
+    /// Whether every caller has its response.
     pub(super) fn is_idle(&self) -> bool {
         self.waiting.is_empty() && self.appends.iter().all(|append| append.caller.is_none())
     }
@@ -332,7 +332,7 @@ impl Ordered {
         self.drained(hint)
     }
 
-    /// Records the log's decision about a request. Calls are dropped here, and soon forgotten by the log, once
+    /// Records the log's decision about a request. Requests are dropped here, and soon forgotten by the log, once
     /// all earlier ones are decided too.
     fn settle(&mut self, sequence: u64, outcome: Result<Appended, AppendError>) -> Next {
         let at = sequence.checked_sub(self.first).and_then(|at| usize::try_from(at).ok());
@@ -375,7 +375,7 @@ impl Ordered {
         let mut later = |at: Instant| next_check = Some(next_check.map_or(at, |least| least.min(at)));
         for append in &mut self.appends {
             let Some(caller) = &append.caller else { continue };
-            // The member answers at the deadline, so wait a moment for what it says.
+            // The member responds at the deadline, so wait a moment for what it says.
             let at = if append.stage == Stage::InFlight { caller.deadline + GRACE } else { caller.deadline };
             if at > now {
                 later(at);
@@ -427,7 +427,7 @@ impl Ordered {
         }
     }
 
-    /// After a failure, resumes sending once all attempts in flight are answered.
+    /// After a failure, resumes sending once all attempts in flight have their responses.
     fn drained(&mut self, hint: Option<Duration>) -> Next {
         if self.in_flight > 0 || self.flow == Flow::Open {
             return Next::Continue;

@@ -6,7 +6,6 @@ use crate::retry::Backoff;
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
 use std::fmt;
-use std::time::Duration;
 use synod_proto::v1::{FetchCheckpointResponse, Reason};
 use tokio::io::{AsyncWrite, AsyncWriteExt};
 use tonic::Streaming;

@@ -292,7 +292,7 @@ impl<M: Machine> Replica<M> {
     ///
     /// # Errors
     /// Returns an error if the log cannot be reached in time ([`Client::timeout`]) or the replica has stopped.
-    pub async fn query<T>(&self, ask: impl FnOnce(&M) -> T) -> Result<T, ReplicaError> {
+    pub async fn query<T>(&self, read: impl FnOnce(&M) -> T) -> Result<T, ReplicaError> {
         let deadline = deadline_after(self.log.timeout);
         self.query_local(|_| ())?;
         let tail = self.log.tail(Consistency::Linearizable).await?;
@@ -302,18 +302,18 @@ impl<M: Machine> Replica<M> {
                 format!("this replica has not applied entry {tail} yet: try again"),
             )
         })??;
-        self.query_local(ask)
+        self.query_local(read)
     }
 
     /// Returns what `ask` returns for the state that this replica has now, without contacting the log.
     ///
     /// # Errors
     /// Returns an error if the replica has stopped.
-    pub fn query_local<T>(&self, ask: impl FnOnce(&M) -> T) -> Result<T, ReplicaError> {
+    pub fn query_local<T>(&self, read: impl FnOnce(&M) -> T) -> Result<T, ReplicaError> {
         if self.log.binding.closed.is_cancelled() {
             self.shared.stop(RequestError::closed().into());
         }
-        self.shared.read(|state| ask(&state.machine))
+        self.shared.read(|state| read(&state.machine))
     }
 
     /// Returns the index of the checkpoint that the replica started from; 0 if there was none.

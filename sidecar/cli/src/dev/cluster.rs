@@ -76,7 +76,7 @@ pub(super) enum FaultError {
     /// There is no such member.
     #[error("there is no member {number}: the members are 0 to {last}")]
     NoMember {
-        /// The number that was asked for.
+        /// The number that was requested.
         number: usize,
         /// The highest one.
         last: usize,

@@ -40,7 +40,7 @@ pub(super) async fn serve(listener: UnixListener, cluster: Arc<Cluster>) {
 
 async fn show(State(cluster): State<Arc<Cluster>>) -> Response {
     match serde_json::to_string(&cluster.show().await) {
-        Ok(shown) => ([("content-type", "application/json")], shown + "\n").into_response(),
+        Ok(formatted) => ([("content-type", "application/json")], formatted + "\n").into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
     }
 }

@@ -1,6 +1,6 @@
 //! Which members have the checkpoints, whatever happens to members and disks.
 
-use super::{MIB, append, call, fetched, files, has_all, listed, state, whole};
+use super::{MIB, append_numbers, call, fetched, files, has_all, listed, state, whole};
 use crate::common::{Cluster, Member, TIMEOUT, binary, id, stderr, until};
 use futures::TryStreamExt;
 use std::cell::RefCell;
@@ -19,8 +19,8 @@ fn change(cluster: &Cluster, leader: usize, arguments: &[&str]) {
 /// Adds a member and makes it a voter.
 async fn join(cluster: &mut Cluster) -> usize {
     let new = cluster.add().await;
-    cluster.let_join(new, 0).await;
-    let new_id = id(cluster.members[new].answers().await.member);
+    cluster.join(new, 0).await;
+    let new_id = id(cluster.members[new].status().await.member);
     let leader = cluster.leader().await;
     change(cluster, leader, &["add-learner", "--member", &new_id, "--name", "n3"]);
     change(cluster, leader, &["promote", "--member", &new_id]);
@@ -34,16 +34,16 @@ async fn a_new_member_gets_the_checkpoint() {
     let client = cluster.members[0].client();
     change(&cluster, 0, &["settings", "--retain-entries", "16"]);
     let state = state(6, 5 * MIB);
-    // The log is trimmed to marks, which are set every so many entries, so one will
+    // The log is trimmed to snapshot points, which are set every so many entries, so one will
     // soon precede a checkpoint.
     let index = until("the log is trimmed", || async {
-        let index = append(&client, 10).await;
+        let index = append_numbers(&client, 10).await;
         client.checkpoints().save(index, Cursor::new(state.clone())).await.unwrap();
         let first = client.consumers().list(Consistency::Sequential).await.unwrap().first_index;
         if first > 1 { Ok(index) } else { Err(first) }
     })
     .await;
-    append(&client, 10).await;
+    append_numbers(&client, 10).await;
     // A subscriber that is too late learns where to begin.
     let gone = client.read(1, ReadOptions::default()).try_next().await.unwrap_err();
     assert_eq!(gone.reason, Reason::Compacted);
@@ -66,12 +66,12 @@ async fn a_new_member_gets_the_checkpoint() {
     assert_eq!(next[0].index, index + 1);
 }
 
-/// docs: reliability.md, faults 4 and 5, for checkpoints: a flipped byte is never served, and healed from a peer.
+/// docs: reliability.md, faults 4 and 5, for checkpoints: a flipped byte is never served, and repaired from a peer.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn a_flipped_byte_is_healed() {
     let mut cluster = Cluster::of(3).await;
-    append(&cluster.members[0].client(), 10).await;
+    append_numbers(&cluster.members[0].client(), 10).await;
     let state = state(7, 3 * MIB + 100);
     cluster.members[0].client().checkpoints().save(10, Cursor::new(state.clone())).await.unwrap();
     for member in &cluster.members {
@@ -115,7 +115,7 @@ async fn a_flipped_byte_is_healed() {
 #[ignore = "suite: process"]
 async fn kill_leaves_no_partial_checkpoint() {
     let mut cluster = Cluster::of(3).await;
-    append(&cluster.members[0].client(), 10).await;
+    append_numbers(&cluster.members[0].client(), 10).await;
     let state = state(8, 24 * MIB);
     let file = cluster.dir.path().join("state");
     fs::write(&file, &state).unwrap();
@@ -166,7 +166,7 @@ async fn kill_leaves_no_partial_checkpoint() {
 async fn the_log_waits_for_a_quorum() {
     let cluster = Cluster::of(3).await;
     let client = cluster.members[0].client();
-    append(&client, 20).await;
+    append_numbers(&client, 20).await;
     client.checkpoints().save(10, Cursor::new(state(9, 1_000))).await.unwrap();
     for member in &cluster.members {
         has_all(member).await;
@@ -176,7 +176,7 @@ async fn the_log_waits_for_a_quorum() {
         fs::write(member.data_dir.join("checkpoints"), "in the way").unwrap();
     }
     change(&cluster, 0, &["settings", "--retain-entries", "16"]);
-    let index = append(&client, 10).await;
+    let index = append_numbers(&client, 10).await;
     let (checkpoints, newer) = (client.checkpoints(), state(10, MIB));
     let saving = tokio::spawn(async move { checkpoints.save(index, Cursor::new(newer)).await });
     until("it is whole at one member", || async {
@@ -184,7 +184,7 @@ async fn the_log_waits_for_a_quorum() {
     })
     .await;
     for _ in 0..50 {
-        append(&client, 20).await;
+        append_numbers(&client, 20).await;
     }
     assert!(!saving.is_finished());
     for member in &cluster.members {
@@ -197,10 +197,10 @@ async fn the_log_waits_for_a_quorum() {
     fs::remove_file(cluster.members[1].data_dir.join("checkpoints")).unwrap();
     assert_eq!(tokio::time::timeout(TIMEOUT, saving).await.unwrap().unwrap().unwrap().index, index);
     assert_eq!(whole(&cluster.members[1]).last().unwrap().metadata().unwrap().len(), MIB as u64 + 8 + 64);
-    // The log is trimmed to marks, which are set every so many entries, so one will
+    // The log is trimmed to snapshot points, which are set every so many entries, so one will
     // soon precede a checkpoint.
     until("the log is trimmed up to there", || async {
-        let tail = append(&client, 20).await;
+        let tail = append_numbers(&client, 20).await;
         client.checkpoints().save(tail, Cursor::new(Vec::new())).await.unwrap();
         let first = client.consumers().list(Consistency::Sequential).await.unwrap().first_index;
         if first > 11 { Ok(()) } else { Err(first) }
@@ -208,13 +208,13 @@ async fn the_log_waits_for_a_quorum() {
     .await;
 }
 
-/// docs: decisions/0010: the quorum is that of the members when the Save is answered, not when it began.
+/// docs: decisions/0010: the quorum is that of the members when the Save has its response, not when it began.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn checkpoint_quorum_uses_current_configuration() {
     let mut cluster = Cluster::of(3).await;
     let client = cluster.members[0].client();
-    append(&client, 20).await;
+    append_numbers(&client, 20).await;
     for member in &cluster.members[1..] {
         fs::write(member.data_dir.join("checkpoints"), "in the way").unwrap();
     }
@@ -230,7 +230,7 @@ async fn checkpoint_quorum_uses_current_configuration() {
     })
     .await;
     // Two of four are not a quorum.
-    append(&client, 20).await;
+    append_numbers(&client, 20).await;
     assert!(!saving.is_finished() && listed(&cluster.members[0]).await.is_empty());
     fs::remove_file(cluster.members[2].data_dir.join("checkpoints")).unwrap();
     tokio::time::timeout(TIMEOUT, saving).await.unwrap().unwrap().unwrap();
@@ -251,14 +251,14 @@ async fn a_full_disk_ends_the_save_only() {
     member.wrapper = ["unshare", "-rm", "sh", "-c", &mount, "sh"].map(str::to_owned).to_vec();
     member.extra = vec!["--disk-reserve".into(), (4 * MIB).to_string()];
     member.start();
-    let own = id(member.answers().await.member);
+    let own = id(member.status().await.member);
     member.data_dir = PathBuf::from(format!("/proc/{}/root{}", member.process(), member.data_dir.display()));
     let (cluster_id, bootstrap_member) = (uuid::Uuid::new_v4().to_string(), format!("--member={own}=small"));
     let output = member.admin(&["initialize", "--cluster-id", &cluster_id, &bootstrap_member]);
     assert!(output.status.success(), "{}", stderr(&output));
     member.ready().await;
     let client = member.client();
-    append(&client, 10).await;
+    append_numbers(&client, 10).await;
     let large = state(16, 60 * MIB);
     // Once with an unknown length and once with an announced one, while appends continue.
     for announced in [false, true] {
@@ -271,7 +271,7 @@ async fn a_full_disk_ends_the_save_only() {
         };
         let appending = async {
             loop {
-                append(&client, 1).await;
+                append_numbers(&client, 1).await;
             }
         };
         let outcome = tokio::select! {
@@ -287,7 +287,7 @@ async fn a_full_disk_ends_the_save_only() {
     .await;
     client.checkpoints().save(5, Cursor::new(large[..25 * MIB].to_vec())).await.unwrap();
     assert!(fetched(&member).await.1 == large[..25 * MIB]);
-    append(&client, 10).await;
+    append_numbers(&client, 10).await;
 }
 
 /// The log names the newest eight; every member removes the files of the others.
@@ -296,7 +296,7 @@ async fn a_full_disk_ends_the_save_only() {
 async fn unreferenced_checkpoints_are_removed() {
     let mut cluster = Cluster::of(3).await;
     let client = cluster.members[0].client();
-    append(&client, 20).await;
+    append_numbers(&client, 20).await;
     for index in 1..=10 {
         let through = &cluster.members[index as usize % 3];
         through.client().checkpoints().save(index, Cursor::new(state(index, 10_000))).await.unwrap();

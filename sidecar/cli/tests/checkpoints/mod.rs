@@ -4,13 +4,14 @@
 mod members;
 mod streams;
 
+use crate::common::append_numbers;
 use crate::common::{Member, until};
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
 use std::fs;
 use std::path::{Path, PathBuf};
 use synod_client::wire::channel;
-use synod_client::{Checkpoint, CheckpointError, Client, ListedCheckpoint, Reason, RequestError};
+use synod_client::{Checkpoint, CheckpointError, ListedCheckpoint, Reason, RequestError};
 use synod_proto::v1::checkpoints_client::CheckpointsClient;
 use synod_proto::v1::save_checkpoint_request::Part;
 use synod_proto::v1::{self, ResumeRequest, SaveBegin, SaveCheckpointRequest, SaveFinish};
@@ -30,10 +31,6 @@ fn state(seed: u64, length: usize) -> Vec<u8> {
 
 fn digest(state: &[u8]) -> Bytes {
     Bytes::copy_from_slice(&Sha256::digest(state))
-}
-
-async fn append(client: &Client, count: usize) -> u64 {
-    client.append_many((0..count).map(|n| Bytes::from(format!("{n}"))).collect()).await.unwrap().last_index
 }
 
 async fn fetched(member: &Member) -> (Checkpoint, Vec<u8>) {
@@ -63,19 +60,19 @@ fn files(member: &Member) -> Vec<PathBuf> {
     files
 }
 
-fn is_whole(path: &Path) -> bool {
+fn is_complete(path: &Path) -> bool {
     path.extension().unwrap() == "checkpoint"
 }
 
 fn whole(member: &Member) -> Vec<PathBuf> {
-    files(member).into_iter().filter(|path| is_whole(path)).collect()
+    files(member).into_iter().filter(|path| is_complete(path)).collect()
 }
 
 fn service(member: &Member) -> CheckpointsClient<Channel> {
     CheckpointsClient::new(channel(&member.socket).unwrap())
 }
 
-async fn standing(member: &Member, index: u64, state: &[u8]) -> u64 {
+async fn received_bytes(member: &Member, index: u64, state: &[u8]) -> u64 {
     let checkpoint = v1::Checkpoint { index, length: state.len() as u64, digest: digest(state) };
     let request = ResumeRequest { checkpoint: Some(checkpoint) };
     until("the member answers", || async { service(member).resume(request.clone()).await })

@@ -1,8 +1,8 @@
 //! Saves and fetches through the socket: complete, interrupted and rejected.
 
 use super::{
-    MIB, append, begin, call, chunk, digest, fetched, files, finish, has_all, listed, reason, save_parts,
-    service, standing, state, whole,
+    MIB, append_numbers, begin, call, chunk, digest, fetched, files, finish, has_all, listed, reason,
+    received_bytes, save_parts, service, state, whole,
 };
 use crate::common::{Cluster, binary, stderr, until};
 use bytes::Bytes;
@@ -23,7 +23,7 @@ use tokio_stream::wrappers::ReceiverStream;
 #[ignore = "suite: process"]
 async fn saved_checkpoint_is_fetched_from_every_member() {
     let cluster = Cluster::of(3).await;
-    append(&cluster.members[0].client(), 100).await;
+    append_numbers(&cluster.members[0].client(), 100).await;
     assert!(cluster.members[1].client().checkpoints().fetch_newest().await.unwrap().is_none());
     let first = state(1, 3 * MIB + 17);
     let saved = cluster.members[0].client().checkpoints().save(40, Cursor::new(first.clone())).await.unwrap();
@@ -61,7 +61,7 @@ async fn saved_checkpoint_is_fetched_from_every_member() {
 #[ignore = "suite: process"]
 async fn interrupted_save_resumes() {
     let mut cluster = Cluster::of(3).await;
-    append(&cluster.members[0].client(), 10).await;
+    append_numbers(&cluster.members[0].client(), 10).await;
     let state = state(3, 8 * MIB + 5);
     let (parts, queue) = mpsc::channel(1);
     let mut client = service(&cluster.members[0]);
@@ -72,7 +72,7 @@ async fn interrupted_save_resumes() {
         say(chunk(part)).await.unwrap();
     }
     until("5 MiB stand", || async {
-        match standing(&cluster.members[0], 10, &state).await {
+        match received_bytes(&cluster.members[0], 10, &state).await {
             bytes if bytes == 5 * MIB as u64 => Ok(()),
             bytes => Err(bytes),
         }
@@ -82,7 +82,7 @@ async fn interrupted_save_resumes() {
     cluster.members[0].kill();
     assert!(cut.await.unwrap().is_err());
     cluster.members[0].start();
-    assert_eq!(standing(&cluster.members[0], 10, &state).await, 5 * MIB as u64);
+    assert_eq!(received_bytes(&cluster.members[0], 10, &state).await, 5 * MIB as u64);
     cluster.members[0].ready().await;
     let least = Arc::new(Mutex::new(u64::MAX));
     let seen = least.clone();
@@ -104,10 +104,10 @@ async fn interrupted_save_resumes() {
 async fn incomplete_checkpoint_is_not_saved() {
     let mut cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
-    append(&member.client(), 10).await;
+    append_numbers(&member.client(), 10).await;
     let state = state(4, 2 * MIB);
     let (one, two) = state.split_at(MIB);
-    // Without a known digest, no later call can resume the part.
+    // Without a known digest, no later request can resume the part.
     let begins = || Part::Begin(SaveBegin { index: 9, ..SaveBegin::default() });
     let ended = save_parts(member, vec![begins(), chunk(one)]).await;
     assert_eq!(reason(ended), Reason::Invalid);
@@ -131,7 +131,7 @@ async fn incomplete_checkpoint_is_not_saved() {
     fs::write(member.data_dir.join("checkpoints/77.tmp"), one).unwrap();
     member.start();
     member.ready().await;
-    assert_eq!(standing(member, 9, &state).await, MIB as u64);
+    assert_eq!(received_bytes(member, 9, &state).await, MIB as u64);
     member.client().checkpoints().save(9, Cursor::new(state.clone())).await.unwrap();
     assert!(fetched(member).await.1 == state);
     // Parts without a name were removed at the start.
@@ -143,7 +143,7 @@ async fn incomplete_checkpoint_is_not_saved() {
 #[ignore = "suite: process"]
 async fn interrupted_fetch_resumes() {
     let mut cluster = Cluster::of(3).await;
-    append(&cluster.members[0].client(), 10).await;
+    append_numbers(&cluster.members[0].client(), 10).await;
     let state = state(5, 24 * MIB);
     cluster.members[0].client().checkpoints().save(10, Cursor::new(state.clone())).await.unwrap();
     let mut fetching = cluster.members[1].client().checkpoints().fetch_newest().await.unwrap().unwrap();
@@ -163,10 +163,10 @@ async fn interrupted_fetch_resumes() {
         bytes.extend_from_slice(&chunk);
     }
     assert!(bytes == state);
-    // A slow reader is throttled, not failed, and delays no other call.
+    // A slow reader is throttled, not failed, and delays no other request.
     let mut slow = cluster.members[0].client().checkpoints().fetch_newest().await.unwrap().unwrap();
     assert!(slow.chunk().await.unwrap().is_some());
-    append(&cluster.members[0].client(), 1).await;
+    append_numbers(&cluster.members[0].client(), 1).await;
 }
 
 /// Limits and order of a Save; invalid input never reaches the log (docs: docs/socket.md).
@@ -175,7 +175,7 @@ async fn interrupted_fetch_resumes() {
 async fn rejections_have_reasons() {
     let mut cluster = Cluster::of(1).await;
     let client = cluster.members[0].client();
-    append(&client, 20).await;
+    append_numbers(&client, 20).await;
     let member = &cluster.members[0];
     let small = state(11, 1_000);
     let large = save_parts(member, vec![begin(5, &small), chunk(&vec![0; MIB + 1])]).await;
@@ -204,7 +204,7 @@ async fn rejections_have_reasons() {
     client.checkpoints().save(15, Cursor::new(other.clone())).await.unwrap();
     assert!(fetched(member).await.1 == other);
     assert_eq!(listed(member).await.len(), 1);
-    // If the disk has no room for a state, none of it stays, and the existing one is still served.
+    // If the disk has no space for a state, none of it stays, and the existing one is still served.
     let member = &mut cluster.members[0];
     assert_eq!(member.terminate(), Some(0));
     member.extra = vec!["--disk-reserve".into(), (1_u64 << 60).to_string()];
@@ -230,7 +230,7 @@ async fn rejections_have_reasons() {
 async fn cli_matches_the_api() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
-    append(&member.client(), 5).await;
+    append_numbers(&member.client(), 5).await;
     let run = |arguments: &[&str]| {
         let mut command = binary();
         command.arg("checkpoint").args(arguments).arg("--socket").arg(&member.socket).stdin(Stdio::piped());
@@ -239,12 +239,12 @@ async fn cli_matches_the_api() {
         drop(child.stdin.take().unwrap().write_all(b"from a pipe"));
         child.wait_with_output().unwrap()
     };
-    let said = |arguments: &[&str]| {
+    let output = |arguments: &[&str]| {
         let output = run(arguments);
         assert!(output.status.success(), "{arguments:?}: {}", stderr(&output));
         output.stdout
     };
-    let text = |arguments: &[&str]| String::from_utf8(said(arguments)).unwrap();
+    let text = |arguments: &[&str]| String::from_utf8(output(arguments)).unwrap();
     assert!(text(&["list"]).contains("No checkpoint"));
     let none = run(&["fetch", "-"]);
     assert!(!none.status.success() && stderr(&none).contains("NO_CHECKPOINT"), "{}", stderr(&none));
@@ -255,13 +255,13 @@ async fn cli_matches_the_api() {
     let saved: Value = serde_json::from_str(&text(&["save", "3", file, "-o", "json"])).unwrap();
     assert_eq!((&saved["index"], &saved["length"]), (&Value::from(3), &Value::from(300_000)));
     assert_eq!(text(&["save", "4", "-"]).split(',').next(), Some("saved: index 4"));
-    assert_eq!(said(&["fetch", "-"]), b"from a pipe");
+    assert_eq!(output(&["fetch", "-"]), b"from a pipe");
     assert!(text(&["fetch", "--index", "3", target]).starts_with("fetched: index 3, 300000 bytes"));
     assert!(fs::read(&copy).unwrap() == bytes);
     // Behind a link is the file that is meant.
     let link = cluster.dir.path().join("link");
     std::os::unix::fs::symlink(&copy, &link).unwrap();
-    said(&["fetch", "--index", "4", link.to_str().unwrap()]);
+    output(&["fetch", "--index", "4", link.to_str().unwrap()]);
     assert!(link.is_symlink() && fs::read(&copy).unwrap() == b"from a pipe");
     let list: Value = serde_json::from_str(&text(&["list", "-o", "json"])).unwrap();
     assert_eq!(list[0]["digest"], saved["digest"]);
@@ -280,7 +280,7 @@ async fn cli_matches_the_api() {
 async fn different_states_at_one_index_are_reported() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
-    append(&member.client(), 2).await;
+    append_numbers(&member.client(), 2).await;
     for (index, seed, conflicts) in [(1, 1, 0), (1, 1, 0), (1, 2, 1), (2, 1, 1)] {
         member.client().checkpoints().save(index, Cursor::new(state(seed, 100))).await.unwrap();
         assert_eq!(member.metric("synod_checkpoint_conflicts_total"), conflicts, "state {seed} at {index}");
@@ -292,7 +292,7 @@ async fn different_states_at_one_index_are_reported() {
 async fn trickling_upload_gives_way_to_another_save() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
-    append(&member.client(), 1).await;
+    append_numbers(&member.client(), 1).await;
     let whole_state = state(1, MIB);
     let (parts, stream) = mpsc::channel(1);
     let mut slow = service(member);

@@ -1,11 +1,13 @@
 //! Real sidecar processes on loopback, for the integration tests.
 #![allow(unreachable_pub)]
 
-pub mod authority;
+pub mod ca;
 pub mod mounts;
-pub mod narrow;
 pub mod preload;
+pub mod throttled_link;
 
+use futures::TryStreamExt;
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use std::fs::File;
 use std::future::Future;
 use std::io::{Read, Write};
@@ -14,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
-use synod_client::Client;
+use synod_client::{AppendOptions, Client, ReadOptions};
 use synod_proto::v1::StatusResponse;
 use synod_proto::v1::{MemberState, Role};
 
@@ -56,15 +58,39 @@ pub fn free_address() -> SocketAddr {
 /// Waits until a condition holds; panics with the last observation.
 pub async fn until<T, E: std::fmt::Debug, F: Future<Output = Result<T, E>>>(
     what: &str,
-    mut look: impl FnMut() -> F,
+    mut check: impl FnMut() -> F,
 ) -> T {
     let began = Instant::now();
     loop {
-        match look().await {
+        match check().await {
             Ok(value) => return value,
             Err(seen) if began.elapsed() > TIMEOUT => panic!("{what}: {seen:?}"),
             Err(_) => tokio::time::sleep(Duration::from_millis(25)).await,
         }
+    }
+}
+
+/// Append options that outlast any fault of a test.
+pub fn long_timeout() -> AppendOptions {
+    AppendOptions { timeout: Some(TIMEOUT), ..AppendOptions::default() }
+}
+
+/// Appends `count` numbered entries at once, and returns the last index.
+pub async fn append_numbers(client: &Client, count: usize) -> u64 {
+    client.append_many((0..count).map(|n| n.to_string().into()).collect()).await.unwrap().last_index
+}
+
+/// All payloads of the log, read linearizably.
+pub async fn read_all(client: &Client) -> Vec<String> {
+    let text = |entry: synod_client::Entry| String::from_utf8(entry.payload.to_vec()).unwrap();
+    client.read(1, ReadOptions::default()).map_ok(text).try_collect().await.unwrap()
+}
+
+/// Copies the log of a data directory, without its sockets and checkpoints.
+pub fn copy_log(from: &Path, to: &Path) {
+    std::fs::create_dir_all(to.join("log")).unwrap();
+    for file in std::fs::read_dir(from.join("log")).unwrap().map(Result::unwrap) {
+        std::fs::copy(file.path(), to.join("log").join(file.file_name())).unwrap();
     }
 }
 
@@ -77,12 +103,12 @@ pub async fn is_ready(client: Client) -> Result<StatusResponse, String> {
 }
 
 /// Reads the member's log only when it is printed, because most waits succeed.
-pub struct LastWords(Option<PathBuf>);
+pub struct LogTail(Option<PathBuf>);
 
-impl std::fmt::Debug for LastWords {
+impl std::fmt::Debug for LogTail {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let said = self.0.as_ref().and_then(|path| std::fs::read_to_string(path).ok()).unwrap_or_default();
-        let lines: Vec<&str> = said.lines().collect();
+        let output = self.0.as_ref().and_then(|path| std::fs::read_to_string(path).ok()).unwrap_or_default();
+        let lines: Vec<&str> = output.lines().collect();
         write!(f, "it said last: {:#?}", &lines[lines.len().saturating_sub(40)..])
     }
 }
@@ -103,7 +129,7 @@ pub struct Member {
     /// A program that runs the member, with its arguments.
     pub wrapper: Vec<String>,
     /// The file for the member's output; `None`: the test's own output.
-    pub said: Option<PathBuf>,
+    pub log_file: Option<PathBuf>,
     /// Number of starts.
     pub starts: usize,
     child: Option<Child>,
@@ -122,7 +148,7 @@ impl Member {
             extra: Vec::new(),
             program: None,
             wrapper: Vec::new(),
-            said: None,
+            log_file: None,
             starts: 0,
             child: None,
         }
@@ -164,7 +190,7 @@ impl Member {
         if !self.wrapper.is_empty() {
             command.stderr(Stdio::piped());
         }
-        if let Some(path) = &self.said {
+        if let Some(path) = &self.log_file {
             command.stderr(File::options().append(true).create(true).open(path).unwrap());
         }
         self.child = Some(command.spawn().unwrap());
@@ -176,11 +202,15 @@ impl Member {
         self.child.as_ref().unwrap().id()
     }
 
+    /// Sends a signal to its process.
+    pub fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(self.child.as_ref().unwrap()), signal).unwrap();
+    }
+
     /// Stops its process, and waits until it has: on a busy machine its threads serve requests for a while after the signal.
     pub fn pause(&self) {
-        use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
+        self.signal(Signal::STOP);
         let pid = Pid::from_child(self.child.as_ref().unwrap());
-        kill_process(pid, Signal::STOP).unwrap();
         waitid(WaitId::Pid(pid), WaitIdOptions::STOPPED | WaitIdOptions::NOWAIT).unwrap();
     }
 
@@ -220,8 +250,7 @@ impl Member {
     /// Stops the process with SIGTERM, and returns its exit code.
     pub fn terminate(&mut self) -> Option<i32> {
         let mut child = self.child.take()?;
-        let pid = rustix::process::Pid::from_child(&child);
-        rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
+        kill_process(Pid::from_child(&child), Signal::TERM).unwrap();
         child.wait().unwrap().code()
     }
 
@@ -229,39 +258,39 @@ impl Member {
         Client::connect(&self.socket).unwrap()
     }
 
-    pub async fn answers(&self) -> StatusResponse {
+    pub async fn status(&self) -> StatusResponse {
         until("the member answers", || async {
             synod_client::wire::status(&self.client())
                 .await
-                .map_err(|error| (&self.name, error, self.last_words()))
+                .map_err(|error| (&self.name, error, self.log_tail()))
         })
         .await
     }
 
     /// The end of the member's output, for the message of a failed test.
-    pub fn last_words(&self) -> LastWords {
-        LastWords(self.said.clone())
+    pub fn log_tail(&self) -> LogTail {
+        LogTail(self.log_file.clone())
     }
 
     pub async fn ready(&self) -> StatusResponse {
-        let look =
+        let check =
             || async { is_ready(self.client()).await.map_err(|error| format!("{}: {error}", self.name)) };
-        until("the member is ready", look).await
+        until("the member is ready", check).await
     }
 
     /// Waits until a condition holds at a member, which is restarted whenever it has ended, as a kubelet
     /// does: after a full disk it may end a moment after there is space again.
-    pub async fn kept_running<T, F: Future<Output = Result<T, String>>>(
+    pub async fn until_with_restarts<T, F: Future<Output = Result<T, String>>>(
         &mut self,
         what: &str,
-        mut look: impl FnMut(Client) -> F,
+        mut check: impl FnMut(Client) -> F,
     ) -> T {
         until(what, || {
             if self.has_ended() {
                 self.start();
             }
-            let (looked, name, last_words) = (look(self.client()), self.name.clone(), self.last_words());
-            async move { looked.await.map_err(|error| (name, error, last_words)) }
+            let (checked, name, log_tail) = (check(self.client()), self.name.clone(), self.log_tail());
+            async move { checked.await.map_err(|error| (name, error, log_tail)) }
         })
         .await
     }
@@ -338,7 +367,7 @@ impl Cluster {
             self.members.iter().map(|m| format!("{}\n", m.reached.unwrap_or(m.peer))).collect();
         std::fs::write(self.dir.path().join("peers"), addresses).unwrap();
         self.members[number].start();
-        self.members[number].answers().await;
+        self.members[number].status().await;
         number
     }
 
@@ -358,8 +387,8 @@ impl Cluster {
     }
 
     /// Tells a member with an empty disk which cluster it will join, as another member reports it.
-    pub async fn let_join(&self, new: usize, other: usize) {
-        let of_cluster = self.members[other].answers().await;
+    pub async fn join(&self, new: usize, other: usize) {
+        let of_cluster = self.members[other].status().await;
         let digest = hex::encode(&of_cluster.genesis_digest);
         let cluster_id = format!("--cluster-id={}", self.cluster_id);
         let output = self.members[new].admin(&["join", &cluster_id, &format!("--genesis-digest={digest}")]);
@@ -369,7 +398,7 @@ impl Cluster {
     pub async fn initialize(&self) {
         let mut arguments = vec!["initialize".to_owned(), format!("--cluster-id={}", self.cluster_id)];
         for member in &self.members {
-            let status = member.answers().await;
+            let status = member.status().await;
             assert_eq!(status.state(), MemberState::Uninitialized);
             arguments.push(format!("--member={}={}", id(status.member), member.name));
         }

@@ -133,7 +133,7 @@ impl Drop for Mounts {
 
 /// Freezes every write and sync on the file system of `dir` for this time. A separate process ends the
 /// freeze, whatever happens to the test.
-pub fn stand_still(dir: &Path, seconds: f64) -> Child {
+pub fn freeze(dir: &Path, seconds: f64) -> Child {
     let script = "fsfreeze --freeze \"$0\" && echo && sleep \"$1\" && fsfreeze --unfreeze \"$0\"";
     let mut command = Command::new("sh");
     command.args(["-c", script]).arg(dir).arg(seconds.to_string());

@@ -1,7 +1,7 @@
 //! Hostile and broken processes beside an application: they cost a bounded amount of memory, and do not
 //! affect other clients' calls.
 
-use super::{PREFACE, closed, many_descriptors, patient, stops_at_once, telling};
+use super::{PREFACE, closed, long_timeout, many_descriptors, stops_at_once, with_log_file};
 use crate::common::{Cluster, Member, until};
 use bytes::{BufMut, Bytes, BytesMut};
 use h2::client::{ResponseFuture, SendRequest};
@@ -20,7 +20,7 @@ use tonic::codegen::http::Request;
 use tonic::codegen::tokio_stream::StreamExt;
 
 /// Largest amount of memory that a hostile client may cost a member, in bytes.
-const MOST_MEMORY: u64 = 64 << 20;
+const MAX_MEMORY: u64 = 64 << 20;
 /// Streams on each connection.
 const STREAMS: usize = 1_280;
 
@@ -46,7 +46,7 @@ impl Raw {
         Raw { calls, serving }
     }
 
-    /// Begins a call; `None` if the connection accepts no more.
+    /// Begins a request; `None` if the connection accepts no more.
     pub(super) async fn call(
         &mut self,
         method: &str,
@@ -73,7 +73,7 @@ pub(super) fn prefix(length: usize) -> BytesMut {
     bytes
 }
 
-/// The status code and message with which a call ended.
+/// The status code and message with which a request ended.
 async fn outcome(response: ResponseFuture) -> Result<(Code, String), h2::Error> {
     let mut response = response.await?;
     let mut headers = response.headers().clone();
@@ -89,24 +89,24 @@ async fn outcome(response: ResponseFuture) -> Result<(Code, String), h2::Error> 
 }
 
 /// Runs `hurt` beside a client that appends and reads, and checks the member's memory.
-pub(super) async fn beside<F: Future>(member: &Member, hurt: F) -> F::Output {
+pub(super) async fn well_behaved_client<F: Future>(member: &Member, inject: F) -> F::Output {
     let client = member.client();
     let large = || vec![Bytes::from(vec![7; 1 << 20])];
     // Let the member first allocate what it needs for itself.
     for _ in 0..8 {
-        client.append_with(large(), patient()).await.unwrap();
+        client.append_with(large(), long_timeout()).await.unwrap();
     }
     let before = member.peak_memory();
-    let outcome = hurt.await;
+    let outcome = inject.await;
     for _ in 0..4 {
-        let appended = client.append_with(large(), patient()).await.unwrap();
+        let appended = client.append_with(large(), long_timeout()).await.unwrap();
         let read = client.read(appended.first_index, ReadOptions::default());
         let read: Vec<_> = read.collect().await;
         assert!(read.iter().all(Result::is_ok) && !read.is_empty(), "{:?}", read.last());
     }
     let more = member.peak_memory() - before;
     println!("{} MiB more", more >> 20);
-    assert!(more <= MOST_MEMORY, "{} MiB more", more >> 20);
+    assert!(more <= MAX_MEMORY, "{} MiB more", more >> 20);
     outcome
 }
 
@@ -116,7 +116,7 @@ pub(super) async fn beside<F: Future>(member: &Member, hurt: F) -> F::Output {
 async fn stalled_request_bodies() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
-    let hurt = async {
+    let inject = async {
         let mut held = Vec::new();
         for _ in 0..4 {
             let mut raw = Raw::connect(&member.socket).await;
@@ -124,7 +124,7 @@ async fn stalled_request_bodies() {
                 let Some((response, mut body)) = raw.call("Append", false).await else { break };
                 let mut bytes = prefix(4 << 20);
                 bytes.resize(16 << 10, 7);
-                // The member may already have rejected the call.
+                // The member may already have rejected the request.
                 drop(body.send_data(bytes.freeze(), false));
                 held.push((tokio::spawn(outcome(response)), body));
             }
@@ -133,14 +133,14 @@ async fn stalled_request_bodies() {
         }
         held
     };
-    let held = beside(member, hurt).await;
+    let held = well_behaved_client(member, inject).await;
     assert!(held.len() > STREAMS, "{}", held.len());
     let (mut late, mut busy) = (0, 0);
     for (outcome, _body) in held {
         match outcome.await.unwrap() {
             Ok((Code::DeadlineExceeded, _)) => late += 1,
-            Ok((Code::ResourceExhausted, said)) if said.contains("BACKPRESSURE") => busy += 1,
-            // The call was ended before a status could be sent.
+            Ok((Code::ResourceExhausted, output)) if output.contains("BACKPRESSURE") => busy += 1,
+            // The request was ended before a status could be sent.
             Err(error) => assert!(error.is_remote() || error.is_io() || error.is_reset(), "{error}"),
             other => panic!("{other:?}"),
         }
@@ -151,13 +151,13 @@ async fn stalled_request_bodies() {
     }
 }
 
-/// Unread answers of more calls than one connection may have.
+/// Unread responses of more requests than one connection may have.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn unread_responses() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
-    let hurt = async {
+    let inject = async {
         let mut held = Vec::new();
         for _ in 0..2 {
             for (method, message) in [
@@ -174,15 +174,15 @@ async fn unread_responses() {
             }
         }
         assert!(held.len() > STREAMS, "{}", held.len());
-        // Each call was answered, and the response is not read; or it was rejected.
-        let mut answers = Vec::new();
+        // Each request was answered, and the response is not read; or it was rejected.
+        let mut status = Vec::new();
         for response in held {
-            answers.extend(response.await);
+            status.extend(response.await);
         }
-        answers
+        status
     };
-    let answers = beside(member, hurt).await;
-    assert!(answers.len() > 8, "{}", answers.len());
+    let status = well_behaved_client(member, inject).await;
+    assert!(status.len() > 8, "{}", status.len());
     assert!(member.metric("synod_socket_answers_refused_total") > 0);
 }
 
@@ -194,7 +194,7 @@ async fn empty_entries_are_counted_before_they_are_decoded() {
     let member = &cluster.members[0];
     let message =
         framed(&AppendRequest { entries: vec![Bytes::new(); 2_000_000], ..AppendRequest::default() });
-    let hurt = async {
+    let inject = async {
         let mut raw = Raw::connect(&member.socket).await;
         let mut outcomes = Vec::new();
         for _ in 0..32 {
@@ -204,8 +204,8 @@ async fn empty_entries_are_counted_before_they_are_decoded() {
         }
         outcomes
     };
-    for (code, said) in beside(member, hurt).await {
-        assert_eq!((code, said.contains("CALL_TOO_LARGE")), (Code::ResourceExhausted, true), "{said}");
+    for (code, output) in well_behaved_client(member, inject).await {
+        assert_eq!((code, output.contains("CALL_TOO_LARGE")), (Code::ResourceExhausted, true), "{output}");
     }
     let (client, connection) = (member.client(), tonic_channel(&member.socket).await);
     let mut log = LogClient::new(connection);
@@ -218,12 +218,12 @@ async fn tonic_channel(path: &Path) -> tonic::transport::Channel {
     synod_client::wire::channel(path).unwrap()
 }
 
-/// A thousand connections without any call, and others that no longer respond, must not delay a stop.
+/// A thousand connections without any request, and others that no longer respond, must not delay a stop.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn silent_connections_do_not_delay_shutdown() {
     many_descriptors();
-    let (mut cluster, said) = telling().await;
+    let (mut cluster, output) = with_log_file().await;
     let member = &mut cluster.members[0];
     let mut held = tokio::task::JoinSet::new();
     let silent = async {
@@ -235,14 +235,14 @@ async fn silent_connections_do_not_delay_shutdown() {
             held.spawn(closed(stream));
         }
     };
-    beside(member, silent).await;
+    well_behaved_client(member, silent).await;
     let mut raw = Raw::connect(&member.socket).await;
     let (response, mut body) = raw.call("Tail", false).await.unwrap();
     body.send_data(prefix(0).freeze(), true).unwrap();
     assert_eq!(outcome(response).await.unwrap().0, Code::Ok);
     // From here on its pings are not answered, and the connection is not closed.
     raw.serving.abort();
-    stops_at_once(member, &said);
+    stops_at_once(member, &output);
     held.join_all().await;
 }
 
@@ -279,7 +279,7 @@ async fn idle_connections_are_evicted() {
 /// Users that are not allowed are rejected, and their connections do not stay open.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
-async fn strangers_are_rejected() {
+async fn foreign_certificates_are_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let mut member = Member::new(dir.path(), "n0");
     let stranger = rustix::process::getuid().as_raw() + 1;

@@ -1,10 +1,11 @@
 //! Hostile and idle connections, and a shortage of descriptors.
 
-mod deaf;
 mod local;
+mod non_reader;
 mod resets;
 
-use crate::common::authority::Authority;
+use crate::common::ca::Ca;
+use crate::common::long_timeout;
 use crate::common::{Cluster, Member, free_address, until};
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit, setrlimit};
 use std::collections::VecDeque;
@@ -12,7 +13,6 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
-use synod_client::AppendOptions;
 use synod_client::wire::channel;
 use synod_proto::v1::log_client::LogClient;
 use synod_proto::v1::{Consistency, ReadRequest, Sequential, consistency};
@@ -28,11 +28,7 @@ const RATE: u32 = 205;
 /// Silent connections to one port: more than any port accepts.
 const HELD: usize = 1_500;
 /// Largest number of silent connections to one port that are open at the same time.
-const MOST: usize = 4_000;
-
-fn patient() -> AppendOptions {
-    AppendOptions { timeout: Some(crate::common::TIMEOUT), ..AppendOptions::default() }
-}
+const MAX_DESCRIPTORS: usize = 4_000;
 
 /// Raises this process's limit of open files to the hard limit.
 fn many_descriptors() {
@@ -65,7 +61,7 @@ impl Flood {
                     drop(stream.write_all(PREFACE).await);
                 }
                 held.push_back(stream);
-                if held.len() > MOST {
+                if held.len() > MAX_DESCRIPTORS {
                     held.pop_front();
                 }
             }
@@ -101,10 +97,10 @@ async fn a_restarted_member_gets_in(cluster: &mut Cluster) {
     for member in &cluster.members {
         member.ready().await;
         let entries = vec![member.name.clone().into()];
-        member.client().append_with(entries, patient()).await.unwrap();
+        member.client().append_with(entries, long_timeout()).await.unwrap();
     }
     for member in &cluster.members {
-        let status = member.answers().await;
+        let status = member.status().await;
         let peers = status.peers.iter().filter(|peer| peer.member != status.member);
         assert!(peers.clone().all(|peer| peer.connected), "{status:?}");
         assert!(floods.iter().all(|flood| flood.opened.load(Ordering::Relaxed) > HELD));
@@ -121,11 +117,11 @@ async fn silent_connections_do_not_block_peers() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn silent_connections_do_not_block_peers_with_tls() {
-    let authority = Authority::new("aaaa");
+    let ca = Ca::new("aaaa");
     let dir = tempfile::tempdir().unwrap();
     let prepare = |member: &mut Member| {
         let dir = dir.path().join(&member.name);
-        authority.write(&dir, &member.name);
+        ca.write(&dir, &member.name);
         member.extra = vec![format!("--tls-dir={}", dir.display())];
     };
     let mut cluster = Cluster::prepared(3, prepare).await;
@@ -178,18 +174,18 @@ async fn silent_connections_are_closed() {
 }
 
 /// A member, and the file with its output.
-async fn telling() -> (Cluster, NamedTempFile) {
-    let said = NamedTempFile::new().unwrap();
-    let cluster = Cluster::prepared(1, |member| member.said = Some(said.path().to_owned())).await;
+async fn with_log_file() -> (Cluster, NamedTempFile) {
+    let output = NamedTempFile::new().unwrap();
+    let cluster = Cluster::prepared(1, |member| member.log_file = Some(output.path().to_owned())).await;
     cluster.form().await;
-    (cluster, said)
+    (cluster, output)
 }
 
 /// Stops a member with SIGTERM: no request that it has received delays it.
-fn stops_at_once(member: &mut Member, said: &NamedTempFile) {
+fn stops_at_once(member: &mut Member, output: &NamedTempFile) {
     assert_eq!(member.terminate(), Some(0));
-    let said = std::fs::read_to_string(said.path()).unwrap();
-    assert!(!said.contains("did not finish in time"), "{said}");
+    let output = std::fs::read_to_string(output.path()).unwrap();
+    assert!(!output.contains("did not finish in time"), "{output}");
 }
 
 fn limited(limit: &str) -> Vec<String> {
@@ -200,10 +196,10 @@ fn limited(limit: &str) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn idle_connections_leave_the_disk_its_descriptors() {
-    let said = NamedTempFile::new().unwrap();
+    let output = NamedTempFile::new().unwrap();
     let prepare = |member: &mut Member| {
         member.wrapper = limited("-n 256");
-        member.said = Some(said.path().to_owned());
+        member.log_file = Some(output.path().to_owned());
     };
     let mut cluster = Cluster::prepared(1, prepare).await;
     cluster.form().await;
@@ -214,12 +210,12 @@ async fn idle_connections_leave_the_disk_its_descriptors() {
     }
     let client = member.client();
     for number in 0..70 {
-        client.append_with(vec![vec![number; 1 << 20].into()], patient()).await.unwrap();
+        client.append_with(vec![vec![number; 1 << 20].into()], long_timeout()).await.unwrap();
     }
     assert_eq!(member.metric("synod_last_index"), 70);
     assert_eq!(member.metric("synod_open_files_limit"), 256);
     assert_eq!(member.metric("synod_descriptor_waits_total"), 0);
-    assert!(!member.has_ended(), "{:?}", member.last_words());
+    assert!(!member.has_ended(), "{:?}", member.log_tail());
     let resident = member.peak_memory() >> 20;
     println!("300 idle connections, 70 appends of 1 MiB: at most {resident} MiB resident");
     assert!((1..=256).contains(&resident), "{resident} MiB");
@@ -229,10 +225,10 @@ async fn idle_connections_leave_the_disk_its_descriptors() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn the_limit_of_open_files_is_raised() {
-    let said = NamedTempFile::new().unwrap();
+    let output = NamedTempFile::new().unwrap();
     let prepare = |member: &mut Member| {
         member.wrapper = limited("-S -n 100");
-        member.said = Some(said.path().to_owned());
+        member.log_file = Some(output.path().to_owned());
     };
     let cluster = Cluster::prepared(1, prepare).await;
     cluster.form().await;
@@ -244,7 +240,7 @@ async fn the_limit_of_open_files_is_raised() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn a_segment_waits_for_a_descriptor() {
-    let (mut cluster, said) = telling().await;
+    let (mut cluster, output) = with_log_file().await;
     let member = &mut cluster.members[0];
     let client = member.client();
     client.append("the client is connected").await.unwrap();
@@ -253,18 +249,18 @@ async fn a_segment_waits_for_a_descriptor() {
     let before = prlimit(Some(process), Resource::Nofile, few).unwrap();
     let appending = tokio::spawn(async move {
         for number in 0..70 {
-            client.append_with(vec![vec![number; 1 << 20].into()], patient()).await.unwrap();
+            client.append_with(vec![vec![number; 1 << 20].into()], long_timeout()).await.unwrap();
         }
     });
     until("the member says that it waits", || async {
-        let text = std::fs::read_to_string(said.path()).unwrap();
+        let text = std::fs::read_to_string(output.path()).unwrap();
         if text.contains("no descriptor is left") && text.contains("segment") { Ok(()) } else { Err(text) }
     })
     .await;
     assert!(!appending.is_finished());
     prlimit(Some(process), Resource::Nofile, before).unwrap();
     appending.await.unwrap();
-    assert!(!member.has_ended(), "{:?}", member.last_words());
+    assert!(!member.has_ended(), "{:?}", member.log_tail());
     assert!(member.metric("synod_descriptor_waits_total") > 0);
 }
 
@@ -309,17 +305,17 @@ async fn reads_that_wait() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn a_listener_outlives_a_failed_accept() {
-    let (cluster, said) = telling().await;
+    let (cluster, output) = with_log_file().await;
     let member = &cluster.members[0];
     let process = Pid::from_raw(i32::try_from(member.process()).unwrap()).unwrap();
     let none = Rlimit { current: Some(0), maximum: getrlimit(Resource::Nofile).maximum };
     let before = prlimit(Some(process), Resource::Nofile, none).unwrap();
     let _waiting = std::os::unix::net::UnixStream::connect(&member.socket).unwrap();
     until("an accept fails", || async {
-        let text = std::fs::read_to_string(said.path()).unwrap();
+        let text = std::fs::read_to_string(output.path()).unwrap();
         if text.contains("could not be accepted") { Ok(()) } else { Err(text) }
     })
     .await;
     prlimit(Some(process), Resource::Nofile, before).unwrap();
-    member.client().append_with(vec!["entry".into()], patient()).await.unwrap();
+    member.client().append_with(vec!["entry".into()], long_timeout()).await.unwrap();
 }

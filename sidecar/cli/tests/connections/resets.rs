@@ -1,4 +1,4 @@
-//! Calls that end early, by their client or by the member: they end no other call of the same connection.
+//! Requests that end early, by their client or by the member: they end no other request of the same connection.
 
 use super::PREFACE;
 use crate::common::Cluster;
@@ -14,7 +14,7 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
 /// `POST http://a/`, by the indexes of the static table (RFC 7541, appendix A).
 const HEADERS: [u8; 6] = [0x83, 0x86, 0x84, 0x01, 0x01, b'a'];
 
-/// Sends the frames of a call for each id, waits for a response to a ping after each hundred, and fails if the member
+/// Sends the frames of a request for each id, waits for a response to a ping after each hundred, and fails if the member
 /// ends the connection.
 async fn stays_open(calls: u32, frames: impl Fn(u32, &mut Vec<u8>)) {
     let cluster = Cluster::of(1).await;
@@ -46,7 +46,7 @@ async fn pinged(stream: &mut UnixStream, ping: u32) {
 }
 
 /// The library ended the connection of a client that had cancelled 20 calls before they were accepted, and with it
-/// all its other calls.
+/// all its other requests.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn cancelled_requests_do_not_affect_others() {
@@ -58,7 +58,7 @@ async fn cancelled_requests_do_not_affect_others() {
 }
 
 /// By default the library ends a connection with the 1,024th call that the member resets, however long it has
-/// been open. The member resets a call if the client still sends after the response, or requests more than a
+/// been open. The member resets a request if the client still sends after the response, or requests more than a
 /// window can hold.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]

@@ -124,11 +124,11 @@ fn every_guide_is_followed() {
 
 #[test]
 fn output_that_differs_is_found() {
-    let shown = |output: &str, page: &str| is_like(&lines(output), &lines(page));
-    assert!(shown("NAME   AGE\nlog-0  3s\nlog-1  4s\n", "NAME AGE\nlog-0 ...\n..."));
-    assert!(shown("one 1 two\n", "one ... two") && shown("one\n", "...\none\n..."));
+    let printed = |output: &str, page: &str| is_like(&lines(output), &lines(page));
+    assert!(printed("NAME   AGE\nlog-0  3s\nlog-1  4s\n", "NAME AGE\nlog-0 ...\n..."));
+    assert!(printed("one 1 two\n", "one ... two") && printed("one\n", "...\none\n..."));
     for page in ["one ... three", "one 1", "...\none 1 two three", "", "one 1 two\nmore"] {
-        assert!(!shown("one 1 two\n", page), "{page}");
+        assert!(!printed("one 1 two\n", page), "{page}");
     }
 }
 
@@ -147,8 +147,8 @@ fn commands_in_sentences_exist() {
                     let name = |word: &&&str| word.chars().all(|c| c.is_ascii_lowercase());
                     let mut command = Command::new(env!("CARGO_BIN_EXE_synod"));
                     let help = command.args(words.iter().take_while(name)).arg("--help").output().unwrap();
-                    let told = String::from_utf8_lossy(&help.stdout);
-                    let known = |option: &&str| told.split([' ', ',', '\n']).any(|word| word == *option);
+                    let reported = String::from_utf8_lossy(&help.stdout);
+                    let known = |option: &&str| reported.split([' ', ',', '\n']).any(|word| word == *option);
                     let options = words.iter().filter(|word| word.starts_with('-'));
                     assert!(help.status.success() && options.clone().all(known), "{page}: {code}");
                 }

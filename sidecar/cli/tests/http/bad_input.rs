@@ -165,23 +165,23 @@ async fn bad_requests_have_reasons_and_change_nothing() {
         ("/v1/entries", &[JSON[0], JSON[1], "--data-binary", &headers], 400, "MALFORMED"),
         ("/v1/entries", &[JSON[0], JSON[1], "--data-binary", &all_headers], 413, "CALL_TOO_LARGE"),
     ];
-    for spoken in SPOKEN {
+    for version in HTTP_VERSIONS {
         for (path, arguments, status, reason) in ROWS.iter().chain(sent) {
-            let told = curl(socket, path, &[&[spoken][..], arguments].concat()).await;
-            assert_eq!(told.reason(), (*status, *reason), "{spoken} {path} {arguments:?}: {told:?}");
+            let response = curl(socket, path, &[&[version][..], arguments].concat()).await;
+            assert_eq!(response.reason(), (*status, *reason), "{version} {path} {arguments:?}: {response:?}");
             let is_append =
-                arguments.contains(&"POST") || arguments.iter().any(|told| told.starts_with("-d"));
+                arguments.contains(&"POST") || arguments.iter().any(|response| response.starts_with("-d"));
             if is_append && path.starts_with("/v1/entries") {
-                assert_eq!(told.body["outcome"], "NOT_APPENDED", "{path} {arguments:?}: {told:?}");
+                assert_eq!(response.body["outcome"], "NOT_APPENDED", "{path} {arguments:?}: {response:?}");
             }
         }
     }
     let huge =
         curl(socket, "/v1/entries", &[&chunked[..], &["--http1.1", "--data-binary", &huge]].concat()).await;
     assert_eq!(huge.reason(), (413, "CALL_TOO_LARGE"));
-    assert_eq!(done(socket, "/v1/tail", &[]).await["last_index"], 0, "nothing reached the log");
+    assert_eq!(curl_ok(socket, "/v1/tail", &[]).await["last_index"], 0, "nothing reached the log");
     let taken = [&chunked[..], &["--http1.1", "-d", "in chunks"]].concat();
-    assert_eq!(done(socket, "/v1/entries", &taken).await["last_index"], 1);
+    assert_eq!(curl_ok(socket, "/v1/entries", &taken).await["last_index"], 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -198,21 +198,21 @@ async fn broken_requests_end_their_connection_only() {
             "400 Bad Request",
         ),
     ] {
-        let told = raw(socket, request.as_bytes(), false).await;
-        assert!(told.starts_with(&format!("HTTP/1.1 {status}")), "{request}: {told}");
+        let response = raw(socket, request.as_bytes(), false).await;
+        assert!(response.starts_with(&format!("HTTP/1.1 {status}")), "{request}: {response}");
     }
     let many = format!("GET /v1/tail HTTP/1.1\r\n{}\r\n", "a: b\r\n".repeat(65));
     let long = format!("GET /v1/tail HTTP/1.1\r\na: {}\r\n\r\n", "b".repeat(17 << 10));
     for request in [many, long] {
-        let told = raw(socket, request.as_bytes(), false).await;
-        assert!(told.starts_with("HTTP/1.1 431"), "{told}");
+        let response = raw(socket, request.as_bytes(), false).await;
+        assert!(response.starts_with("HTTP/1.1 431"), "{response}");
     }
     // Half of a body is not an entry.
     let half = b"POST /v1/entries HTTP/1.1\r\nhost: a\r\ncontent-length: 10\r\n\r\nhalf";
-    let told = raw(socket, half, true).await;
-    assert!(told.is_empty() || told.contains("MALFORMED"), "{told}");
+    let response = raw(socket, half, true).await;
+    assert!(response.is_empty() || response.contains("MALFORMED"), "{response}");
     // A request that takes too long gets a reason.
-    let told = raw(socket, half, false).await;
-    assert!(told.starts_with("HTTP/1.1 408") && told.contains("STALLED"), "{told}");
-    assert_eq!(done(socket, "/v1/tail", &[]).await["last_index"], 0, "nothing reached the log");
+    let response = raw(socket, half, false).await;
+    assert!(response.starts_with("HTTP/1.1 408") && response.contains("STALLED"), "{response}");
+    assert_eq!(curl_ok(socket, "/v1/tail", &[]).await["last_index"], 0, "nothing reached the log");
 }

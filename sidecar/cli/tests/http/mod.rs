@@ -11,24 +11,24 @@ use tokio::net::UnixStream;
 use tokio::process::Command;
 
 mod bad_input;
-mod described;
-mod positions;
+mod checkpoints;
+mod consumers;
+mod openapi;
 mod property;
-mod states;
 
 /// curl's options for the two protocols.
-const SPOKEN: [&str; 2] = ["--http1.1", "--http2-prior-knowledge"];
+const HTTP_VERSIONS: [&str; 2] = ["--http1.1", "--http2-prior-knowledge"];
 const JSON: [&str; 2] = ["-H", "content-type: application/json"];
 
 /// A response to curl: status, media type, and the body as JSON.
 #[derive(Debug, PartialEq)]
-struct Told {
+struct HttpResponse {
     status: u16,
     kind: String,
     body: Value,
 }
 
-impl Told {
+impl HttpResponse {
     fn reason(&self) -> (u16, &str) {
         assert_eq!(self.kind, "application/problem+json", "{self:?}");
         assert_eq!(self.body["status"], self.status, "{self:?}");
@@ -43,24 +43,24 @@ fn curl_command(socket: &Path, path: &str, arguments: &[&str]) -> Command {
     command
 }
 
-async fn curl(socket: &Path, path: &str, arguments: &[&str]) -> Told {
+async fn curl(socket: &Path, path: &str, arguments: &[&str]) -> HttpResponse {
     let mut command = curl_command(socket, path, arguments);
     command.args(["-w", "\n%{http_code} %{content_type}"]);
     let output = tokio::time::timeout(TIMEOUT, command.output()).await.expect("curl ends").unwrap();
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{path} {arguments:?}: {said}");
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{path} {arguments:?}: {errors}");
     let text = String::from_utf8(output.stdout).unwrap();
-    let (body, told) = text.rsplit_once('\n').unwrap();
-    let (status, kind) = told.split_once(' ').unwrap();
+    let (body, response) = text.rsplit_once('\n').unwrap();
+    let (status, kind) = response.split_once(' ').unwrap();
     let body = serde_json::from_str(body).unwrap_or_else(|error| panic!("{error}: {text}"));
-    Told { status: status.parse().unwrap(), kind: kind.to_owned(), body }
+    HttpResponse { status: status.parse().unwrap(), kind: kind.to_owned(), body }
 }
 
-/// The body of a successful answer.
-async fn done(socket: &Path, path: &str, arguments: &[&str]) -> Value {
-    let told = curl(socket, path, arguments).await;
-    assert_eq!((told.status, told.kind.as_str()), (200, "application/json"), "{told:?}");
-    told.body
+/// The body of a successful response.
+async fn curl_ok(socket: &Path, path: &str, arguments: &[&str]) -> Value {
+    let response = curl(socket, path, arguments).await;
+    assert_eq!((response.status, response.kind.as_str()), (200, "application/json"), "{response:?}");
+    response.body
 }
 
 /// Everything that the member sends on one connection until it closes it.
@@ -70,14 +70,14 @@ async fn raw(socket: &Path, request: &[u8], closes: bool) -> String {
     if closes {
         stream.shutdown().await.unwrap();
     }
-    let mut told = Vec::new();
+    let mut response = Vec::new();
     // A member that closes the connection with unread data resets it.
-    drop(tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut told)).await.expect("it is closed"));
-    String::from_utf8(told).unwrap()
+    drop(tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut response)).await.expect("it is closed"));
+    String::from_utf8(response).unwrap()
 }
 
 /// Removes the times from entries, and checks that each is valid and none precedes the one before it.
-fn timeless(entries: &mut Value) {
+fn without_times(entries: &mut Value) {
     let mut last = String::new();
     for entry in entries.as_array_mut().unwrap() {
         let time = entry.as_object_mut().unwrap().remove("time").expect("it has a time");
@@ -95,16 +95,16 @@ fn timeless(entries: &mut Value) {
 async fn entries_round_trip() {
     let cluster = Cluster::of(1).await;
     let socket = &cluster.members[0].socket;
-    for (round, spoken) in (0..).zip(SPOKEN) {
+    for (round, version) in (0..).zip(HTTP_VERSIONS) {
         let base = round * 4;
         let appended = |first, last| json!({"first_index": first, "last_index": last, "repeated": false});
-        let raw = done(socket, "/v1/entries", &[spoken, "--data-binary", "{\"a\": 1}"]).await;
+        let raw = curl_ok(socket, "/v1/entries", &[version, "--data-binary", "{\"a\": 1}"]).await;
         assert_eq!(raw, appended(base + 1, base + 1));
         let many = r#"{"entries": [{"text": "gr\u00fcn"}, {"base64": "/wA="}, {"text": ""}]}"#;
-        let many = done(socket, "/v1/entries", &[spoken, JSON[0], JSON[1], "-d", many]).await;
+        let many = curl_ok(socket, "/v1/entries", &[version, JSON[0], JSON[1], "-d", many]).await;
         assert_eq!(many, appended(base + 2, base + 4));
-        let mut page = done(socket, &format!("/v1/entries?from={}", base + 1), &[spoken]).await;
-        timeless(&mut page["entries"]);
+        let mut page = curl_ok(socket, &format!("/v1/entries?from={}", base + 1), &[version]).await;
+        without_times(&mut page["entries"]);
         let entries = json!([
             {"index": base + 1, "text": "{\"a\": 1}"},
             {"index": base + 2, "text": "gr\u{fc}n"},
@@ -114,19 +114,19 @@ async fn entries_round_trip() {
         let expected =
             json!({"entries": entries, "next": base + 5, "first_index": 1, "last_index": base + 4});
         assert_eq!(page, expected);
-        let tail = done(socket, "/v1/tail?consistency=sequential&at_least=1", &[spoken]).await;
+        let tail = curl_ok(socket, "/v1/tail?consistency=sequential&at_least=1", &[version]).await;
         assert_eq!(tail, json!({"first_index": 1, "last_index": base + 4}));
     }
-    let page = done(socket, "/v1/entries?limit=2", &[]).await;
+    let page = curl_ok(socket, "/v1/entries?limit=2", &[]).await;
     assert_eq!((page["entries"].as_array().unwrap().len(), &page["next"]), (2, &json!(3)));
     // A page has at least one entry, however large.
-    let page = done(socket, "/v1/entries?from=1&max_bytes=1", &[]).await;
+    let page = curl_ok(socket, "/v1/entries?from=1&max_bytes=1", &[]).await;
     assert_eq!((page["entries"].as_array().unwrap().len(), &page["next"]), (1, &json!(2)));
-    let ahead = done(socket, "/v1/entries?from=100", &[]).await;
+    let ahead = curl_ok(socket, "/v1/entries?from=100", &[]).await;
     assert_eq!(ahead, json!({"entries": [], "next": 100, "first_index": 1, "last_index": 8}));
-    let status = done(socket, "/v1/status", &[]).await;
+    let status = curl_ok(socket, "/v1/status", &[]).await;
     assert_eq!((&status["state"], &status["last_index"]), (&json!("active"), &json!(8)));
-    let info = done(socket, "/v1/info", &[]).await;
+    let info = curl_ok(socket, "/v1/info", &[]).await;
     assert_eq!((&info["limits"]["call_entries"], &info["entry_bytes"]), (&json!(4096), &json!(1 << 20)));
 }
 
@@ -137,15 +137,15 @@ async fn headers_round_trip() {
     let cluster = Cluster::of(1).await;
     let socket = &cluster.members[0].socket;
     let named = ["-H", "Synod-Header-Content-Type: text/csv", "-H", "synod-header-x: gr\u{fc}n"];
-    for (round, spoken) in (0..).zip(SPOKEN) {
-        let raw = [&[spoken, "--data-binary", "1;2"][..], &named].concat();
-        done(socket, "/v1/entries", &raw).await;
+    for (round, version) in (0..).zip(HTTP_VERSIONS) {
+        let raw = [&[version, "--data-binary", "1;2"][..], &named].concat();
+        curl_ok(socket, "/v1/entries", &raw).await;
         let many =
             r#"{"entries": [{"text": "a", "headers": {"k": "", "b": "\u0000\n"}}, {"base64": "/w=="}]}"#;
-        done(socket, "/v1/entries", &[spoken, JSON[0], JSON[1], "-d", many]).await;
+        curl_ok(socket, "/v1/entries", &[version, JSON[0], JSON[1], "-d", many]).await;
         let from = round * 3 + 1;
-        let mut page = done(socket, &format!("/v1/entries?from={from}"), &[spoken]).await;
-        timeless(&mut page["entries"]);
+        let mut page = curl_ok(socket, &format!("/v1/entries?from={from}"), &[version]).await;
+        without_times(&mut page["entries"]);
         let expected = json!([
             {"index": from, "text": "1;2", "headers": {"content-type": "text/csv", "x": "gr\u{fc}n"}},
             {"index": from + 1, "text": "a", "headers": {"k": "", "b": "\0\n"}},
@@ -155,12 +155,12 @@ async fn headers_round_trip() {
     }
     // The same key with other headers is a different append.
     let keyed = |header: &'static str| ["-H", "Idempotency-Key: k", "-d", "x", "-H", header];
-    done(socket, "/v1/entries", &keyed("synod-header-n: 1")).await;
-    assert_eq!(done(socket, "/v1/entries", &keyed("synod-header-n: 1")).await["repeated"], true);
+    curl_ok(socket, "/v1/entries", &keyed("synod-header-n: 1")).await;
+    assert_eq!(curl_ok(socket, "/v1/entries", &keyed("synod-header-n: 1")).await["repeated"], true);
     assert_eq!(curl(socket, "/v1/entries", &keyed("synod-header-n: 2")).await.reason(), (409, "KEY_REUSED"));
 }
 
-/// docs: socket.md, "Log id": every response names it, also a rejection, and a call that demands
+/// docs: socket.md, "Log id": every response names it, also a rejection, and a request that demands
 /// another log is rejected.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
@@ -176,19 +176,19 @@ async fn another_log_is_rejected() {
     let log = named("/v1/tail").await;
     assert_eq!(log, cluster.cluster_id.to_string());
     assert_eq!(named("/v1/nothing").await, log);
-    for spoken in SPOKEN {
+    for version in HTTP_VERSIONS {
         let wants = |log: &str| format!("synod-log: {log}");
-        let other = curl(socket, "/v1/entries", &[spoken, "-H", &wants(OTHER), "-d", "x"]).await;
+        let other = curl(socket, "/v1/entries", &[version, "-H", &wants(OTHER), "-d", "x"]).await;
         assert_eq!(other.reason().1, "OTHER_LOG", "{other:?}");
         assert_eq!(other.body["outcome"], "NOT_APPENDED", "{other:?}");
-        let other = curl(socket, "/v1/tail", &[spoken, "-H", &wants(OTHER)]).await;
+        let other = curl(socket, "/v1/tail", &[version, "-H", &wants(OTHER)]).await;
         assert_eq!(other.reason().1, "OTHER_LOG", "{other:?}");
-        let tail = done(socket, "/v1/tail", &[spoken, "-H", &wants(&log)]).await;
+        let tail = curl_ok(socket, "/v1/tail", &[version, "-H", &wants(&log)]).await;
         assert_eq!(tail["last_index"], 0);
         let stream = "/v1/entries/stream?until=tail";
-        let other = curl(socket, stream, &[spoken, "-H", &format!("Last-Event-ID: 0@{OTHER}")]).await;
+        let other = curl(socket, stream, &[version, "-H", &format!("Last-Event-ID: 0@{OTHER}")]).await;
         assert_eq!(other.reason().1, "OTHER_LOG", "{other:?}");
-        let mut resumed = Events::open(socket, stream, &[spoken, "-H", &format!("Last-Event-ID: 0@{log}")]);
+        let mut resumed = Events::open(socket, stream, &[version, "-H", &format!("Last-Event-ID: 0@{log}")]);
         assert_eq!(resumed.next().await.unwrap().0, "end");
     }
 }
@@ -198,21 +198,21 @@ async fn another_log_is_rejected() {
 async fn idempotency_key_deduplicates_retries() {
     let cluster = Cluster::of(1).await;
     let socket = &cluster.members[0].socket;
-    for (spoken, key, repeated) in
-        [(SPOKEN[0], "a", false), (SPOKEN[1], "a", true), (SPOKEN[0], "\"a\"", true)]
+    for (version, key, repeated) in
+        [(HTTP_VERSIONS[0], "a", false), (HTTP_VERSIONS[1], "a", true), (HTTP_VERSIONS[0], "\"a\"", true)]
     {
         let header = format!("Idempotency-Key: {key}");
-        let appended = done(socket, "/v1/entries", &[spoken, "-H", &header, "-d", "once"]).await;
+        let appended = curl_ok(socket, "/v1/entries", &[version, "-H", &header, "-d", "once"]).await;
         assert_eq!(appended, json!({"first_index": 1, "last_index": 1, "repeated": repeated}));
     }
     let other = curl(socket, "/v1/entries", &["-H", "Idempotency-Key: a", "-d", "other"]).await;
     assert_eq!(other.reason(), (409, "KEY_REUSED"));
-    for spoken in SPOKEN {
-        let rejected = curl(socket, "/v1/entries?expected_index=7", &[spoken, "-d", "x"]).await;
+    for version in HTTP_VERSIONS {
+        let rejected = curl(socket, "/v1/entries?expected_index=7", &[version, "-d", "x"]).await;
         assert_eq!(rejected.reason(), (412, "EXPECTED_INDEX"));
         assert_eq!((&rejected.body["outcome"], &rejected.body["tail"]), (&json!("NOT_APPENDED"), &json!(1)));
     }
-    let taken = done(socket, "/v1/entries?expected_index=1", &["-d", "x"]).await;
+    let taken = curl_ok(socket, "/v1/entries?expected_index=1", &["-d", "x"]).await;
     assert_eq!(taken["first_index"], 2);
 }
 
@@ -230,7 +230,7 @@ async fn exceeded_deadline_is_reported() {
     assert!(appended.body["outcome"].is_string(), "{appended:?}");
     let tail = curl(socket, "/v1/tail?timeout_ms=500", &[]).await;
     assert!([(503, "NO_LEADER"), (504, "DEADLINE")].contains(&tail.reason()), "{tail:?}");
-    let local = done(socket, "/v1/tail?consistency=sequential", &[]).await;
+    let local = curl_ok(socket, "/v1/tail?consistency=sequential", &[]).await;
     assert_eq!(local, json!({"first_index": 1, "last_index": 0}));
     let ahead = curl(socket, "/v1/tail?consistency=sequential&at_least=9&timeout_ms=100", &[]).await;
     assert_eq!(ahead.reason(), (503, "BEHIND"));
@@ -276,7 +276,7 @@ impl Events {
 async fn roles_come_as_events() {
     let mut cluster = Cluster::of(3).await;
     let leader = cluster.leader().await;
-    let watch = |n: usize| Events::open(&cluster.members[n].socket, "/v1/role", &[SPOKEN[n % 2]]);
+    let watch = |n: usize| Events::open(&cluster.members[n].socket, "/v1/role", &[HTTP_VERSIONS[n % 2]]);
     let (mut old, mut first, mut second) = (watch(leader), watch((leader + 1) % 3), watch((leader + 2) % 3));
     let leading = async |events: &mut Events| {
         let mut last = 0;
@@ -312,8 +312,10 @@ async fn events_continue_after_leader_kill() {
     let mut cluster = Cluster::of(3).await;
     let leader = cluster.leader().await;
     let socket = cluster.members[(leader + 1) % 3].socket.clone();
-    let mut streams: Vec<_> =
-        SPOKEN.iter().map(|spoken| Events::open(&socket, "/v1/entries/stream?from=1", &[spoken])).collect();
+    let mut streams: Vec<_> = HTTP_VERSIONS
+        .iter()
+        .map(|version| Events::open(&socket, "/v1/entries/stream?from=1", &[version]))
+        .collect();
     for number in 1..=20 {
         if number == 10 {
             cluster.members[leader].kill();
@@ -323,15 +325,15 @@ async fn events_continue_after_leader_kill() {
         let (header, entry) = (format!("Idempotency-Key: {number}"), format!("entry {number}"));
         let arguments = ["-H", &header, "--data-binary", &entry];
         let appended = until("curl appends", || async {
-            let told = curl(&socket, "/v1/entries?timeout_ms=2000", &arguments).await;
-            if told.status == 200 { Ok(told.body) } else { Err(told) }
+            let response = curl(&socket, "/v1/entries?timeout_ms=2000", &arguments).await;
+            if response.status == 200 { Ok(response.body) } else { Err(response) }
         })
         .await;
         assert_eq!(appended["first_index"], number);
         for events in &mut streams {
             let (id, data) = events.next().await.unwrap();
             let mut one = json!([data]);
-            timeless(&mut one);
+            without_times(&mut one);
             assert_eq!((id, one), (number.to_string(), json!([{"index": number, "text": entry}])));
         }
     }
@@ -357,6 +359,6 @@ async fn an_append_is_read_at_another_member() {
     };
     assert_eq!(request(0, "POST /v1/entries", "hello").await["first_index"], 1);
     let mut page = request(1, "GET /v1/entries?from=1", "").await;
-    timeless(&mut page["entries"]);
+    without_times(&mut page["entries"]);
     assert_eq!(page["entries"], json!([{"index": 1, "text": "hello"}]));
 }

@@ -13,7 +13,7 @@ const CHECKS: &str = "says_why,status_code_conformance,content_type_conformance,
                       response_schema_conformance,negative_data_rejection,unsupported_method,allow_header_conformance";
 
 /// An address on loopback that forwards to the socket, because the tester does not support Unix sockets.
-async fn led_to(socket: &Path) -> std::net::SocketAddr {
+async fn problem_for(socket: &Path) -> std::net::SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (address, socket) = (listener.local_addr().unwrap(), socket.to_owned());
     tokio::spawn(async move {
@@ -37,7 +37,7 @@ async fn all_responses_conform_to_the_schema() {
     assert!(installed.status.success());
     let program = String::from_utf8(installed.stdout).unwrap();
     let cluster = Cluster::of(1).await;
-    let address = led_to(&cluster.members[0].socket).await;
+    let address = problem_for(&cluster.members[0].socket).await;
     let mut tester = Command::new(program.trim());
     tester.arg("--config-file").arg(here.join("schemathesis.toml"));
     tester.arg("run").arg(format!("http://{address}/openapi.json")).args(["--checks", CHECKS]);
@@ -49,12 +49,12 @@ async fn all_responses_conform_to_the_schema() {
     tester.args(["--max-examples", EXAMPLES, "--request-timeout", "60", "--seed", "1", "--no-color"]);
     tester.env("SCHEMATHESIS_HOOKS", "checks").env("PYTHONPATH", &here).env("PYTHONDONTWRITEBYTECODE", "1");
     let output = tester.current_dir(cluster.dir.path()).kill_on_drop(true).output().await.unwrap();
-    let told = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert!(output.status.success(), "{told}{}", String::from_utf8_lossy(&output.stderr));
+    let response = String::from_utf8_lossy(&output.stdout).into_owned();
+    assert!(output.status.success(), "{response}{}", String::from_utf8_lossy(&output.stderr));
     let passed =
-        told.lines().find_map(|line| line.trim().split_once(" generated, ")?.1.split_once(" passed"));
-    let passed: usize = passed.unwrap_or_else(|| panic!("{told}")).0.parse().unwrap();
+        response.lines().find_map(|line| line.trim().split_once(" generated, ")?.1.split_once(" passed"));
+    let passed: usize = passed.unwrap_or_else(|| panic!("{response}")).0.parse().unwrap();
     println!("{passed} requests");
-    assert!(passed > 300, "{told}");
-    done(&cluster.members[0].socket, "/v1/tail", &[]).await;
+    assert!(passed > 300, "{response}");
+    curl_ok(&cluster.members[0].socket, "/v1/tail", &[]).await;
 }

@@ -123,18 +123,18 @@ impl Prometheus {
         Prometheus { process: command.stdin(Stdio::null()).spawn().unwrap(), address }
     }
 
-    fn ask(&self, path: &str) -> Result<Value, String> {
+    fn query(&self, path: &str) -> Result<Value, String> {
         let text = get(self.address, path).map_err(|error| error.to_string())?;
-        let answer: Value = serde_json::from_str(&text).map_err(|error| format!("{error}: {text}"))?;
-        assert_ne!(answer["errorType"], "bad_data", "{path}: {answer}");
-        Ok(answer["data"].clone())
+        let response: Value = serde_json::from_str(&text).map_err(|error| format!("{error}: {text}"))?;
+        assert_ne!(response["errorType"], "bad_data", "{path}: {response}");
+        Ok(response["data"].clone())
     }
 
     /// Waits until a query has a result.
     pub(crate) fn has(&self, what: &str, query: &str) {
         let path = format!("/api/v1/query?query={}", escaped(query));
         self.until(what, || {
-            let data = self.ask(&path)?;
+            let data = self.query(&path)?;
             let samples = data["result"].as_array().into_iter().flatten();
             // A quotient of two counters that do not move is not a number.
             let count = samples.filter(|sample| sample["value"][1] != "NaN").count();
@@ -145,7 +145,7 @@ impl Prometheus {
     /// The expressions of all alerts, once Prometheus has evaluated them without an error.
     pub(crate) fn alerts(&self) -> Vec<(String, String)> {
         self.until("the alerts are evaluated", || {
-            let data = self.ask("/api/v1/rules")?;
+            let data = self.query("/api/v1/rules")?;
             let rules = data["groups"][0]["rules"].as_array().cloned().unwrap_or_default();
             let is_well = !rules.is_empty() && rules.iter().all(|rule| rule["health"] == "ok");
             let text = |value: &Value| value.as_str().unwrap().to_owned();
@@ -166,8 +166,8 @@ impl Prometheus {
         }
         for (name, query) in dashboard() {
             let ours: Vec<&str> = metrics_in(&query).filter(|metric| is_ours(metric)).collect();
-            let asked = if ours.len() == metrics_in(&query).count() { vec![query.as_str()] } else { ours };
-            for query in asked {
+            let request = if ours.len() == metrics_in(&query).count() { vec![query.as_str()] } else { ours };
+            for query in request {
                 self.has(&name, query);
                 count += 1;
             }
@@ -175,10 +175,10 @@ impl Prometheus {
         assert!(count > 3, "only {count} queries were found");
     }
 
-    fn until<T>(&self, what: &str, look: impl Fn() -> Result<T, String>) -> T {
+    fn until<T>(&self, what: &str, check: impl Fn() -> Result<T, String>) -> T {
         let began = Instant::now();
         loop {
-            match look() {
+            match check() {
                 Ok(found) => return found,
                 Err(seen) => assert!(began.elapsed() < TIMEOUT, "{what}: {seen}"),
             }

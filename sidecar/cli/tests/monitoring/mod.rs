@@ -7,13 +7,13 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::process::Command;
 
-use crate::common::authority::Authority;
+use crate::common::ca::Ca;
 use crate::common::{Cluster, free_address};
 use live::{Prometheus, dashboard, document, get, metrics_in, programs, root};
 use synod_client::AppendOptions;
 
 /// Largest number of alerts: more are not read.
-const MOST_ALERTS: usize = 13;
+const MAX_ALERTS: usize = 13;
 
 /// Each alert is quiet and fires as alerts.yaml says.
 #[test]
@@ -22,8 +22,8 @@ fn alerts_fire_when_they_should() {
     let rules = root().join("sidecar/cli/tests/monitoring/alerts.yaml");
     let tested =
         Command::new(programs().join("promtool")).args(["test", "rules"]).arg(rules).output().unwrap();
-    let told = String::from_utf8_lossy(&tested.stdout) + String::from_utf8_lossy(&tested.stderr);
-    assert!(tested.status.success(), "{told}");
+    let reported = String::from_utf8_lossy(&tested.stdout) + String::from_utf8_lossy(&tested.stderr);
+    assert!(tested.status.success(), "{reported}");
 }
 
 /// Each alert has tests, and a page that says what to do.
@@ -35,7 +35,7 @@ fn every_alert_has_a_test_and_a_runbook() {
         lines.map(|name| name.trim().to_owned()).collect()
     };
     let alerts = names("charts/synod/files/alerts.yaml", "- alert:");
-    assert!(!alerts.is_empty() && alerts.len() <= MOST_ALERTS, "{alerts:?}");
+    assert!(!alerts.is_empty() && alerts.len() <= MAX_ALERTS, "{alerts:?}");
     assert_eq!(alerts, names("sidecar/cli/tests/monitoring/alerts.yaml", "alertname:"));
     let pages = fs::read_dir(root().join("docs/runbooks")).unwrap();
     let pages = pages.map(|page| page.unwrap().file_name().into_string().unwrap());
@@ -59,10 +59,10 @@ fn the_dashboard_shows_what_the_guide_names() {
     let first_cells: String = normal.lines().filter_map(|line| line.split('|').nth(1)).collect();
     let named: BTreeSet<&str> = metrics_in(&first_cells).collect();
     let queries: String = dashboard().into_iter().map(|(_, query)| query + " ").collect();
-    let shown: BTreeSet<&str> = metrics_in(&queries).collect();
-    let is_shown =
-        |name: &str| ["", "_bucket", "_sum"].iter().any(|end| shown.contains(&*format!("{name}{end}")));
-    let hidden: Vec<&&str> = named.iter().filter(|name| !is_shown(name)).collect();
+    let printed: BTreeSet<&str> = metrics_in(&queries).collect();
+    let is_printed =
+        |name: &str| ["", "_bucket", "_sum"].iter().any(|end| printed.contains(&*format!("{name}{end}")));
+    let hidden: Vec<&&str> = named.iter().filter(|name| !is_printed(name)).collect();
     assert!(named.len() > 30 && hidden.is_empty(), "{hidden:?} of {}", named.len());
 }
 
@@ -70,9 +70,9 @@ fn the_dashboard_shows_what_the_guide_names() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn a_member_exports_what_the_page_the_alerts_and_the_dashboard_name() {
-    let (authority, dir) = (Authority::new("aaaa"), tempfile::tempdir().unwrap());
+    let (ca, dir) = (Ca::new("aaaa"), tempfile::tempdir().unwrap());
     let cluster = Cluster::prepared(1, |member| {
-        authority.write(dir.path(), &member.name);
+        ca.write(dir.path(), &member.name);
         member.extra.push(format!("--tls-dir={}", dir.path().display()));
     })
     .await;

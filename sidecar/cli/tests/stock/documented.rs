@@ -17,8 +17,8 @@ fn block(heading: &str, language: &str) -> String {
 async fn runs(command: &mut Command, cluster: &Cluster) -> String {
     command.env("SYNOD_SOCKET", &cluster.members[0].socket).stdin(Stdio::null()).kill_on_drop(true);
     let output = tokio::time::timeout(TIMEOUT, command.output()).await.expect("it ends").unwrap();
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(output.status.success(), "{said}");
+    let errors = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(output.status.success(), "{errors}");
     String::from_utf8(output.stdout).unwrap()
 }
 

@@ -31,11 +31,11 @@ async fn installed(script: &str, arguments: &[&Path]) -> PathBuf {
     String::from_utf8(output.stdout).unwrap().trim().into()
 }
 
-/// A client program that reads one command per line, and answers with one line.
+/// A client program that reads one command per line, and responds with one line.
 struct Program {
     _child: Child,
     commands: ChildStdin,
-    answers: Lines<BufReader<ChildStdout>>,
+    status: Lines<BufReader<ChildStdout>>,
 }
 
 impl Program {
@@ -45,22 +45,22 @@ impl Program {
         }
         let mut child =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
-        let (commands, answers) = (child.stdin.take().unwrap(), child.stdout.take().unwrap());
-        Program { _child: child, commands, answers: BufReader::new(answers).lines() }
+        let (commands, status) = (child.stdin.take().unwrap(), child.stdout.take().unwrap());
+        Program { _child: child, commands, status: BufReader::new(status).lines() }
     }
 
-    async fn tell(&mut self, command: &str) {
+    async fn send(&mut self, command: &str) {
         self.commands.write_all(format!("{command}\n").as_bytes()).await.unwrap();
     }
 
-    async fn answer(&mut self) -> String {
-        let line = tokio::time::timeout(TIMEOUT, self.answers.next_line()).await;
+    async fn response(&mut self) -> String {
+        let line = tokio::time::timeout(TIMEOUT, self.status.next_line()).await;
         line.expect("the client answers").unwrap().expect("the client runs")
     }
 
-    async fn ask(&mut self, command: &str) -> String {
-        self.tell(command).await;
-        self.answer().await
+    async fn query(&mut self, command: &str) -> String {
+        self.send(command).await;
+        self.response().await
     }
 }
 
@@ -77,18 +77,18 @@ fn target(path: &Path) -> String {
 
 /// The test for every program: `writer` and `reader` are two instances of it, connected to a follower.
 async fn works(mut cluster: Cluster, leader: usize, mut writer: Program, mut reader: Program) {
-    assert_eq!(writer.ask("append first").await, "appended 1");
+    assert_eq!(writer.query("append first").await, "appended 1");
     let reason = if DETAILS { REASON } else { "" };
-    let rejected = writer.ask("refused").await;
+    let rejected = writer.query("refused").await;
     assert_eq!(rejected.trim_end(), format!("refused FAILED_PRECONDITION {reason}").trim_end());
-    reader.tell("subscribe 1").await;
-    assert_eq!(reader.answer().await, "entry 1 first");
+    reader.send("subscribe 1").await;
+    assert_eq!(reader.response().await, "entry 1 first");
     for number in 2..=20 {
         if number == 10 {
             cluster.members[leader].kill();
         }
-        assert_eq!(writer.ask(&format!("append entry-{number}")).await, format!("appended {number}"));
-        assert_eq!(reader.answer().await, format!("entry {number} entry-{number}"));
+        assert_eq!(writer.query(&format!("append entry-{number}")).await, format!("appended {number}"));
+        assert_eq!(reader.response().await, format!("entry {number} entry-{number}"));
     }
 }
 

@@ -2,7 +2,7 @@
 
 mod renewal;
 
-use crate::common::authority::Authority;
+use crate::common::ca::Ca;
 use crate::common::{Cluster, free_address, id, stderr, until};
 use synod_proto::admin::v1::RenewRequest;
 use synod_proto::admin::v1::admin_client::AdminClient;
@@ -12,7 +12,7 @@ use synod_proto::v1::{Checkpoint, StatusRequest};
 use tonic::Code;
 use tonic::transport::Endpoint;
 
-async fn secure(cluster: &mut Cluster, authorities: &[&Authority]) -> Vec<std::net::SocketAddr> {
+async fn secure(cluster: &mut Cluster, authorities: &[&Ca]) -> Vec<std::net::SocketAddr> {
     let mut addresses = Vec::new();
     for (number, member) in cluster.members.iter_mut().enumerate() {
         let dir = cluster.dir.path().join(format!("tls-{number}"));
@@ -21,24 +21,20 @@ async fn secure(cluster: &mut Cluster, authorities: &[&Authority]) -> Vec<std::n
         member.kill();
         member.extra = vec![format!("--tls-dir={}", dir.display()), format!("--admin-listen={admin}")];
         member.start();
-        member.answers().await;
+        member.status().await;
         addresses.push(admin);
     }
     addresses
 }
 
-async fn admin_status(
-    authority: &Authority,
-    address: std::net::SocketAddr,
-    role: &str,
-) -> Result<(), String> {
+async fn admin_status(ca: &Ca, address: std::net::SocketAddr, role: &str) -> Result<(), String> {
     let endpoint = Endpoint::from_shared(format!("https://{address}")).unwrap();
-    let endpoint = endpoint.tls_config(authority.client(role)).unwrap();
+    let endpoint = endpoint.tls_config(ca.client(role)).unwrap();
     let channel = endpoint.connect().await.map_err(|error| error.to_string())?;
     let mut admin = AdminClient::new(channel);
-    let answer = admin.status(StatusRequest {}).await;
-    answer.map(drop).map_err(|status| status.to_string())?;
-    // Every call passes the same check; this one passes it and is rejected for another reason.
+    let response = admin.status(StatusRequest {}).await;
+    response.map(drop).map_err(|status| status.to_string())?;
+    // Every request passes the same check; this one passes it and is rejected for another reason.
     let rejected = admin.renew(RenewRequest { member: 1, ..RenewRequest::default() }).await.unwrap_err();
     assert!(rejected.message().contains("NOT_RENEWABLE"), "{rejected}");
     Ok(())
@@ -47,12 +43,12 @@ async fn admin_status(
 #[tokio::test(flavor = "multi_thread")]
 async fn members_trust_their_own_cluster_only() {
     let mut cluster = Cluster::empty(3).await;
-    let (ours, theirs) = (Authority::new("aaaa"), Authority::new("bbbb"));
+    let (ours, theirs) = (Ca::new("aaaa"), Ca::new("bbbb"));
     // The third member has a certificate of another cluster.
     let addresses = secure(&mut cluster, &[&ours, &ours, &theirs]).await;
     cluster.initialize().await;
     // It never reaches an agreement with its peers, and gets nothing from them.
-    let stranger = cluster.members[2].answers().await;
+    let stranger = cluster.members[2].status().await;
     assert!(stranger.peers.iter().all(|peer| !peer.connected), "{stranger:?}");
 
     // Who may use the admin port.
@@ -87,10 +83,10 @@ async fn an_address_of_another_cluster() {
         }
     })
     .await;
-    let before = id(two.members[0].answers().await.member);
+    let before = id(two.members[0].status().await.member);
     two.members[0].client().append("two").await.unwrap();
     one.members[0].client().append("one").await.unwrap();
-    let status = one.members[0].answers().await;
+    let status = one.members[0].status().await;
     assert!(status.peers.iter().all(|peer| id(peer.member) != before), "{status:?}");
     let output = one.members[0].admin(&["renew", "--member", &before]);
     assert!(stderr(&output).contains("belongs to member"), "{}", stderr(&output));
@@ -101,8 +97,8 @@ async fn an_address_of_another_cluster() {
 #[ignore = "suite: process"]
 async fn checkpoints_are_for_members() {
     let mut cluster = Cluster::empty(2).await;
-    let authority = Authority::new("1");
-    secure(&mut cluster, &[&authority, &authority]).await;
+    let ca = Ca::new("1");
+    secure(&mut cluster, &[&ca, &ca]).await;
     cluster.initialize().await;
     for member in &cluster.members {
         member.ready().await;
@@ -116,7 +112,7 @@ async fn checkpoints_are_for_members() {
     let other = cluster.members[1].client().checkpoints();
     other.fetch_newest().await.unwrap().unwrap().copy_to(&mut copy).await.unwrap();
     assert!(copy == state);
-    let status = cluster.members[0].answers().await;
+    let status = cluster.members[0].status().await;
     let request = ReadCheckpointRequest {
         between: Some(Between { cluster_id: status.cluster_id, from: 1, to: status.member, namespace: None }),
         checkpoint: Some(Checkpoint { index: 1, length: saved.length, digest: saved.digest.to_vec().into() }),
@@ -124,7 +120,7 @@ async fn checkpoints_are_for_members() {
     };
     for (role, let_in) in [("member/n1", true), ("operator", false)] {
         let address = format!("https://{}", cluster.members[0].peer);
-        let endpoint = Endpoint::from_shared(address).unwrap().tls_config(authority.client(role)).unwrap();
+        let endpoint = Endpoint::from_shared(address).unwrap().tls_config(ca.client(role)).unwrap();
         let mut peer = PeerCheckpointsClient::new(endpoint.connect().await.unwrap());
         match peer.read(request.clone()).await {
             Ok(chunks) => {

@@ -1,7 +1,7 @@
 //! Certificates and authorities that are renewed, expire and are replaced while members run.
 
 use super::admin_status;
-use crate::common::authority::{Authority, LONG};
+use crate::common::ca::{Ca, LONG};
 use crate::common::{Cluster, Member, free_address, until};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -62,7 +62,7 @@ fn metric(member: &Member, name: &str) -> i64 {
 impl Secured {
     /// Three members that reach each other through proxies, formed with pairs that do not
     /// expire during the test.
-    async fn form(authority: &Authority) -> Secured {
+    async fn form(ca: &Ca) -> Secured {
         let cluster = Cluster::empty(3).await;
         let mut proxies = Vec::new();
         for member in &cluster.members {
@@ -75,7 +75,7 @@ impl Secured {
         for number in 0..3 {
             let dir = folder(&secured.cluster, &secured.cluster.members[number]);
             let member = &mut secured.cluster.members[number];
-            authority.write(&dir, &member.name);
+            ca.write(&dir, &member.name);
             member.kill();
             member.extra = vec![
                 format!("--tls-dir={}", dir.display()),
@@ -99,10 +99,10 @@ impl Secured {
         let member = &self.cluster.members[number];
         let before = metric(member, "synod_certificate_reloads_total");
         write(&folder(&self.cluster, member), &member.name);
-        self.taken_over(number, before).await;
+        self.reloaded(number, before).await;
     }
 
-    async fn taken_over(&self, number: usize, before: i64) {
+    async fn reloaded(&self, number: usize, before: i64) {
         let member = &self.cluster.members[number];
         until("the member has taken its files over", || async {
             // The member may load half of the files first: only the last reload counts.
@@ -126,7 +126,7 @@ impl Secured {
     async fn linked(&self, linked: bool) {
         for member in &self.cluster.members {
             until("the peers are connected or not", || async {
-                let status = member.answers().await;
+                let status = member.status().await;
                 let peers = status.peers.iter().filter(|peer| peer.member != status.member);
                 let is_so = peers.clone().count() == 2 && peers.clone().all(|peer| peer.connected == linked);
                 if is_so { Ok(()) } else { Err((linked, status.peers)) }
@@ -144,10 +144,10 @@ impl Secured {
 /// member has to restart.
 #[tokio::test(flavor = "multi_thread")]
 async fn certificates_are_renewed_while_members_run() {
-    let authority = Authority::new("aaaa");
-    let mut secured = Secured::form(&authority).await;
+    let ca = Ca::new("aaaa");
+    let mut secured = Secured::form(&ca).await;
     let processes: Vec<u32> = secured.cluster.members[..2].iter().map(Member::process).collect();
-    let short = |dir: &Path, name: &str| authority.write_valid(dir, name, SHORT, &authority.pem);
+    let short = |dir: &Path, name: &str| ca.write_valid(dir, name, SHORT, &ca.pem);
     for number in 0..3 {
         secured.renew(number, short).await;
     }
@@ -158,7 +158,7 @@ async fn certificates_are_renewed_while_members_run() {
     // Renewed in time. The old pairs expire, and every connection is opened again.
     let expires = time::OffsetDateTime::now_utc() + SHORT;
     for number in 0..3 {
-        secured.renew(number, |dir, name| authority.write(dir, name)).await;
+        secured.renew(number, |dir, name| ca.write(dir, name)).await;
     }
     until("the old pairs have expired", || async {
         let left = expires - time::OffsetDateTime::now_utc();
@@ -179,7 +179,7 @@ async fn certificates_are_renewed_while_members_run() {
     secured.cut();
     secured.linked(false).await;
     for number in 0..3 {
-        secured.renew(number, |dir, name| authority.write(dir, name)).await;
+        secured.renew(number, |dir, name| ca.write(dir, name)).await;
     }
     secured.works().await;
     let now: Vec<u32> = secured.cluster.members[..2].iter().map(Member::process).collect();
@@ -191,20 +191,20 @@ async fn certificates_are_renewed_while_members_run() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn failed_reload_keeps_the_old_certificate() {
-    let (authority, other) = (Authority::new("aaaa"), Authority::new("bbbb"));
-    let secured = Secured::form(&authority).await;
+    let (ca, other) = (Ca::new("aaaa"), Ca::new("bbbb"));
+    let secured = Secured::form(&ca).await;
     let member = &secured.cluster.members[0];
     let dir = folder(&secured.cluster, member);
     let before = metric(member, "synod_certificate_reloads_total");
     let key = std::fs::read(dir.join("n0.key")).unwrap();
     let broken: [&dyn Fn(); 4] = [
-        &|| std::fs::write(dir.join("n0.key"), authority.pair("member/n0", LONG).1).unwrap(),
+        &|| std::fs::write(dir.join("n0.key"), ca.pair("member/n0", LONG).1).unwrap(),
         &|| std::fs::write(dir.join("ca.crt"), "no certificate").unwrap(),
         &|| std::fs::remove_file(dir.join("n0.crt")).unwrap(),
         // Files of another cluster.
         &|| other.write(&dir, "n0"),
     ];
-    let (certificate, ca) = (std::fs::read(dir.join("n0.crt")).unwrap(), authority.pem.clone());
+    let (certificate, ca) = (std::fs::read(dir.join("n0.crt")).unwrap(), ca.pem.clone());
     for damage in broken {
         damage();
         until("the failure is told", || async {
@@ -234,7 +234,7 @@ async fn failed_reload_keeps_the_old_certificate() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn ca_rotation_fails_no_request() {
-    let (old, new) = (Authority::new("aaaa"), Authority::new("aaaa"));
+    let (old, new) = (Ca::new("aaaa"), Ca::new("aaaa"));
     let secured = Secured::form(&old).await;
     let (stop, appended) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
     let load: Vec<_> = (0..3)

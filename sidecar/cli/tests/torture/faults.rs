@@ -2,10 +2,10 @@
 
 use super::load::{Load, Report};
 use super::syncs::Syncs;
-use crate::common::mounts::{Filler, Mounts, free, stand_still};
-use crate::common::narrow::Narrow;
+use crate::common::mounts::{Filler, Mounts, free, freeze};
+use crate::common::throttled_link::ThrottledLink;
 use crate::common::{Cluster, Member, free_address, is_ready, until};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use std::any::Any;
 use std::io::Write;
 use std::net::TcpStream;
@@ -24,7 +24,7 @@ const SLOWEST_LINK: u64 = 20_000;
 
 /// Simultaneous hostile connections to each of a member's ports and its socket. With all others they fit into
 /// the 1,024 files that a process may usually have open.
-const STRANGERS: usize = 260;
+const IDLE_CONNECTIONS: usize = 260;
 /// The first bytes of an HTTP/2 client: its preface and empty settings.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
@@ -34,7 +34,7 @@ pub(crate) struct Torture {
     pub(crate) cluster: Cluster,
     _mounts: Mounts,
     /// The link to each member from its peers.
-    links: Vec<Narrow>,
+    links: Vec<ThrottledLink>,
     /// Controls the syncs of the last member.
     syncs: Syncs,
     /// The directory with the library for that.
@@ -51,17 +51,12 @@ fn next(seed: &mut u64, below: u64) -> u64 {
     (*seed >> 33) % below
 }
 
-fn signal(member: &Member, signal: Signal) {
-    let pid = Pid::from_raw(i32::try_from(member.process()).unwrap()).unwrap();
-    kill_process(pid, signal).unwrap();
-}
-
-/// Turns leases on or off, at any member that answers.
+/// Turns leases on or off, at any member that responds.
 pub(crate) async fn set_leases(members: &[Member], on: bool) {
     let on = on.to_string();
     until("leases are switched", || async {
-        let asked = |member: &Member| member.admin(&["settings", "--leases", &on]).status.success();
-        if members.iter().any(asked) { Ok(()) } else { Err(&on) }
+        let request = |member: &Member| member.admin(&["settings", "--leases", &on]).status.success();
+        if members.iter().any(request) { Ok(()) } else { Err(&on) }
     })
     .await;
 }
@@ -74,7 +69,7 @@ impl Torture {
         let listens: Vec<_> = (0..MEMBERS).map(|_| free_address()).collect();
         let mut links = Vec::new();
         for member in &listens {
-            links.push(Narrow::to(*member, 0).await);
+            links.push(ThrottledLink::to(*member, 0).await);
         }
         let mut number = 0;
         let cluster = Cluster::prepared(MEMBERS, |member| {
@@ -83,7 +78,7 @@ impl Torture {
             if number + 1 == MEMBERS {
                 member.wrapper = syncs.wrapper.clone();
             }
-            member.said = Some(at.with_extension("said"));
+            member.log_file = Some(at.with_extension("said"));
             member.extra = vec!["--disk-reserve".to_owned(), RESERVE.to_string()];
             if number == 0 {
                 member.data_dir = mounts.memory(&at, MEMORY);
@@ -107,15 +102,15 @@ impl Torture {
     }
 
     /// Injects one fault, chosen by the seed.
-    pub(crate) async fn strike(&mut self, load: &Load) {
+    pub(crate) async fn inject_random_fault(&mut self, load: &Load) {
         let victim = usize::try_from(self.pick(MEMBERS as u64)).unwrap();
-        self.weigh();
+        self.measure_memory();
         match self.pick(40) {
             0..=2 => self.power_loss(),
             3..=6 => self.freeze(victim).await,
             7..=8 => self.stall(1 + victim % 2).await,
             9 => self.fill_one(victim, load).await,
-            15..=16 => self.strangers(victim, load).await,
+            15..=16 => self.flood(victim, load).await,
             17..=18 => self.slow_link(victim, load).await,
             19..=20 => self.slow_disk(load).await,
             10 => self.fill_all(load).await,
@@ -129,7 +124,7 @@ impl Torture {
     }
 
     pub(crate) fn kill(&mut self, victim: usize) {
-        self.weigh();
+        self.measure_memory();
         self.cluster.members[victim].kill();
         self.cluster.members[victim].start();
         self.report.kills += 1;
@@ -137,7 +132,7 @@ impl Torture {
 
     /// Kills all processes at once (docs: reliability.md, fault 10).
     fn power_loss(&mut self) {
-        self.weigh();
+        self.measure_memory();
         self.cluster.members.iter_mut().for_each(Member::kill);
         self.cluster.members.iter_mut().for_each(Member::start);
         self.report.kills += MEMBERS as u64;
@@ -146,9 +141,9 @@ impl Torture {
     /// Pauses a member for longer or shorter than an election timeout (docs: reliability.md, fault 22).
     pub(crate) async fn freeze(&mut self, victim: usize) {
         let pause = self.pause(300, 2_500);
-        signal(&self.cluster.members[victim], Signal::STOP);
+        self.cluster.members[victim].signal(Signal::STOP);
         tokio::time::sleep(pause).await;
-        signal(&self.cluster.members[victim], Signal::CONT);
+        self.cluster.members[victim].signal(Signal::CONT);
         self.report.pauses += 1;
     }
 
@@ -156,10 +151,10 @@ impl Torture {
     /// Occasionally the process is killed in the meantime.
     pub(crate) async fn stall(&mut self, victim: usize) {
         let (pause, dies) = (self.pause(500, 3_000), self.pick(3) == 0);
-        let mut ending = stand_still(&self.cluster.members[victim].data_dir, pause.as_secs_f64());
+        let mut ending = freeze(&self.cluster.members[victim].data_dir, pause.as_secs_f64());
         // It dies as soon as its disk responds.
         if dies {
-            signal(&self.cluster.members[victim], Signal::KILL);
+            self.cluster.members[victim].signal(Signal::KILL);
         }
         let ended = tokio::task::spawn_blocking(move || ending.wait()).await.unwrap().unwrap();
         assert!(ended.success(), "the disk still stands still");
@@ -199,7 +194,7 @@ impl Torture {
         self.report.slow_disks += 1;
     }
 
-    /// Fills one disk completely: whatever its member does, the others continue, and it takes part again when
+    /// Fills one disk completely: whatever its member does, the others continue, and it becomes active again when
     /// there is space (docs: reliability.md, fault 11).
     pub(crate) async fn fill_one(&mut self, victim: usize, load: &Load) {
         let member = &mut self.cluster.members[victim];
@@ -210,14 +205,14 @@ impl Torture {
         if member.has_ended() {
             // It starts with its reserve.
             member.start();
-            member.answers().await;
+            member.status().await;
         }
         load.advance().await;
         drop(filler);
-        self.cluster.members[victim].kept_running("it is ready", is_ready).await;
+        self.cluster.members[victim].until_with_restarts("it is ready", is_ready).await;
     }
 
-    /// Leaves too little space on two disks: appends are rejected everywhere, reads are answered, and
+    /// Leaves too little space on two disks: appends are rejected everywhere, reads have their responses, and
     /// everything continues when there is space.
     pub(crate) async fn fill_all(&mut self, load: &Load) {
         let fillers: Vec<_> =
@@ -244,10 +239,10 @@ impl Torture {
 
     /// Opens connections to a member's socket and ports that send nothing, or only the start of HTTP/2. The
     /// load continues, and the member can connect again beside them.
-    pub(crate) async fn strangers(&mut self, victim: usize, load: &Load) {
+    pub(crate) async fn flood(&mut self, victim: usize, load: &Load) {
         let member = &self.cluster.members[victim];
         let mut held: Vec<Box<dyn Any>> = Vec::new();
-        for number in 0..STRANGERS {
+        for number in 0..IDLE_CONNECTIONS {
             for address in [member.peer, member.health] {
                 // A member that has ended has no open port.
                 if let Ok(mut stream) = TcpStream::connect_timeout(&address, Duration::from_secs(1)) {
@@ -264,12 +259,12 @@ impl Torture {
         self.report.silent += held.len() as u64;
         load.advance().await;
         self.kill(victim);
-        self.cluster.members[victim].kept_running("it is ready beside strangers", is_ready).await;
+        self.cluster.members[victim].until_with_restarts("it is ready beside strangers", is_ready).await;
         load.advance().await;
     }
 
     /// Records the largest memory of any member. Must be called before a process ends.
-    pub(crate) fn weigh(&mut self) {
+    pub(crate) fn measure_memory(&mut self) {
         for member in &self.cluster.members {
             self.report.memory = self.report.memory.max(member.peak_memory());
         }

@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 /// Time limit of an append, in which the cluster must recover.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(30);
 /// Pause after a rejected append.
-const REFUSED_PAUSE: Duration = Duration::from_millis(20);
+const REJECTED_PAUSE: Duration = Duration::from_millis(20);
 
 /// The content of `target/torture/report.json`.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -51,7 +51,7 @@ pub(crate) struct Report {
 
 /// The response to one call of a writer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Told {
+enum Outcomes {
     /// At this index.
     Acknowledged(u64),
     /// Certainly not appended.
@@ -61,7 +61,7 @@ enum Told {
 
 /// The writers of a run.
 pub(crate) struct Load {
-    writers: Vec<JoinHandle<Vec<Told>>>,
+    writers: Vec<JoinHandle<Vec<Outcomes>>>,
     stop: Arc<AtomicBool>,
     acknowledged: Arc<AtomicU64>,
     rejected: Arc<AtomicU64>,
@@ -69,7 +69,7 @@ pub(crate) struct Load {
     pub(crate) history: History,
 }
 
-/// The text of a call: the writer, the number of the call, and padding.
+/// The text of a request: the writer, the number of the request, and padding.
 fn text(writer: usize, number: usize, padding: usize) -> String {
     format!("{writer} {number} {:padding$}", "")
 }
@@ -88,34 +88,34 @@ async fn write(
     counts: [Arc<AtomicU64>; 2],
     known: Arc<Known>,
     history: History,
-) -> Vec<Told> {
+) -> Vec<Outcomes> {
     let options = || AppendOptions { timeout: Some(APPEND_TIMEOUT), ..AppendOptions::default() };
     let [acknowledged, rejected] = counts;
-    let mut told = Vec::new();
+    let mut outcomes = Vec::new();
     while !stop.load(Ordering::Relaxed) {
         // Sizes that fill pages in different ways, and occasionally one that needs several.
-        let padding = if told.len() % 64 == 63 { 9_000 } else { told.len() * 37 % 400 };
-        let entry = text(writer, told.len(), padding);
-        told.push(match history.append(&client, entry, options()).await {
+        let padding = if outcomes.len() % 64 == 63 { 9_000 } else { outcomes.len() * 37 % 400 };
+        let entry = text(writer, outcomes.len(), padding);
+        outcomes.push(match history.append(&client, entry, options()).await {
             Ok(appended) => {
                 acknowledged.fetch_add(1, Ordering::Relaxed);
                 known.cover(appended.first_index);
-                Told::Acknowledged(appended.first_index)
+                Outcomes::Acknowledged(appended.first_index)
             }
-            Err(AppendError::OutcomeUnknown(_)) => Told::Unknown,
+            Err(AppendError::OutcomeUnknown(_)) => Outcomes::Unknown,
             Err(AppendError::NotAppended(error)) => {
                 if error.reason == Reason::DiskFull {
                     rejected.fetch_add(1, Ordering::Relaxed);
                 }
-                Told::Rejected
+                Outcomes::Rejected
             }
             Err(error @ AppendError::UnexpectedIndex { .. }) => panic!("nobody asked for an index: {error}"),
         });
-        if told.last() == Some(&Told::Rejected) {
-            tokio::time::sleep(REFUSED_PAUSE).await;
+        if outcomes.last() == Some(&Outcomes::Rejected) {
+            tokio::time::sleep(REJECTED_PAUSE).await;
         }
     }
-    told
+    outcomes
 }
 
 impl Load {
@@ -159,16 +159,16 @@ impl Load {
     /// Stops the writers.
     pub(crate) async fn end(self) -> Ended {
         self.stop.store(true, Ordering::Relaxed);
-        let mut told = Vec::new();
+        let mut outcomes = Vec::new();
         for writer in self.writers {
-            told.push(writer.await.unwrap());
+            outcomes.push(writer.await.unwrap());
         }
-        Ended { told, known: self.known }
+        Ended { outcomes, known: self.known }
     }
 
-    /// Stops the writers and checks every member's log. Returns the number of rejected calls.
-    pub(crate) async fn judge(self, members: &[Member], report: &mut Report) -> u64 {
-        self.end().await.judge(members, report).await
+    /// Stops the writers and checks every member's log. Returns the number of rejected requests.
+    pub(crate) async fn verify(self, members: &[Member], report: &mut Report) -> u64 {
+        self.end().await.verify(members, report).await
     }
 }
 
@@ -177,22 +177,24 @@ pub(crate) const BESIDE: &[u8] = b"beside the load";
 
 /// The responses that the writers of a run received.
 pub(crate) struct Ended {
-    told: Vec<Vec<Told>>,
+    outcomes: Vec<Vec<Outcomes>>,
     known: Arc<Known>,
 }
 
 impl Ended {
-    /// Reads and checks every member's log; all logs must be equal. Returns the number of rejected calls.
-    pub(crate) async fn judge(&self, members: &[Member], report: &mut Report) -> u64 {
-        let told = &self.told;
-        let count = |is: fn(&Told) -> bool| told.iter().flatten().filter(|told| is(told)).count() as u64;
-        report.acknowledged = count(|told| matches!(told, Told::Acknowledged(_)));
-        report.unknown = count(|told| *told == Told::Unknown);
+    /// Reads and checks every member's log; all logs must be equal. Returns the number of rejected requests.
+    pub(crate) async fn verify(&self, members: &[Member], report: &mut Report) -> u64 {
+        let outcomes = &self.outcomes;
+        let count = |is: fn(&Outcomes) -> bool| {
+            outcomes.iter().flatten().filter(|outcomes| is(outcomes)).count() as u64
+        };
+        report.acknowledged = count(|outcomes| matches!(outcomes, Outcomes::Acknowledged(_)));
+        report.unknown = count(|outcomes| *outcomes == Outcomes::Unknown);
         let mut digests = Vec::new();
         for member in members {
             // An interrupted read starts again.
             let read = until("the log is read", || async {
-                let mut one = OneLog::new(told, &self.known);
+                let mut one = OneLog::new(outcomes, &self.known);
                 one.read(&member.client()).await.map_err(|error| format!("{}: {error:?}", member.name))?;
                 Ok::<_, String>(one)
             })
@@ -207,15 +209,15 @@ impl Ended {
         assert!(digests.windows(2).all(|pair| pair[0] == pair[1]), "the logs differ: {digests:?}");
         // This includes the checks of the logs that were just read.
         report.readers = self.known.seen();
-        count(|told| *told == Told::Rejected)
+        count(|outcomes| *outcomes == Outcomes::Rejected)
     }
 }
 
 /// One member's log while it is being read.
 struct OneLog<'a> {
-    told: &'a [Vec<Told>],
+    outcomes: &'a [Vec<Outcomes>],
     known: &'a Known,
-    /// For each writer, which of its calls were found, and the last acknowledged one.
+    /// For each writer, which of its requests were found, and the last acknowledged one.
     seen: Vec<Vec<bool>>,
     newest: Vec<Option<usize>>,
     last: u64,
@@ -227,12 +229,12 @@ struct OneLog<'a> {
 }
 
 impl OneLog<'_> {
-    fn new<'a>(told: &'a [Vec<Told>], known: &'a Known) -> OneLog<'a> {
+    fn new<'a>(outcomes: &'a [Vec<Outcomes>], known: &'a Known) -> OneLog<'a> {
         OneLog {
-            told,
+            outcomes,
             known,
-            seen: told.iter().map(|calls| vec![false; calls.len()]).collect(),
-            newest: vec![None; told.len()],
+            seen: outcomes.iter().map(|calls| vec![false; calls.len()]).collect(),
+            newest: vec![None; outcomes.len()],
             last: 0,
             digest: DefaultHasher::new(),
             found: 0,
@@ -264,15 +266,15 @@ impl OneLog<'_> {
             self.duplicated += 1;
             return;
         }
-        match self.told[writer][call] {
-            Told::Acknowledged(index) => {
+        match self.outcomes[writer][call] {
+            Outcomes::Acknowledged(index) => {
                 self.found += 1;
                 let in_order = self.newest[writer].is_none_or(|before| before < call);
                 self.reordered += u64::from(index != self.last || !in_order);
                 self.newest[writer] = Some(call);
             }
-            Told::Rejected => self.rejected += 1,
-            Told::Unknown => {}
+            Outcomes::Rejected => self.rejected += 1,
+            Outcomes::Unknown => {}
         }
     }
 }

@@ -60,7 +60,7 @@ fn save(name: &str, report: &impl Serialize) {
 async fn nothing_acknowledged_is_lost_when_processes_die() {
     let wanted = std::env::var("SYNOD_TORTURE").ok().map(|span| parse_time(&span).unwrap().as_secs());
     let seed = std::env::var("SYNOD_TORTURE_SEED").map_or(1, |seed| seed.parse().expect("a number"));
-    let (began, mut told) = (Instant::now(), Instant::now());
+    let (began, mut last_progress) = (Instant::now(), Instant::now());
     let mut torture = Torture::start(seed).await;
     let load = Load::start(&torture.cluster.members, WRITERS);
     let readers = Readers::start(&torture.cluster.members, &load.known);
@@ -71,7 +71,7 @@ async fn nothing_acknowledged_is_lost_when_processes_die() {
         torture.switch_leases(&load).await;
         let leader = torture.cluster.leader().await;
         torture.freeze(leader).await;
-        torture.strangers(0, &load).await;
+        torture.flood(0, &load).await;
         torture.slow_link(1, &load).await;
         torture.slow_disk(&load).await;
         torture.stall(2).await;
@@ -94,33 +94,21 @@ async fn nothing_acknowledged_is_lost_when_processes_die() {
             torture.switch_leases(&load).await;
         }
         match wanted {
-            Some(_) => torture.strike(&load).await,
+            Some(_) => torture.inject_random_fault(&load).await,
             None => torture.kill(usize::try_from(torture.report.kills).unwrap() % faults::MEMBERS),
         }
-        if wanted.is_some() && told.elapsed() > PROGRESS {
-            told = Instant::now();
-            let (report, free) = (&torture.report, torture.space() >> 20);
-            println!(
-                "{:>5} s: {} kills, {} pauses, {} stalls, {} slow links, {} slow disks, {} full disks, \
-                 {} acknowledged, {free} MiB free",
-                began.elapsed().as_secs(),
-                report.kills,
-                report.pauses,
-                report.stalls,
-                report.slow_links,
-                report.slow_disks,
-                report.full_disks,
-                load.acknowledged()
-            );
+        if wanted.is_some() && last_progress.elapsed() > PROGRESS {
+            last_progress = Instant::now();
+            print_progress(&torture, &load, began);
         }
     }
     load.advance().await;
-    torture.weigh();
+    torture.measure_memory();
     let mut report = torture.report(&load);
     let ended = load.end().await;
     let linearizable = recorder.check(&torture.cluster.members, "torture").await;
     readers.end().await;
-    ended.judge(&torture.cluster.members, &mut report).await;
+    ended.verify(&torture.cluster.members, &mut report).await;
     report.seconds = began.elapsed().as_secs();
     println!("{report:?}");
     if wanted.is_some() {
@@ -133,6 +121,22 @@ async fn nothing_acknowledged_is_lost_when_processes_die() {
     assert_eq!((readers.stale, readers.holes, readers.differing), (0, 0, 0));
     assert!(readers.reads > 0 && report.under_leases > 0 && report.memory > 0);
     assert!(report.memory <= MEMORY, "a member had {} MiB resident", report.memory >> 20);
+}
+
+fn print_progress(torture: &Torture, load: &Load, began: Instant) {
+    let (report, free) = (&torture.report, torture.space() >> 20);
+    println!(
+        "{:>5} s: {} kills, {} pauses, {} stalls, {} slow links, {} slow disks, {} full disks, \
+                 {} acknowledged, {free} MiB free",
+        began.elapsed().as_secs(),
+        report.kills,
+        report.pauses,
+        report.stalls,
+        report.slow_links,
+        report.slow_disks,
+        report.full_disks,
+        load.acknowledged()
+    );
 }
 
 #[derive(Debug, Serialize)]
@@ -162,7 +166,7 @@ async fn volumes_that_change_under_their_members() {
         save("torture/volumes.json", &report);
     }
     for outcome in [&report.wiped, &report.rolled_back, &report.swapped] {
-        assert_eq!((outcome.unsafe_votes, outcome.whole_again), (0, runs));
+        assert_eq!((outcome.unsafe_votes, outcome.complete_again), (0, runs));
         assert_eq!((outcome.lost, outcome.duplicated, outcome.reordered), (0, 0, 0));
     }
     assert_eq!(report.rolled_back.fenced, runs, "who comes back as an older copy says so");
@@ -179,11 +183,11 @@ async fn power_cuts_lose_nothing_acknowledged() {
     let load = Load::start(&power.cluster.members, WRITERS);
     let readers = Readers::start(&power.cluster.members, &load.known);
     let recorder = Recorder::start(&power.cluster.members, &load);
-    let mut told = Instant::now();
+    let mut last_progress = Instant::now();
     while power.report.cuts < runs {
         power.round(&load).await;
-        if wanted.is_some() && told.elapsed() > PROGRESS {
-            told = Instant::now();
+        if wanted.is_some() && last_progress.elapsed() > PROGRESS {
+            last_progress = Instant::now();
             let seconds = began.elapsed().as_secs();
             println!("{seconds:>5} s: {} cuts, {} acknowledged", power.report.cuts, load.acknowledged());
         }
@@ -192,7 +196,7 @@ async fn power_cuts_lose_nothing_acknowledged() {
     let ended = load.end().await;
     let linearizable = recorder.check(&power.cluster.members, "powercut").await;
     readers.end().await;
-    let mut report = power.judge(&ended).await;
+    let mut report = power.verify(&ended).await;
     report.load.seconds = began.elapsed().as_secs();
     println!("{report:?}");
     if wanted.is_some() {
@@ -231,7 +235,7 @@ async fn a_power_cut_finds_a_sync_that_does_nothing() {
         if seen.stale > 0 { Ok(()) } else { Err(seen) }
     })
     .await;
-    let report = power.judge(&ended).await;
+    let report = power.verify(&ended).await;
     println!("{report:?}");
     assert!(report.load.lost > 0, "every acknowledged entry is there, though nothing was synced: {report:?}");
 }

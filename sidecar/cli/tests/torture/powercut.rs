@@ -46,7 +46,7 @@ impl PowerCut {
         let (mounts, mut disks) = (Mounts::new(), Vec::new());
         let cluster = Cluster::prepared(3, |member| {
             let at = member.data_dir.clone();
-            member.said = Some(at.with_extension("said"));
+            member.log_file = Some(at.with_extension("said"));
             member.wrapper = wrapper.to_vec();
             member.data_dir = mounts.cuttable(&at, DISK);
             disks.push(at);
@@ -76,9 +76,9 @@ impl PowerCut {
         for disk in &self.disks {
             self.mounts.mount_again(disk);
         }
-        let is_there = |probe: &PathBuf| fs::read(probe).is_ok_and(|found| found == text.as_bytes());
+        let has_caught_up = |probe: &PathBuf| fs::read(probe).is_ok_and(|found| found == text.as_bytes());
         self.report.unsynced += probes.len() as u64;
-        self.report.forgotten += probes.iter().filter(|probe| !is_there(probe)).count() as u64;
+        self.report.forgotten += probes.iter().filter(|probe| !has_caught_up(probe)).count() as u64;
         self.report.disks_first += u64::from(disks_first);
         self.report.load.kills += self.cluster.members.len() as u64;
         self.report.cuts += 1;
@@ -117,9 +117,9 @@ impl PowerCut {
     }
 
     /// Checks every log against the responses that the writers received.
-    pub(crate) async fn judge(self, ended: &Ended) -> Cuts {
+    pub(crate) async fn verify(self, ended: &Ended) -> Cuts {
         let mut report = self.report;
-        ended.judge(&self.cluster.members, &mut report.load).await;
+        ended.verify(&self.cluster.members, &mut report.load).await;
         report
     }
 }

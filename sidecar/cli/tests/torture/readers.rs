@@ -18,7 +18,7 @@ pub(crate) struct Known {
     /// The highest index that was acknowledged or shown to a reader.
     through: AtomicU64,
     /// Digest of the entry shown at each index, from 1.
-    shown: Mutex<Vec<Option<u64>>>,
+    printed: Mutex<Vec<Option<u64>>>,
     /// Reads that lacked entries which they had to contain.
     stale: AtomicU64,
     /// Entries with an unexpected index.
@@ -51,12 +51,12 @@ impl Known {
     pub(crate) fn show(&self, index: u64, payload: &[u8]) {
         let mut digest = DefaultHasher::new();
         payload.hash(&mut digest);
-        let mut shown = self.shown.lock().unwrap();
+        let mut printed = self.printed.lock().unwrap();
         let place = usize::try_from(index).unwrap();
-        if shown.len() <= place {
-            shown.resize(place + 1, None);
+        if printed.len() <= place {
+            printed.resize(place + 1, None);
         }
-        let first = *shown[place].get_or_insert(digest.finish());
+        let first = *printed[place].get_or_insert(digest.finish());
         if first != digest.finish() {
             self.differing.fetch_add(1, Ordering::Relaxed);
         }
@@ -101,7 +101,7 @@ impl Reader {
     }
 
     /// Reads new entries and checks that none is missing: a read must contain everything that was known
-    /// before the call, or, for a sequential read, everything that this client has seen or named.
+    /// before the request, or, for a sequential read, everything that this client has seen or named.
     async fn read(&mut self, consistency: Consistency) -> Result<(), RequestError> {
         self.calls += 1;
         let floor = match consistency {

@@ -4,6 +4,7 @@
 //! The test also plays the operator: it removes a member whose volume is lost, and lets the empty one join.
 
 use super::load::{Load, Report};
+use crate::common::copy_log;
 use crate::common::{Cluster, Member, binary, id, stderr, until};
 use serde::Serialize;
 use std::collections::BTreeSet;
@@ -20,7 +21,7 @@ pub(crate) struct Outcome {
     /// Members that detected by themselves that their disk is an older copy.
     pub(crate) fenced: u64,
     /// Runs after which all three voters were ready and caught up.
-    pub(crate) whole_again: u64,
+    pub(crate) complete_again: u64,
     pub(crate) acknowledged: u64,
     pub(crate) lost: u64,
     pub(crate) duplicated: u64,
@@ -37,13 +38,13 @@ pub(crate) enum Kind {
 
 /// The promises and votes in the data directory of a stopped member.
 #[derive(Debug, PartialEq, Eq)]
-struct Said {
+struct Inspection {
     member: String,
     promised: String,
     written: u64,
 }
 
-fn inspect(dir: &Path) -> Said {
+fn inspect(dir: &Path) -> Inspection {
     // Read a copy, because a process that was stopped under load may not have closed the original.
     let aside = tempfile::tempdir().unwrap();
     let copy = aside.path().join("copy");
@@ -52,18 +53,10 @@ fn inspect(dir: &Path) -> Said {
     assert!(output.status.success(), "{}", stderr(&output));
     let json: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
     let text = |name: &str| json[name].as_str().unwrap_or_default().to_owned();
-    Said {
+    Inspection {
         member: text("member"),
         promised: text("promised"),
         written: json["writes"].as_u64().expect("the write counter"),
-    }
-}
-
-fn copy(from: &Path, to: &Path) {
-    fs::create_dir_all(to.join("log")).unwrap();
-    for entry in fs::read_dir(from.join("log")).unwrap() {
-        let entry = entry.unwrap();
-        fs::copy(entry.path(), to.join("log").join(entry.file_name())).unwrap();
     }
 }
 
@@ -78,14 +71,14 @@ struct Volumes {
 impl Volumes {
     async fn start() -> Volumes {
         let cluster = Cluster::prepared(3, |member| {
-            member.said = Some(member.data_dir.with_extension("said"));
+            member.log_file = Some(member.data_dir.with_extension("said"));
         })
         .await;
         cluster.form().await;
         let load = Load::start(&cluster.members, 3);
         let mut used = BTreeSet::new();
         for member in &cluster.members {
-            used.insert(member.answers().await.member);
+            used.insert(member.status().await.member);
         }
         Volumes { cluster, load, used, outcome: Outcome::default() }
     }
@@ -93,7 +86,7 @@ impl Volumes {
     async fn ids(&self) -> Vec<u64> {
         let mut ids = Vec::new();
         for member in &self.cluster.members {
-            ids.push(member.answers().await.member);
+            ids.push(member.status().await.member);
         }
         ids
     }
@@ -103,7 +96,7 @@ impl Volumes {
     }
 
     /// Sends an administrator's call to the leader, and repeats it if the leader has changed.
-    async fn ask_leader(&self, arguments: &[&str]) {
+    async fn admin_at_leader(&self, arguments: &[&str]) {
         until("the leader does it", || async {
             let leader = self.cluster.leader().await;
             let output = self.cluster.members[leader].admin(arguments);
@@ -115,21 +108,21 @@ impl Volumes {
     /// Replaces the member `lost` by the one at this place, which has an empty volume and must not have
     /// promised anything before it joins.
     async fn replace(&mut self, place: usize, lost: u64) {
-        let fresh = self.cluster.members[place].answers().await;
-        let says_nothing = fresh.state() == MemberState::Uninitialized
+        let fresh = self.cluster.members[place].status().await;
+        let is_silent = fresh.state() == MemberState::Uninitialized
             && fresh.promised.is_none_or(|promised| promised.round == 0);
-        if !says_nothing || !self.used.insert(fresh.member) {
+        if !is_silent || !self.used.insert(fresh.member) {
             self.outcome.unsafe_votes += 1;
         }
         let (name, new) = (self.cluster.members[place].name.clone(), id(fresh.member));
-        self.ask_leader(&["remove", "--member", &id(lost)]).await;
-        self.cluster.let_join(place, (place + 1) % 3).await;
-        self.ask_leader(&["add-learner", "--member", &new, "--name", &name]).await;
-        self.ask_leader(&["promote", "--member", &new]).await;
+        self.admin_at_leader(&["remove", "--member", &id(lost)]).await;
+        self.cluster.join(place, (place + 1) % 3).await;
+        self.admin_at_leader(&["add-learner", "--member", &new, "--name", &name]).await;
+        self.admin_at_leader(&["promote", "--member", &new]).await;
     }
 
     async fn wiped(&mut self, victim: usize) {
-        let lost = self.cluster.members[victim].answers().await.member;
+        let lost = self.cluster.members[victim].status().await.member;
         let member = self.member(victim);
         member.kill();
         fs::remove_dir_all(&member.data_dir).unwrap();
@@ -140,10 +133,10 @@ impl Volumes {
     async fn rolled_back(&mut self, victim: usize) {
         let aside = self.cluster.dir.path().join("copy");
         let member = self.member(victim);
-        let lost = member.answers().await.member;
+        let lost = member.status().await.member;
         assert_eq!(member.terminate(), Some(0));
         let before = inspect(&member.data_dir);
-        copy(&member.data_dir, &aside);
+        copy_log(&member.data_dir, &aside);
         member.start();
         let back = member.ready().await;
         // It votes for further entries, and the others learn of that.
@@ -198,7 +191,7 @@ impl Volumes {
     }
 
     /// Waits until the three voters are the running members, and all are ready and caught up.
-    async fn is_whole(&mut self) {
+    async fn is_complete(&mut self) {
         let cluster = &self.cluster;
         until("three voters are whole", || async {
             let mut running = BTreeSet::new();
@@ -227,7 +220,7 @@ impl Volumes {
             }
         })
         .await;
-        self.outcome.whole_again += 1;
+        self.outcome.complete_again += 1;
     }
 }
 
@@ -245,7 +238,7 @@ pub(crate) async fn run(kind: Kind, runs: u64) -> Outcome {
             Kind::RolledBack => volumes.rolled_back(victim).await,
             Kind::Swapped => volumes.swapped(victim).await,
         }
-        volumes.is_whole().await;
+        volumes.is_complete().await;
         if let Kind::Swapped = kind {
             // A member's identity moves with its volume, not with its place.
             let mut expected = ids_before;
@@ -254,15 +247,15 @@ pub(crate) async fn run(kind: Kind, runs: u64) -> Outcome {
         }
         volumes.outcome.runs += 1;
         if runs >= 50 && volumes.outcome.runs.is_multiple_of(10) {
-            let Outcome { runs, unsafe_votes, fenced, whole_again, .. } = &volumes.outcome;
+            let Outcome { runs, unsafe_votes, fenced, complete_again, .. } = &volumes.outcome;
             println!(
-                "{kind:?}: {runs} runs, {unsafe_votes} unsafe votes, {fenced} fenced, {whole_again} whole"
+                "{kind:?}: {runs} runs, {unsafe_votes} unsafe votes, {fenced} fenced, {complete_again} whole"
             );
         }
     }
     let Volumes { cluster, load, mut outcome, .. } = volumes;
     let mut report = Report::default();
-    load.judge(&cluster.members, &mut report).await;
+    load.verify(&cluster.members, &mut report).await;
     println!("{kind:?}: {report:?}");
     (outcome.acknowledged, outcome.lost) = (report.acknowledged, report.lost);
     (outcome.duplicated, outcome.reordered) = (report.duplicated, report.reordered);

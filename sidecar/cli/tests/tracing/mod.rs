@@ -1,4 +1,4 @@
-//! Spans of calls at a real OpenTelemetry Collector: a caller that traces a call finds the member's part
+//! Spans of requests at a real OpenTelemetry Collector: a caller that traces a request finds the member's part
 //! in its own trace.
 
 use crate::common::{Cluster, Member, free_address, until};
@@ -131,7 +131,7 @@ async fn requests_join_their_callers_traces() {
     assert_eq!(attributes(&rejected)["synod.reason"], "EXPECTED_INDEX");
     assert_eq!(attributes(&rejected["resource"])["service.name"], "synod-sidecar");
     assert_eq!(attributes(&rejected["resource"])["service.instance.id"], "n0");
-    // A call without a trace, or with an unsampled one, makes no span; the same holds over HTTP.
+    // A request without a trace, or with an unsampled one, makes no span; the same holds over HTTP.
     log(member).tail(TailRequest::default()).await.unwrap();
     log(member).tail(traced(TailRequest::default(), "00")).await.unwrap();
     let parent = format!("traceparent: 00-{TRACE}-{CALLER}-01");
@@ -200,7 +200,7 @@ async fn a_trace_goes_through_the_log_to_subscribers() {
     assert_eq!(call["traceId"], OTHER);
 }
 
-/// A missing collector fails no call, and does not noticeably delay the end.
+/// A missing collector fails no request, and does not noticeably delay the end.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: interop"]
 async fn missing_collector_fails_no_request() {

@@ -31,7 +31,7 @@ async fn roll(cluster: &mut Cluster, load: &Load, program: Option<&Path>) {
     let order: Vec<usize> = (0..cluster.members.len()).filter(|n| *n != leader).chain([leader]).collect();
     for n in order {
         let member = &mut cluster.members[n];
-        assert_eq!(member.terminate(), Some(0), "{}: {:?}", member.name, member.last_words());
+        assert_eq!(member.terminate(), Some(0), "{}: {:?}", member.name, member.log_tail());
         member.program = program.map(Path::to_owned);
         member.start();
         member.ready().await;
@@ -40,11 +40,11 @@ async fn roll(cluster: &mut Cluster, load: &Load, program: Option<&Path>) {
     }
 }
 
-/// Checks that every member takes part.
+/// Checks that every member is active.
 async fn check(cluster: &mut Cluster) {
     for member in &mut cluster.members {
-        assert!(!member.has_ended(), "{} has ended: {:?}", member.name, member.last_words());
-        let status = member.answers().await;
+        assert!(!member.has_ended(), "{} has ended: {:?}", member.name, member.log_tail());
+        let status = member.status().await;
         assert_eq!(status.state(), MemberState::Active, "{}: {}", member.name, status.reason);
     }
 }
@@ -56,7 +56,7 @@ async fn raise(cluster: &Cluster, level: u32) -> Result<(), String> {
 }
 
 async fn level(cluster: &Cluster, n: usize) -> Option<u32> {
-    cluster.members[n].answers().await.settings.and_then(|settings| settings.format_level)
+    cluster.members[n].status().await.settings.and_then(|settings| settings.format_level)
 }
 
 /// Tries an append with a header through a follower; an error contains the reason of the rejection.
@@ -81,7 +81,7 @@ async fn a_rolling_upgrade_goes_up_and_back_down_under_load() {
     let previous = previous();
     let mut cluster = Cluster::prepared(3, |member| {
         member.program = Some(previous.clone());
-        member.said = Some(member.data_dir.with_extension("log"));
+        member.log_file = Some(member.data_dir.with_extension("log"));
     })
     .await;
     cluster.form().await;
@@ -107,8 +107,8 @@ async fn a_rolling_upgrade_goes_up_and_back_down_under_load() {
         cluster.members[n].ready().await;
         load.advance().await;
     }
-    let old = crate::common::id(cluster.members[stays].answers().await.member);
-    let new = cluster.members[leader].answers().await.member;
+    let old = crate::common::id(cluster.members[stays].status().await.member);
+    let new = cluster.members[leader].status().await.member;
     until("a member of this version leads", || async {
         let at = cluster.leader().await;
         if at == stays {
@@ -148,7 +148,7 @@ async fn a_rolling_upgrade_goes_up_and_back_down_under_load() {
     let mut report = Report::default();
     let ended = load.end().await;
     readers.end().await;
-    let rejected = ended.judge(&cluster.members, &mut report).await;
+    let rejected = ended.verify(&cluster.members, &mut report).await;
     println!("{report:?}");
     assert!(report.acknowledged > 300, "{report:?}");
     assert_eq!((report.lost, report.duplicated, report.reordered), (0, 0, 0), "{report:?}");

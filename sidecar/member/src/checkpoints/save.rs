@@ -222,7 +222,7 @@ impl Checkpoints {
         }
         let handle = self.0.shared.handle();
         let reply = tokio::select! {
-            named = handle.call_and_wait(Operation::SaveCheckpoint(checkpoint), None) => named?,
+            named = handle.propose_and_wait(Operation::SaveCheckpoint(checkpoint), None) => named?,
             () = self.0.shared.stopped() => return Err(RequestError::Rejected(Rejection::OutcomeUnknown).into()),
         };
         // Not an error: equal states may be serialized differently, as maps without an order are.

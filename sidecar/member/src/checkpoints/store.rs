@@ -78,7 +78,7 @@ impl Store {
     fn ensure_dir(&self) -> io::Result<()> {
         if !self.dir.is_dir() {
             fs::create_dir_all(&self.dir)?;
-            // A directory that stayed would count as durable at the next call.
+            // A directory that stayed would count as durable at the next request.
             self.dir.parent().map_or(Ok(()), sync).inspect_err(|_| drop(fs::remove_dir(&self.dir)))?;
         }
         Ok(())

@@ -50,22 +50,22 @@ pub enum ConnectionLimit {
 /// The current activity of a connection, as its server reports it.
 #[derive(Debug)]
 pub(super) struct Activity {
-    /// Number of open calls.
+    /// Number of open requests.
     open: AtomicUsize,
-    /// Number of open calls that the member works on; the others wait for their callers.
+    /// Number of open requests that the member works on; the others wait for their callers.
     working: AtomicUsize,
     /// Notified once, when a newer connection has taken the slot.
     displaced: Notify,
 }
 
 impl Activity {
-    /// Begins with `open` calls. A call that is never closed keeps the connection from being displaced.
+    /// Begins with `open` calls. A request that is never closed keeps the connection from being displaced.
     fn new(open: usize) -> Arc<Activity> {
         let (open, working) = (AtomicUsize::new(open), AtomicUsize::new(0));
         Arc::new(Activity { open, working, displaced: Notify::new() })
     }
 
-    /// Whether no call is open.
+    /// Whether no request is open.
     pub(super) fn is_idle(&self) -> bool {
         self.open.load(Ordering::Relaxed) == 0
     }
@@ -75,7 +75,7 @@ impl Activity {
         self.working.load(Ordering::Acquire) == 0
     }
 
-    /// Records that the member works on a call, until the returned value says otherwise.
+    /// Records that the member works on a request, until the returned value says otherwise.
     pub(super) fn work(self: &Arc<Self>) -> WorkGuard {
         self.working.fetch_add(1, Ordering::AcqRel);
         WorkGuard(Arc::new(WorkState { works: AtomicBool::new(true), activity: self.clone() }))
@@ -86,24 +86,24 @@ impl Activity {
         self.displaced.notified().await;
     }
 
-    /// Records an open call; it ends when the returned value is dropped.
-    pub(super) fn open(self: &Arc<Self>) -> OpenCall {
+    /// Records an open request; it ends when the returned value is dropped.
+    pub(super) fn open(self: &Arc<Self>) -> OpenRequest {
         self.open.fetch_add(1, Ordering::Relaxed);
-        OpenCall(self.clone())
+        OpenRequest(self.clone())
     }
 }
 
-/// An open call.
+/// An open request.
 #[derive(Debug)]
-pub(super) struct OpenCall(Arc<Activity>);
+pub(super) struct OpenRequest(Arc<Activity>);
 
-impl Drop for OpenCall {
+impl Drop for OpenRequest {
     fn drop(&mut self) {
         self.0.open.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-/// Whether the member works on a call, or waits for its caller: to send the rest of the request, or
+/// Whether the member works on a request, or waits for its caller: to send the rest of the request, or
 /// to read the response.
 #[derive(Clone, Debug)]
 pub(super) struct WorkGuard(Arc<WorkState>);
@@ -183,7 +183,7 @@ pub struct Usage {
     pub evicted: u64,
     /// Connections that were not admitted because no slot was free.
     pub rejected: u64,
-    /// Admitted connections without an open call that were closed for a newer one.
+    /// Admitted connections without an open request that were closed for a newer one.
     pub displaced: u64,
 }
 
@@ -323,7 +323,7 @@ impl State {
         }
     }
 
-    /// Displaces the oldest admitted connection without an open call, of one source or of any.
+    /// Displaces the oldest admitted connection without an open request, of one source or of any.
     /// Returns `false` if there is none.
     fn displace_idle(&mut self, by: Option<Source>) -> bool {
         let is_idle = |entry: &&mut TableEntry| {
@@ -430,7 +430,7 @@ mod tests {
         ConnectionTable::new(limits, reports_idle)
     }
 
-    /// An idle connection is displaced when no slot is free; one with an open call is not.
+    /// An idle connection is displaced when no slot is free; one with an open request is not.
     #[tokio::test]
     async fn idle_connections_are_displaced() {
         let table = table_with(true);

@@ -1,6 +1,6 @@
 //! Fair sharing of a limited resource: shares of the connection that holds the most are evicted for one that holds less.
 //!
-//! A caller never waits for a share, because that would hold up the other calls of its connection. At the limit, a new
+//! A caller never waits for a share, because that would hold up the other requests of its connection. At the limit, a new
 //! share evicts the oldest one of the connection that holds most; if the new share is for that connection itself, it is rejected.
 
 use super::stall_detector::{PIECE_BYTES, StallDetector};

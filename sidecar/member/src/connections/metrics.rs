@@ -1,4 +1,4 @@
-//! Outcomes of the calls on a member's sockets: counted by call and reason, timed, and traced.
+//! Outcomes of the requests on a member's sockets: counted by call and reason, timed, and traced.
 
 use crate::spans::Span;
 use prometheus_client::metrics::counter::Counter;
@@ -11,7 +11,7 @@ use tonic::codegen::http::{Extensions, HeaderMap};
 
 /// The reason of a successful call.
 pub(crate) const REASON_OK: &str = "OK";
-/// The reason of a call whose caller went away or was disconnected before it had the whole response.
+/// The reason of a request whose caller went away or was disconnected before it had the whole response.
 const REASON_GONE: &str = "GONE";
 
 /// The labels `call` and `reason`.
@@ -21,12 +21,12 @@ type ByCall = [(&'static str, &'static str); 1];
 
 /// Counts and times calls. Clones share the counters.
 #[derive(Clone, Debug)]
-pub struct CallMetrics {
-    /// Calls that have ended, by call and reason.
+pub struct RequestMetrics {
+    /// Requests that have ended, by call and reason.
     pub completed: Family<ByReason, Counter>,
     /// Seconds until the response; for a stream, until the response began.
     pub seconds: Family<ByCall, Histogram, fn() -> Histogram>,
-    /// Calls that have not ended.
+    /// Requests that have not ended.
     pub open: Gauge,
 }
 
@@ -34,9 +34,9 @@ fn seconds() -> Histogram {
     Histogram::new(exponential_buckets(0.000_25, 4.0, 9))
 }
 
-impl Default for CallMetrics {
-    fn default() -> CallMetrics {
-        CallMetrics {
+impl Default for RequestMetrics {
+    fn default() -> RequestMetrics {
+        RequestMetrics {
             completed: Family::default(),
             seconds: Family::new_with_constructor(seconds),
             open: Gauge::default(),
@@ -44,13 +44,13 @@ impl Default for CallMetrics {
     }
 }
 
-impl CallMetrics {
-    /// Counts a call that has ended.
+impl RequestMetrics {
+    /// Counts a request that has ended.
     pub(crate) fn count(&self, call: &'static str, reason: &'static str) {
         self.completed.get_or_create(&[("call", call), ("reason", reason)]).inc();
     }
 
-    /// Records the latency of a call that started at `began`.
+    /// Records the latency of a request that started at `began`.
     pub(crate) fn time(&self, call: &'static str, began: Instant) {
         self.seconds.get_or_create(&[("call", call)]).observe(began.elapsed().as_secs_f64());
     }
@@ -59,43 +59,43 @@ impl CallMetrics {
 /// How calls are named, and how the reason is read from a response. Both give one of a few fixed labels,
 /// whatever the request contains.
 #[derive(Clone, Debug)]
-pub struct CallObserver {
+pub struct RequestObserver {
     /// The counters.
-    pub calls: CallMetrics,
-    /// Returns the name of a call; the flag is set for plain HTTP, and unset for gRPC.
+    pub requests: RequestMetrics,
+    /// Returns the name of a request; the flag is set for plain HTTP, and unset for gRPC.
     pub name: fn(&Parts, bool) -> &'static str,
     /// Returns the reason in a response's headers or trailers; `None` if they do not yet say
-    /// how the call ends.
+    /// how the request ends.
     pub reason: fn(&HeaderMap, &Extensions) -> Option<&'static str>,
 }
 
-impl CallObserver {
-    /// Starts to observe a call.
-    pub(super) fn begin(&self, request: &mut Parts, is_http: bool) -> CallObservation {
+impl RequestObserver {
+    /// Starts to observe a request.
+    pub(super) fn begin(&self, request: &mut Parts, is_http: bool) -> RequestObservation {
         let call = (self.name)(request, is_http);
-        self.calls.open.inc();
-        let span = Span::of_call(call, &request.headers);
+        self.requests.open.inc();
+        let span = Span::of_request(call, &request.headers);
         if let Some(trace) = crate::spans::Trace::of(span.as_ref(), &request.headers) {
             request.extensions.insert(trace);
         }
-        CallObservation { observer: self.clone(), call, span, began: Instant::now(), ended: false }
+        RequestObservation { observer: self.clone(), call, span, began: Instant::now(), ended: false }
     }
 }
 
-/// Observes a call until it ends.
+/// Observes a request until it ends.
 #[derive(Debug)]
-pub(super) struct CallObservation {
-    observer: CallObserver,
+pub(super) struct RequestObservation {
+    observer: RequestObserver,
     call: &'static str,
     span: Option<Span>,
     began: Instant,
     ended: bool,
 }
 
-impl CallObservation {
+impl RequestObservation {
     /// Handles the headers of the response.
     pub(super) fn on_response(&mut self, headers: &HeaderMap, extensions: &Extensions) {
-        self.observer.calls.time(self.call, self.began);
+        self.observer.requests.time(self.call, self.began);
         if let Some(reason) = (self.observer.reason)(headers, extensions) {
             self.end(reason);
         }
@@ -111,15 +111,15 @@ impl CallObservation {
         if std::mem::replace(&mut self.ended, true) {
             return;
         }
-        self.observer.calls.open.dec();
-        self.observer.calls.count(self.call, reason);
+        self.observer.requests.open.dec();
+        self.observer.requests.count(self.call, reason);
         if let Some(span) = self.span.take() {
             span.end(reason, reason == REASON_OK);
         }
     }
 }
 
-impl Drop for CallObservation {
+impl Drop for RequestObservation {
     fn drop(&mut self) {
         self.end(REASON_GONE);
     }

@@ -15,9 +15,9 @@ mod stream;
 
 pub use admission::{ConnectionLimit, ConnectionTable, Source, Usage};
 pub(crate) use metrics::REASON_OK;
-pub use metrics::{CallMetrics, CallObserver};
+pub use metrics::{RequestMetrics, RequestObserver};
 pub use request_body::{
-    Budgets, MAX_HTTP_BODY_BYTES, MAX_INCOMING_BYTES, MAX_OPEN_CALLS, MAX_OUTGOING_BYTES,
+    Budgets, MAX_HTTP_BODY_BYTES, MAX_INCOMING_BYTES, MAX_OPEN_REQUESTS, MAX_OUTGOING_BYTES,
     PagePermitExtension, ResponseMemory, SocketMetrics, SocketRejection, ToStatus,
 };
 pub use serve::{HttpApi, ServeOptions, serve};

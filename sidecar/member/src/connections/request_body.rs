@@ -17,8 +17,8 @@ use tokio::sync::{OwnedSemaphorePermit, SemaphorePermit};
 use tonic::Status;
 use tonic::codegen::http::Version;
 
-/// Largest number of open calls of all connections together.
-pub const MAX_OPEN_CALLS: usize = 8_192;
+/// Largest number of open requests of all connections together.
+pub const MAX_OPEN_REQUESTS: usize = 8_192;
 /// Largest total size of incomplete messages of all connections together, in bytes.
 pub const MAX_INCOMING_BYTES: usize = 48 << 20;
 /// Largest total size of responses that callers have not read yet, of all connections together, in bytes.
@@ -31,7 +31,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 const PREFIX_BYTES: usize = 5;
 /// Largest size for which a message is counted, in bytes: the service that reads it rejects a longer one.
 const MAX_COUNTED_BYTES: usize = 8 << 20;
-/// Largest body of a request that is not a gRPC call, in bytes.
+/// Largest body of a request that is not a gRPC request, in bytes.
 pub const MAX_HTTP_BODY_BYTES: usize = 4 << 20;
 /// Unit in which a body of unknown length is counted, in bytes.
 const PIECE_BYTES: usize = 64 << 10;
@@ -39,7 +39,7 @@ const PIECE_BYTES: usize = 64 << 10;
 /// connection ends, in bytes.
 const MAX_LINGERING_BYTES: usize = 8 << 20;
 
-/// Reasons why a connection or a call is rejected before a service sees it.
+/// Reasons why a connection or a request is rejected before a service sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SocketRejection {
     /// There is no free slot for the connection.
@@ -51,11 +51,11 @@ pub enum SocketRejection {
     /// The system does not report the caller's user.
     #[error("the caller's user is not known, and only some may use this socket")]
     UnknownUser,
-    /// The limit of open calls is reached, and this connection has the most.
+    /// The limit of open requests is reached, and this connection has the most.
     #[error(
-        "{MAX_OPEN_CALLS} requests are in flight at this member, most of them on this connection: cancel some, or retry"
+        "{MAX_OPEN_REQUESTS} requests are in flight at this member, most of them on this connection: cancel some, or retry"
     )]
-    Calls,
+    Requests,
     /// The memory for incomplete messages is used up, and this connection holds the most of it.
     #[error("too many large messages are in flight on this connection: send fewer at a time, or retry")]
     Incoming,
@@ -65,10 +65,10 @@ pub enum SocketRejection {
     /// The memory for responses is used up, and this connection holds the most of it.
     #[error("too many responses on this connection are unread: read them, or request less at a time")]
     Outgoing,
-    /// A message has more entries or headers than any call may have.
+    /// A message has more entries or headers than any request may have.
     #[error("the message has more than 4,096 entries or 8,192 headers: split it into several requests")]
     Entries,
-    /// The body of a request that is not a gRPC call is too large.
+    /// The body of a request that is not a gRPC request is too large.
     #[error("the body is larger than {} MiB: split it into several requests", MAX_HTTP_BODY_BYTES >> 20)]
     Body,
 }
@@ -81,14 +81,14 @@ pub type ToStatus = fn(SocketRejection) -> Status;
 pub struct SocketMetrics {
     /// Connections that found no free slot.
     pub connections_rejected: Counter,
-    /// Connections without an open call that were closed in favour of others.
+    /// Connections without an open request that were closed in favour of others.
     pub connections_displaced: Counter,
     /// Connections that read nothing from the socket while others needed the memory, or the member stopped.
     pub connections_stalled: Counter,
-    /// Calls that were evicted for those of other connections.
-    pub calls_ended: Counter,
-    /// Calls that were rejected because the limit was reached.
-    pub calls_rejected: Counter,
+    /// Requests that were evicted for those of other connections.
+    pub requests_evicted: Counter,
+    /// Requests that were rejected because the limit was reached.
+    pub requests_rejected: Counter,
     /// Messages that were not complete in time, or were evicted for others.
     pub messages_ended: Counter,
     /// Messages that were rejected for lack of memory.
@@ -99,14 +99,14 @@ pub struct SocketMetrics {
     pub responses_rejected: Counter,
 }
 
-/// The budgets for what the calls of a member's sockets hold in memory.
+/// The budgets for what the requests of a member's sockets hold in memory.
 #[derive(Clone, Debug)]
 pub struct Budgets {
-    pub(super) calls: Arc<FairBudget>,
+    pub(super) requests: Arc<FairBudget>,
     pub(super) incoming: Arc<FairBudget>,
     pub(super) outgoing: Arc<FairBudget>,
     pub(super) to_status: ToStatus,
-    /// In one `Arc`, because every call clones the budgets several times.
+    /// In one `Arc`, because every request clones the budgets several times.
     pub(super) socket_metrics: Arc<SocketMetrics>,
     /// Number of connections so far, of all sockets.
     connections: Arc<AtomicU64>,
@@ -115,11 +115,11 @@ pub struct Budgets {
 impl Budgets {
     /// Unused budgets.
     pub fn new(to_status: ToStatus, socket_metrics: &SocketMetrics) -> Budgets {
-        let calls = (&socket_metrics.calls_ended, &socket_metrics.calls_rejected);
+        let requests = (&socket_metrics.requests_evicted, &socket_metrics.requests_rejected);
         let incoming = (&socket_metrics.messages_ended, &socket_metrics.messages_rejected);
         let outgoing = (&socket_metrics.responses_ended, &socket_metrics.responses_rejected);
         Budgets {
-            calls: FairBudget::new((MAX_OPEN_CALLS, MAX_OPEN_CALLS / 4), None, calls),
+            requests: FairBudget::new((MAX_OPEN_REQUESTS, MAX_OPEN_REQUESTS / 4), None, requests),
             incoming: FairBudget::new(
                 (MAX_INCOMING_BYTES, MAX_INCOMING_BYTES),
                 Some(MESSAGE_TIMEOUT),
@@ -143,7 +143,7 @@ impl Budgets {
 
     /// Cancels shares that are held for too long. Must be called at intervals.
     pub(super) fn expire(&self) {
-        for budget in [&self.calls, &self.incoming, &self.outgoing] {
+        for budget in [&self.requests, &self.incoming, &self.outgoing] {
             budget.expire();
         }
     }
@@ -172,12 +172,12 @@ pub(super) struct RequestBody<B> {
     /// The message whose fields are counted.
     shape: &'static Shape,
     message: Message,
-    /// Held until the single message of a call is complete, so that the wait for it is bounded.
+    /// Held until the single message of a request is complete, so that the wait for it is bounded.
     first: Option<SharePermit>,
     permit: Option<SharePermit>,
     /// Shares of a body that is not divided into messages.
     pieces: Vec<SharePermit>,
-    /// Whether the call waits for this body, or for the member.
+    /// Whether the request waits for this body, or for the member.
     work: Option<WorkGuard>,
     /// Whether the body must signal its end explicitly. Over HTTP/2 a client that gives up half-way may reset its stream
     /// without an error, and the partial body looks complete.
@@ -197,7 +197,7 @@ enum Message {
 }
 
 impl<B> RequestBody<B> {
-    /// The body of a gRPC call at `path`.
+    /// The body of a gRPC request at `path`.
     pub(super) fn new(
         body: B,
         budgets: &Budgets,
@@ -237,7 +237,7 @@ impl<B> RequestBody<B> {
         })
     }
 
-    /// The body of a request that is not a gRPC call.
+    /// The body of a request that is not a gRPC request.
     pub(super) fn http(body: B, budgets: &Budgets, connection: u64) -> Result<RequestBody<B>, SocketRejection>
     where
         B: Body,
@@ -286,7 +286,7 @@ impl<B> RequestBody<B> {
         }
     }
 
-    /// Reports in `work` that the member works on the call once this body has arrived.
+    /// Reports in `work` that the member works on the request once this body has arrived.
     pub(super) fn with_work(mut self, work: WorkGuard) -> RequestBody<B> {
         self.work = Some(work);
         self

@@ -1,9 +1,9 @@
 //! The bodies of responses, which count against a budget until they have left memory
 //! (docs: reliability.md, "Bounds").
 
-use super::admission::{OpenCall, WorkGuard};
+use super::admission::{OpenRequest, WorkGuard};
 use super::fair_share::{BudgetExhausted, CancelToken, SharePermit};
-use super::metrics::CallObservation;
+use super::metrics::RequestObservation;
 use super::request_body::{Budgets, ResponseMemory, SocketRejection};
 use super::stall_detector::{PIECE_BYTES, StallDetector};
 use bytes::Bytes;
@@ -20,7 +20,7 @@ const UNCOUNTED_BYTES: usize = 256;
 /// The permits that a piece of a response holds until it is written to the socket or dropped by the transport.
 #[derive(Clone, Debug, Default)]
 struct Permits {
-    /// The call's share of the open calls.
+    /// The request's share of the open requests.
     _call: Option<Arc<SharePermit>>,
     /// The share for the complete response, if it was in memory as a whole from the start.
     whole: Option<Arc<(SharePermit, ResponseMemory)>>,
@@ -44,26 +44,26 @@ impl AsRef<[u8]> for Piece {
 ///
 /// The transport takes pieces before it can send them. Each piece holds its share of the budget, so
 /// that everything in memory is counted, and is small, so that little stays in the transport when
-/// the call is ended.
+/// the request is ended.
 pub(super) struct ResponseBody<B> {
     /// `None` if there was no memory for it.
     body: Option<B>,
     budgets: Budgets,
     connection: u64,
-    /// Signals that the call must end.
+    /// Signals that the request must end.
     token: Arc<CancelToken>,
     detector: Arc<StallDetector>,
     permits: Permits,
     /// The rest of the current part, which was not handed over yet.
     rest: Option<Bytes>,
     ended: bool,
-    /// Whether the call is not a gRPC call, so that no status can follow the body.
+    /// Whether the request is not a gRPC request, so that no status can follow the body.
     is_http: bool,
-    /// Counts the call when the response has ended.
-    observation: Option<CallObservation>,
+    /// Counts the request when the response has ended.
+    observation: Option<RequestObservation>,
     /// Whether the member works on the response, or waits for the caller to read it.
     work: Option<WorkGuard>,
-    _open: Option<OpenCall>,
+    _open: Option<OpenRequest>,
 }
 
 impl<B> ResponseBody<B> {
@@ -73,7 +73,7 @@ impl<B> ResponseBody<B> {
         connection: u64,
         (token, detector): (Arc<CancelToken>, Arc<StallDetector>),
         call: Option<SharePermit>,
-        open: Option<OpenCall>,
+        open: Option<OpenRequest>,
     ) -> ResponseBody<B> {
         let budgets = budgets.clone();
         ResponseBody {
@@ -103,19 +103,19 @@ impl<B> ResponseBody<B> {
         self
     }
 
-    /// Marks the response to a request that is not a gRPC call.
+    /// Marks the response to a request that is not a gRPC request.
     pub(super) fn http(mut self, is_http: bool) -> ResponseBody<B> {
         self.is_http = is_http;
         self
     }
 
-    /// Counts the call when the response ends.
-    pub(super) fn with_observation(mut self, observation: CallObservation) -> ResponseBody<B> {
+    /// Counts the request when the response ends.
+    pub(super) fn with_observation(mut self, observation: RequestObservation) -> ResponseBody<B> {
         self.observation = Some(observation);
         self
     }
 
-    /// Reports in `work` whether the member works on this call.
+    /// Reports in `work` whether the member works on this request.
     pub(super) fn with_work(mut self, work: WorkGuard) -> ResponseBody<B> {
         self.work = Some(work);
         self

@@ -1,8 +1,8 @@
-//! Serves the connections of a Unix socket, limits what their calls hold, and ends them with the member.
+//! Serves the connections of a Unix socket, limits what their requests hold, and ends them with the member.
 
-use super::admission::{Activity, OpenCall};
+use super::admission::{Activity, OpenRequest};
 use super::fair_share::CancelToken;
-use super::metrics::{CallObservation, CallObserver};
+use super::metrics::{RequestObservation, RequestObserver};
 use super::request_body::{Budgets, PagePermitExtension, RequestBody, ResponseMemory, SocketRejection};
 use super::response_body::ResponseBody;
 use super::stall_detector::{PIECE_BYTES, StallDetector};
@@ -31,14 +31,14 @@ use tonic::codegen::http::{Request, Response, Version};
 use tonic::service::Routes;
 use tonic::transport::server::Connected;
 
-/// Receive windows in bytes: of a call, and of a connection. Larger ones would gain nothing over a local
+/// Receive windows in bytes: of a request, and of a connection. Larger ones would gain nothing over a local
 /// socket. The transport holds back small frames until half of the connection's window is used, and counts
-/// 256 bytes for each: this is exactly enough for [`MAX_STREAMS`] small calls at once.
+/// 256 bytes for each: this is exactly enough for [`MAX_STREAMS`] small requests at once.
 const WINDOWS: (u32, u32) = (64 << 10, 512 * MAX_STREAMS);
-/// Largest number of open calls of one connection. gRPC libraries queue further ones without an error, so this exceeds the
+/// Largest number of open requests of one connection. gRPC libraries queue further ones without an error, so this exceeds the
 /// limit of subscriptions: a client reaches that limit and its error first, and has streams left for other requests.
 const MAX_STREAMS: u32 = 1_280;
-/// Largest size of a call's headers, in bytes.
+/// Largest size of a request's headers, in bytes.
 const MAX_HEADER_BYTES: u32 = 8 << 10;
 /// Largest size of a request's head over HTTP/1.1, in bytes, and largest number of headers: more
 /// is rejected with 431.
@@ -55,17 +55,17 @@ const DRAIN_TIMEOUT: Duration = Duration::from_millis(600);
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 const PING_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Spawns the calls of a connection, so that each can be cancelled.
+/// Spawns the requests of a connection, so that each can be cancelled.
 #[derive(Clone, Default)]
-struct CallExecutor(Arc<Mutex<Option<Arc<CancelToken>>>>);
+struct RequestExecutor(Arc<Mutex<Option<Arc<CancelToken>>>>);
 
-impl CallExecutor {
-    /// Assigns `token` to the next call that is spawned. The transport spawns a call before it begins another.
+impl RequestExecutor {
+    /// Assigns `token` to the next request that is spawned. The transport spawns a request before it begins another.
     fn next(&self, token: Arc<CancelToken>) {
         *self.0.lock() = Some(token);
     }
 
-    /// Ready when a call that was not spawned is cancelled. HTTP/1.1 spawns no calls: the connection runs them one at a
+    /// Ready when a request that was not spawned is cancelled. HTTP/1.1 spawns no requests: the connection runs them one at a
     /// time, and closes when one is cancelled. Must be polled after the connection.
     fn poll_cancelled(&self, context: &Context<'_>) -> Poll<()> {
         match &*self.0.lock() {
@@ -74,7 +74,7 @@ impl CallExecutor {
         }
     }
 
-    /// Serves until the connection ends; returns `None` if its call is cancelled first.
+    /// Serves until the connection ends; returns `None` if its request is cancelled first.
     async fn serve<F: Future>(&self, mut serving: Pin<&mut F>) -> Option<F::Output> {
         std::future::poll_fn(|context| match serving.as_mut().poll(context) {
             Poll::Ready(served) => Poll::Ready(Some(served)),
@@ -84,7 +84,7 @@ impl CallExecutor {
     }
 }
 
-/// How a socket serves requests that are not gRPC calls, over HTTP/1.1 and HTTP/2.
+/// How a socket serves requests that are not gRPC requests, over HTTP/1.1 and HTTP/2.
 #[derive(Clone)]
 pub struct HttpApi {
     /// The handlers.
@@ -103,11 +103,11 @@ pub struct ServeOptions {
     pub allowed: Vec<u32>,
     /// What the socket serves besides gRPC; `None`: nothing.
     pub http_api: Option<HttpApi>,
-    /// How the calls are counted.
-    pub observer: CallObserver,
+    /// How the requests are counted.
+    pub observer: RequestObserver,
 }
 
-impl<F: Future<Output = ()> + Send + 'static> Executor<F> for CallExecutor {
+impl<F: Future<Output = ()> + Send + 'static> Executor<F> for RequestExecutor {
     fn execute(&self, call: F) {
         let token = self.0.lock().take();
         tokio::spawn(async move {
@@ -121,20 +121,20 @@ impl<F: Future<Output = ()> + Send + 'static> Executor<F> for CallExecutor {
     }
 }
 
-/// Passes the calls of one connection to the services.
+/// Passes the requests of one connection to the services.
 #[derive(Clone)]
 struct ConnectionService {
     routes: Routes,
     http_api: Option<HttpApi>,
     budgets: Budgets,
-    calls: CallExecutor,
+    requests: RequestExecutor,
     caller: Caller,
     connection: u64,
     detector: Arc<StallDetector>,
     activity: Arc<Activity>,
     /// User ids that may call; empty: all.
     allowed: Arc<[u32]>,
-    observer: CallObserver,
+    observer: RequestObserver,
     /// Whether the connection is admitted.
     admitted: Arc<AtomicBool>,
     /// Signals that the connection was not admitted and must end.
@@ -144,7 +144,7 @@ struct ConnectionService {
 type ResponseResult = Result<Response<ResponseBody<Body>>, Infallible>;
 
 impl ConnectionService {
-    /// Admits the connection at its first call, so that a rejection can be reported as the call's response.
+    /// Admits the connection at its first call, so that a rejection can be reported as the request's response.
     fn admit(&self) -> Result<(), SocketRejection> {
         if self.admitted.load(Ordering::Relaxed) {
             return Ok(());
@@ -160,11 +160,11 @@ impl ConnectionService {
         Ok(())
     }
 
-    /// Responds to a call with a rejection. The connection stays open until the response is sent.
+    /// Responds to a request with a rejection. The connection stays open until the response is sent.
     fn reject(
         &self,
         why: SocketRejection,
-        (open, mut observation): (OpenCall, CallObservation),
+        (open, mut observation): (OpenRequest, RequestObservation),
         http_api: Option<&HttpApi>,
     ) -> Ready<ResponseResult> {
         let status = (self.budgets.to_status)(why);
@@ -181,11 +181,11 @@ impl ConnectionService {
         })))
     }
 
-    /// The handlers for the request, if it is not a gRPC call.
+    /// The handlers for the request, if it is not a gRPC request.
     fn http_api_for(&self, request: &Request<hyper::body::Incoming>) -> Option<HttpApi> {
         let kind = request.headers().get(CONTENT_TYPE).map_or(&b""[..], |kind| kind.as_bytes());
-        let is_call = request.version() == Version::HTTP_2 && kind.starts_with(b"application/grpc");
-        if is_call { None } else { self.http_api.clone() }
+        let is_grpc = request.version() == Version::HTTP_2 && kind.starts_with(b"application/grpc");
+        if is_grpc { None } else { self.http_api.clone() }
     }
 }
 
@@ -196,7 +196,7 @@ impl hyper::service::Service<Request<hyper::body::Incoming>> for ConnectionServi
 
     fn call(&self, request: Request<hyper::body::Incoming>) -> Self::Future {
         let token = CancelToken::of(&self.detector);
-        self.calls.next(token.clone());
+        self.requests.next(token.clone());
         let open = self.activity.open();
         let http_api = self.http_api_for(&request);
         let (mut parts, body) = request.into_parts();
@@ -206,8 +206,8 @@ impl hyper::service::Service<Request<hyper::body::Incoming>> for ConnectionServi
             self.rejected.notify_one();
             return Box::pin(self.reject(why, (open, observation), http_api.as_ref()));
         }
-        let Ok(call) = self.budgets.calls.acquire(self.connection, 1, &token) else {
-            return Box::pin(self.reject(SocketRejection::Calls, (open, observation), http_api.as_ref()));
+        let Ok(call) = self.budgets.requests.acquire(self.connection, 1, &token) else {
+            return Box::pin(self.reject(SocketRejection::Requests, (open, observation), http_api.as_ref()));
         };
         parts.extensions.insert(self.caller.clone());
         let counted = match &http_api {
@@ -244,8 +244,8 @@ impl hyper::service::Service<Request<hyper::body::Incoming>> for ConnectionServi
     }
 }
 
-fn builder(calls: CallExecutor, serves_http: bool) -> auto::Builder<CallExecutor> {
-    let mut builder = auto::Builder::new(calls);
+fn builder(requests: RequestExecutor, serves_http: bool) -> auto::Builder<RequestExecutor> {
+    let mut builder = auto::Builder::new(requests);
     if !serves_http {
         builder = builder.http2_only();
     }
@@ -261,10 +261,10 @@ fn builder(calls: CallExecutor, serves_http: bool) -> auto::Builder<CallExecutor
         .initial_stream_window_size(WINDOWS.0)
         .initial_connection_window_size(WINDOWS.1)
         .max_concurrent_streams(MAX_STREAMS)
-        // The default, 20, ends the connection of a client that cancels many calls at once on a busy machine.
+        // The default, 20, ends the connection of a client that cancels many requests at once on a busy machine.
         .max_pending_accept_reset_streams(MAX_STREAMS as usize)
         // By default a connection ends with the 1,024th call that the member resets on it, for example because
-        // the client still sends after its response. The budgets of all calls bound what such calls can use.
+        // the client still sends after its response. The budgets of all requests bound what such requests can use.
         .max_local_error_reset_streams(None)
         .max_header_list_size(MAX_HEADER_BYTES)
         .max_send_buf_size(PIECE_BYTES)
@@ -280,7 +280,7 @@ struct Socket {
     http_api: Option<HttpApi>,
     budgets: Budgets,
     allowed: Arc<[u32]>,
-    observer: CallObserver,
+    observer: RequestObserver,
     end: watch::Receiver<bool>,
 }
 
@@ -291,17 +291,17 @@ impl Socket {
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let Socket { routes, http_api, budgets, allowed, observer, mut end } = self;
-        let (calls, socket_metrics) = (CallExecutor::default(), budgets.socket_metrics.clone());
+        let (requests, socket_metrics) = (RequestExecutor::default(), budgets.socket_metrics.clone());
         let (admitted, rejected) = (Arc::<AtomicBool>::default(), Arc::<Notify>::default());
         let (activity, detector) = (connection.activity(), Arc::<StallDetector>::default());
         let connection_id = budgets.connection();
-        let builder = builder(calls.clone(), http_api.is_some());
+        let builder = builder(requests.clone(), http_api.is_some());
         let service = ConnectionService {
             routes,
             http_api,
             budgets,
             allowed,
-            calls: calls.clone(),
+            requests: requests.clone(),
             caller: connection.connect_info(),
             connection: connection_id,
             detector: detector.clone(),
@@ -312,7 +312,7 @@ impl Socket {
         };
         let mut serving = pin!(builder.serve_connection(TokioIo::new(connection), service));
         tokio::select! {
-            served = calls.serve(serving.as_mut()) => {
+            served = requests.serve(serving.as_mut()) => {
                 if let Some(Err(error)) = served {
                     tracing::debug!(%error, "a connection failed");
                 }
@@ -332,7 +332,7 @@ impl Socket {
             // On a busy machine the timeout may expire before the last response is sent, so poll the connection first.
             biased;
             // The outcome no longer matters.
-            _ = calls.serve(serving.as_mut()) => {}
+            _ = requests.serve(serving.as_mut()) => {}
             () = detector.stalled() => {}
             () = drained_or_timed_out(&activity, &detector) => {}
         }
@@ -356,7 +356,7 @@ async fn drained_or_timed_out(activity: &Activity, detector: &StallDetector) {
     }
 }
 
-/// Serves a socket until `end` resolves, and then until the open calls have ended.
+/// Serves a socket until `end` resolves, and then until the open requests have ended.
 pub async fn serve<L: Accept>(
     routes: Routes,
     mut incoming: Incoming<L>,

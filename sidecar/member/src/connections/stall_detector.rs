@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// Bytes that are handed to the transport at a time; the transport buffers one more piece for each call.
+/// Bytes that are handed to the transport at a time; the transport buffers one more piece for each request.
 pub(super) const PIECE_BYTES: usize = 16 << 10;
 
 /// Time for which a cancelled share may stay in memory because its connection reads nothing.

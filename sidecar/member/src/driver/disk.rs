@@ -41,7 +41,7 @@ pub(crate) enum DiskEvent {
         rows: Vec<Row>,
         end: bool,
     },
-    /// A snapshot that the core asked for; `state` is `None` if it cannot be read, and `damaged` says whether
+    /// A snapshot that the core requested; `state` is `None` if it cannot be read, and `damaged` says whether
     /// damage is the reason.
     Snapshot {
         slot: Slot,

@@ -24,45 +24,45 @@ pub const APPENDS_IN_FLIGHT_BYTES: usize = 64 << 20;
 /// Largest total size of values in peers' messages that wait for the driver, in bytes; further messages wait
 /// on their connections.
 pub(super) const INBOX_BYTES: usize = 32 << 20;
-/// Bytes that a call counts for in addition to its payload.
-const CALL_OVERHEAD: usize = 512;
+/// Bytes that a request counts for in addition to its payload.
+const REQUEST_OVERHEAD: usize = 512;
 /// How long to wait for the driver's response to a request that was cancelled at its deadline.
 const CANCEL_GRACE: Duration = Duration::from_secs(1);
 
-/// The log's reply to a call, or why the call was rejected.
-pub type CallOutcome = Result<Reply, Rejection>;
+/// The log's reply to a request, or why the request was rejected.
+pub type CommandOutcome = Result<Reply, Rejection>;
 
-/// Where the response to a call goes.
+/// Where the response to a request goes.
 #[derive(Debug)]
-pub enum CallReply {
+pub enum ReplyChannel {
     /// To the caller that waits for it.
-    Once(oneshot::Sender<CallOutcome>),
-    /// To a stream of responses, with the call's tag.
-    Tagged(u64, mpsc::UnboundedSender<(u64, CallOutcome)>),
+    Once(oneshot::Sender<CommandOutcome>),
+    /// To a stream of responses, with the request's tag.
+    Tagged(u64, mpsc::UnboundedSender<(u64, CommandOutcome)>),
 }
 
-impl CallReply {
+impl ReplyChannel {
     /// Delivers the response; does nothing if the caller is gone.
-    pub(super) fn send(self, outcome: CallOutcome) {
+    pub(super) fn send(self, outcome: CommandOutcome) {
         match self {
-            CallReply::Once(waiting) => drop(waiting.send(outcome)),
-            CallReply::Tagged(tag, stream) => drop(stream.send((tag, outcome))),
+            ReplyChannel::Once(waiting) => drop(waiting.send(outcome)),
+            ReplyChannel::Tagged(tag, stream) => drop(stream.send((tag, outcome))),
         }
     }
 }
 
 /// Bytes of rows after a damaged one that are checked for further damage.
 const SCRUB_AHEAD_BYTES: u64 = 16 << 20;
-/// How long a reader waits for a damaged row to be healed from peers.
+/// How long a reader waits for a damaged row to be repaired from peers.
 const HEAL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// An input to the driver.
 #[derive(Debug)]
 pub(crate) enum Command {
-    Call {
+    Propose {
         request: RequestId,
         operation: Operation,
-        reply: CallReply,
+        reply: ReplyChannel,
         permit: OwnedSemaphorePermit,
     },
     Read(RequestId, Consistency, oneshot::Sender<Result<Index, Rejection>>),
@@ -74,7 +74,7 @@ pub(crate) enum Command {
     Status(oneshot::Sender<StatusReport>),
     History(oneshot::Sender<History>),
     ApplicationState(oneshot::Sender<ApplicationState>),
-    RepeatOf(Append, oneshot::Sender<Option<Reply>>),
+    DuplicateOf(Append, oneshot::Sender<Option<Reply>>),
     LinkUp(MemberId, Box<dyn Link>),
     LinkDown(MemberId, u64),
     /// That incarnation of the peer has ended: nothing listens any more at the
@@ -108,7 +108,7 @@ pub enum RequestError {
 #[derive(Clone, Debug)]
 pub struct Handle(pub(super) Arc<HandleInner>);
 
-/// The senders of a driver's queues, and what it publishes. They share one `Arc`, because every call clones the handle
+/// The senders of a driver's queues, and what it publishes. They share one `Arc`, because every request clones the handle
 /// several times.
 #[derive(Debug)]
 pub(super) struct HandleInner {
@@ -122,7 +122,7 @@ pub(super) struct HandleInner {
     pub(super) checkpoints: watch::Receiver<Vec<Checkpoint>>,
     pub(super) summary: watch::Receiver<StatusSummary>,
     pub(super) reader: LogReader,
-    /// Changes when healed rows have reached the disk.
+    /// Changes when repaired rows have reached the disk.
     pub(super) healed: watch::Receiver<u64>,
 }
 
@@ -168,39 +168,44 @@ impl Handle {
         [usage(APPENDS_IN_FLIGHT_BYTES, &self.0.in_flight), usage(INBOX_BYTES, &self.0.inbox)]
     }
 
-    /// Cancels a request that no caller waits for any more. A call that was not proposed yet never will be.
+    /// Cancels a request that no caller waits for any more. A request that was not proposed yet never will be.
     pub fn cancel(&self, request: RequestId) {
         self.send_command(Command::Cancel(request));
     }
 
-    /// Hands a call to the driver.
+    /// Hands a request to the driver.
     ///
     /// # Errors
     /// [`Rejection::Backpressure`] if too much is waiting: nothing was appended.
-    pub fn call(&self, operation: Operation, reply: CallReply) -> Result<RequestId, (Rejection, CallReply)> {
+    pub fn propose(
+        &self,
+        operation: Operation,
+        reply: ReplyChannel,
+    ) -> Result<RequestId, (Rejection, ReplyChannel)> {
         let entries = operation.as_append().map(|append| &append.entries);
         let payload = entries.map_or(0, |entries| entries.iter().map(|entry| entry.size() + 64).sum());
-        let size = u32::try_from((CALL_OVERHEAD + payload).min(APPENDS_IN_FLIGHT_BYTES)).unwrap_or(u32::MAX);
+        let size =
+            u32::try_from((REQUEST_OVERHEAD + payload).min(APPENDS_IN_FLIGHT_BYTES)).unwrap_or(u32::MAX);
         let Ok(permit) = self.0.in_flight.clone().try_acquire_many_owned(size) else {
             return Err((Rejection::Backpressure, reply));
         };
         let request = self.next_request_id();
-        self.send_command(Command::Call { request, operation, reply, permit });
+        self.send_command(Command::Propose { request, operation, reply, permit });
         Ok(request)
     }
 
-    /// Makes a call and waits for its outcome.
+    /// Makes a request and waits for its outcome.
     ///
     /// # Errors
-    /// See [`RequestError`]. At the deadline the call is cancelled, and the core's response to the cancellation is returned.
-    pub async fn call_and_wait(
+    /// See [`RequestError`]. At the deadline the request is cancelled, and the core's response to the cancellation is returned.
+    pub async fn propose_and_wait(
         &self,
         operation: Operation,
         deadline: Option<Instant>,
     ) -> Result<Reply, RequestError> {
         let (reply, response) = oneshot::channel();
         let request = self
-            .call(operation, CallReply::Once(reply))
+            .propose(operation, ReplyChannel::Once(reply))
             .map_err(|(rejection, _)| RequestError::Rejected(rejection))?;
         self.wait(request, response, deadline).await
     }
@@ -307,7 +312,7 @@ impl Handle {
     /// The original response, if the append is a duplicate of one that this member has applied and still remembers.
     pub async fn duplicate_reply(&self, append: Append) -> Option<Reply> {
         let (reply, response) = oneshot::channel();
-        self.send_command(Command::RepeatOf(append, reply));
+        self.send_command(Command::DuplicateOf(append, reply));
         response.await.ok().flatten()
     }
 
@@ -370,7 +375,7 @@ impl Handle {
         let mut healed = self.0.healed.clone();
         let until = Instant::now() + HEAL_TIMEOUT;
         loop {
-            // Before the disk is read, so that a row that is healed in the meantime is noticed.
+            // Before the disk is read, so that a row that is repaired in the meantime is noticed.
             healed.mark_unchanged();
             let reader = self.0.reader.clone();
             let reading = tokio::task::spawn_blocking(move || reader.entries((from, stored), entries, bytes));
@@ -400,7 +405,7 @@ impl Handle {
         reading.await.map_err(|e| StorageError::Damaged { what: "the log", why: e.to_string() })?
     }
 
-    /// Reports the row of `slot` as damaged on this disk, so that it is healed.
+    /// Reports the row of `slot` as damaged on this disk, so that it is repaired.
     pub(crate) fn damaged(&self, slot: Slot) {
         self.send_command(Command::Damaged(slot));
     }

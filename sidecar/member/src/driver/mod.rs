@@ -20,7 +20,7 @@ mod responses;
 pub use entry_cache::{EntryCache, Position};
 pub(crate) use handle::Command;
 use handle::HandleInner;
-pub use handle::{APPENDS_IN_FLIGHT_BYTES, CallOutcome, CallReply, Handle, RequestError};
+pub use handle::{APPENDS_IN_FLIGHT_BYTES, CommandOutcome, Handle, ReplyChannel, RequestError};
 pub use peers::Identity;
 pub(crate) use peers::Link;
 pub use reports::{ApplicationState, History, StatusReport, StatusSummary};
@@ -48,7 +48,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 const MAX_INPUTS: usize = 1_024;
 /// Timeout for the remaining disk writes at shutdown.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Writes after the notice of a healed row that may contain it: it is in the write in progress,
+/// Writes after the notice of a repaired row that may contain it: it is in the write in progress,
 /// or in the next one.
 const HEALING_WRITES: u32 = 3;
 
@@ -118,9 +118,9 @@ pub struct Driver {
     extents: PendingExtents,
     identity: watch::Sender<Identity>,
     metrics: Arc<Metrics>,
-    /// Raised when healed rows have reached the disk.
+    /// Raised when repaired rows have reached the disk.
     healed: watch::Sender<u64>,
-    /// Number of coming writes that may contain a healed row.
+    /// Number of coming writes that may contain a repaired row.
     healing: u32,
     /// The threads that use the disk.
     threads: Vec<JoinHandle<()>>,
@@ -315,15 +315,15 @@ impl Driver {
 
     fn command(&mut self, command: Command) -> Result<(), Fatal> {
         match command {
-            Command::Call { request, operation, reply, permit } => {
+            Command::Propose { request, operation, reply, permit } => {
                 let appends = if let Some(append) = operation.as_append() {
-                    self.metrics.append_calls.inc();
+                    self.metrics.append_requests.inc();
                     self.metrics.append_entries.inc_by(append.entries.len() as u64);
                     true
                 } else {
                     false
                 };
-                self.pending.insert(request, Pending::Call(reply, appends, permit));
+                self.pending.insert(request, Pending::Proposal(reply, appends, permit));
                 let operation = self.with_random_session_id(operation);
                 self.handle(Input::Command { request, operation });
             }
@@ -349,7 +349,7 @@ impl Driver {
             }
             Command::Status(reply) => drop(reply.send(self.report())),
             Command::History(reply) => drop(reply.send(self.history())),
-            Command::RepeatOf(append, reply) => {
+            Command::DuplicateOf(append, reply) => {
                 let system = self.node.system();
                 // The caller may be gone.
                 let _ = reply.send(system.and_then(|system| system.duplicate_reply(&append)));
@@ -368,7 +368,15 @@ impl Driver {
                 self.take_messages();
                 self.handle(Input::PeerGone { member, incarnation });
             }
-            Command::Disk(DiskEvent::Persisted(completed, indexed_through)) => {
+            Command::Disk(event) => self.disk_event(event)?,
+            Command::Stop => self.stopping = true,
+        }
+        Ok(())
+    }
+
+    fn disk_event(&mut self, event: DiskEvent) -> Result<(), Fatal> {
+        match event {
+            DiskEvent::Persisted(completed, indexed_through) => {
                 self.extents.durable = self.extents.durable.max(indexed_through);
                 if self.healing > 0 {
                     self.healing -= 1;
@@ -376,17 +384,16 @@ impl Driver {
                 }
                 self.handle(Input::Persisted(completed));
             }
-            Command::Disk(DiskEvent::ViewRows { view, rows, end }) => {
+            DiskEvent::ViewRows { view, rows, end } => {
                 self.handle(Input::ViewRows { view, rows, end });
             }
-            Command::Disk(DiskEvent::Snapshot { slot, state, damaged }) => {
+            DiskEvent::Snapshot { slot, state, damaged } => {
                 self.handle(Input::SnapshotRead { slot, state });
                 if damaged {
                     self.handle(Input::DamagedSnapshot(slot));
                 }
             }
-            Command::Disk(DiskEvent::Failed(error)) => return Err(error.into()),
-            Command::Stop => self.stopping = true,
+            DiskEvent::Failed(error) => return Err(error.into()),
         }
         Ok(())
     }
@@ -427,7 +434,9 @@ impl Driver {
                     self.extents.record(&slot);
                     applied.push(slot);
                 }
-                Output::CommandReply { request, outcome } => replies.push((request, Reply::Call(outcome))),
+                Output::CommandReply { request, outcome } => {
+                    replies.push((request, Reply::Proposal(outcome)))
+                }
                 Output::Installed { slot, index } => {
                     // The snapshot contains what was applied before; the log continues after it.
                     applied.clear();

@@ -15,14 +15,7 @@ pub(super) fn log(notice: Notice) -> Result<(), Fatal> {
             %to,
             "transferring leadership: this member's disk is slower than those of the others, and delays appends"
         ),
-        Notice::Space(SpaceEvent::QuorumFull) => tracing::error!(
-            "appends are rejected, because the running voters with disk space are not a quorum: make the full volumes \
-             larger, trim the log, or start or replace the members that are down"
-        ),
-        Notice::Space(SpaceEvent::QuorumHasSpace) => tracing::info!("a quorum has disk space again"),
-        Notice::Space(SpaceEvent::Transfer(to)) => {
-            tracing::warn!(%to, "this disk is full: transferring leadership to a member with space");
-        }
+        Notice::Space(event) => log_space(event),
         Notice::Configured(configuration) => tracing::info!(
             version = configuration.version,
             slot = configuration.slot.0,
@@ -40,25 +33,19 @@ pub(super) fn log(notice: Notice) -> Result<(), Fatal> {
             "the last WAL record is unreadable and may have been acknowledged: this member counts towards no \
              quorum until every other voter has responded"
         ),
-        Notice::Decided { alone: false } => {
-            tracing::info!(
-                "the unreadable WAL record is settled: whatever the other voters held of it is restored"
-            );
-        }
+        Notice::Decided { alone: false } => tracing::info!(
+            "the unreadable WAL record is settled: whatever the other voters held of it is restored"
+        ),
         Notice::Decided { alone: true } => tracing::warn!(
             "the unreadable WAL record is dropped, since there is no other voter: if it was acknowledged, its \
              entries are lost"
         ),
         Notice::Damaged { slot, from } => {
-            let from = from.map(|member| member.to_string());
-            tracing::error!(slot = slot.0, from, "a row is damaged or missing");
+            tracing::error!(slot = slot.0, from = from.map(display), "a row is damaged or missing")
         }
         Notice::Healed { slot } => tracing::info!(slot = slot.0, "a damaged row was repaired"),
         Notice::Diverged { slot } => {
-            tracing::error!(
-                slot = slot.0,
-                "the members' hash chains differ: the same log led to different states"
-            );
+            tracing::error!(slot = slot.0, "hash chains differ: the same log led to different states")
         }
         Notice::Installed { slot, from } => {
             tracing::info!(slot = slot.0, %from, "installed a snapshot that replaces the log up to this slot");
@@ -88,4 +75,17 @@ pub(super) fn log(notice: Notice) -> Result<(), Fatal> {
         Notice::Undecodable { slot } => return Err(Fatal::Undecodable { slot }),
     }
     Ok(())
+}
+
+fn log_space(event: SpaceEvent) {
+    match event {
+        SpaceEvent::QuorumFull => tracing::error!(
+            "appends are rejected, because the running voters with disk space are not a quorum: make the full volumes \
+             larger, trim the log, or start or replace the members that are down"
+        ),
+        SpaceEvent::QuorumHasSpace => tracing::info!("a quorum has disk space again"),
+        SpaceEvent::Transfer(to) => {
+            tracing::warn!(%to, "this disk is full: transferring leadership to a member with space");
+        }
+    }
 }

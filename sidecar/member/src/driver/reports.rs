@@ -30,7 +30,7 @@ pub struct History {
     pub leaders: Vec<(Slot, Ballot)>,
 }
 
-/// A member's current state. It is published at each change, so that every call can read it at no cost.
+/// A member's current state. It is published at each change, so that every request can read it at no cost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StatusSummary {
     /// Whether the member is active in its cluster.

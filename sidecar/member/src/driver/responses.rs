@@ -1,7 +1,7 @@
 //! The driver's responses: outcomes of requests, and reports on the core's state.
 
 use super::Driver;
-use super::handle::{CallOutcome, CallReply};
+use super::handle::{CommandOutcome, ReplyChannel};
 use super::reports::{ApplicationState, History, StatusReport};
 use crate::clock;
 use synod_paxos::{AdminOutcome, Index, Rejection, RequestId};
@@ -10,7 +10,7 @@ use tokio::sync::{OwnedSemaphorePermit, oneshot};
 /// A request that waits for the core.
 pub(super) enum Pending {
     /// The flag says whether it is an append, which is counted.
-    Call(CallReply, bool, OwnedSemaphorePermit),
+    Proposal(ReplyChannel, bool, OwnedSemaphorePermit),
     Read(oneshot::Sender<Result<Index, Rejection>>),
     Admin(oneshot::Sender<Result<AdminOutcome, Rejection>>),
 }
@@ -19,7 +19,7 @@ impl Pending {
     /// Fails a cancelled request for which the core had no response.
     pub(super) fn fail_cancelled(self) {
         match self {
-            Pending::Call(reply, ..) => reply.send(Err(Rejection::OutcomeUnknown)),
+            Pending::Proposal(reply, ..) => reply.send(Err(Rejection::OutcomeUnknown)),
             Pending::Read(reply) => drop(reply.send(Err(Rejection::NotConfirmed))),
             // The caller reports its own deadline.
             Pending::Admin(reply) => drop(reply),
@@ -29,7 +29,7 @@ impl Pending {
 
 /// An outcome from the core.
 pub(super) enum Reply {
-    Call(CallOutcome),
+    Proposal(CommandOutcome),
     Read(Result<Index, Rejection>),
     Admin(Result<AdminOutcome, Rejection>),
 }
@@ -39,7 +39,7 @@ impl Driver {
         // A cancelled request needs no response.
         let Some(pending) = self.pending.remove(&request) else { return };
         match (pending, reply) {
-            (Pending::Call(waiting, appends, _permit), Reply::Call(outcome)) => {
+            (Pending::Proposal(waiting, appends, _permit), Reply::Proposal(outcome)) => {
                 if appends {
                     self.metrics.count_append(&outcome);
                 }
@@ -47,7 +47,7 @@ impl Driver {
             }
             (Pending::Read(waiting), Reply::Read(outcome)) => drop(waiting.send(outcome)),
             (Pending::Admin(waiting), Reply::Admin(outcome)) => drop(waiting.send(outcome)),
-            (Pending::Call(..) | Pending::Read(_) | Pending::Admin(_), _) => {
+            (Pending::Proposal(..) | Pending::Read(_) | Pending::Admin(_), _) => {
                 unreachable!("the core sent the wrong kind of response to {request:?}")
             }
         }

@@ -155,7 +155,7 @@ impl RequestGenerator {
         }
     }
 
-    /// Values made of accepted requests, until the bytes are used up: changes and batches of calls.
+    /// Values made of accepted requests, until the bytes are used up: changes and batches of requests.
     pub(super) fn values(&mut self, state: &SystemState) -> Vec<Value> {
         let mut values = Vec::new();
         while self.0.has_remaining() && values.len() < VALUES {

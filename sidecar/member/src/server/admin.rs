@@ -1,7 +1,7 @@
 //! The admin service: what the operator and the sidecar's own commands request from one member.
 //!
 //! It has two listeners: a Unix socket in the data directory, which only the sidecar's own user can open, and
-//! the admin port, which accepts only this cluster's operator. Every call passes the same check.
+//! the admin port, which accepts only this cluster's operator. Every request passes the same check.
 
 use super::grpc::split;
 use super::service::{RequestContext, cluster};
@@ -52,7 +52,7 @@ impl Access {
         tls.map_or(Access::Listener, |tls| Access::Operator(Box::new(tls.clone())))
     }
 
-    /// The admin service of a member that is waiting for disk space: it rejects every call with `DISK_FULL` and this message.
+    /// The admin service of a member that is waiting for disk space: it rejects every request with `DISK_FULL` and this message.
     pub(crate) fn disk_full_service(
         self,
         why: String,
@@ -119,7 +119,7 @@ impl AdminService {
         AdminServer::with_interceptor(self.clone(), AccessInterceptor(access))
     }
 
-    /// The calls that only the commands in the sidecar's own container use.
+    /// The requests that only the commands in the sidecar's own container use.
     pub fn local_server(&self) -> LocalServer<AdminService> {
         LocalServer::new(self.clone())
     }
@@ -281,7 +281,7 @@ impl Admin for AdminService {
         let settings = convert::changed_settings(base, &settings.unwrap_or_default());
         settings.validate_change(&base).map_err(|why| failed(Rejection::Settings(why).into()))?;
         let operation = Operation::ChangeSettings { expected_version, settings };
-        match handle.call_and_wait(operation, Some(deadline)).await.map_err(failed)? {
+        match handle.propose_and_wait(operation, Some(deadline)).await.map_err(failed)? {
             Reply::SettingsChanged(settings) => {
                 let settings = Some(convert::settings(&settings));
                 Ok(Response::new(ChangeSettingsResponse { settings }))

@@ -1,4 +1,4 @@
-//! Failures of calls: each has a reason for programs, which maps to the same gRPC code on every call, and a
+//! Failures of requests: each has a reason for programs, which maps to the same gRPC code on every request, and a
 //! human-readable message.
 
 use crate::connections::SocketRejection;
@@ -55,7 +55,7 @@ pub fn rejection_status(why: SocketRejection) -> Status {
     Status::from(match why {
         SocketRejection::Connection(_) => rejected(Reason::Connections, why),
         SocketRejection::User(_) | SocketRejection::UnknownUser => rejected(Reason::Uid, why),
-        SocketRejection::Calls | SocketRejection::Incoming => busy,
+        SocketRejection::Requests | SocketRejection::Incoming => busy,
         // This ends a response that has begun, so the operation may have been executed.
         SocketRejection::Outgoing => Failure { outcome: Outcome::Unknown.into(), ..busy },
         SocketRejection::Late => rejected(Reason::Stalled, why),
@@ -98,8 +98,8 @@ pub fn disk_full(why: DiskFull) -> Failure {
     rejected(Reason::DiskFull, message)
 }
 
-/// A call that exceeds its bounds.
-fn call(error: &CommandError) -> Failure {
+/// A request that exceeds its bounds.
+fn invalid_command(error: &CommandError) -> Failure {
     match error {
         CommandError::Empty => rejected(Reason::EmptyCall, error),
         CommandError::Key { .. }
@@ -144,7 +144,7 @@ fn identity(error: &IdentityRejected) -> Failure {
     Failure { expected_sequence, ..rejected(reason, error) }
 }
 
-/// A call that the core rejected.
+/// A request that the core rejected.
 pub fn rejection(rejection: &Rejection) -> Failure {
     let with_reason = |reason| rejected(reason, rejection);
     match rejection {
@@ -159,7 +159,7 @@ pub fn rejection(rejection: &Rejection) -> Failure {
         }
         Rejection::Backpressure => with_reason(Reason::Backpressure).retry_after(RETRY_BACKPRESSURE),
         Rejection::QuorumFull => with_reason(Reason::DiskFull),
-        Rejection::Invalid(error) => call(error),
+        Rejection::Invalid(error) => invalid_command(error),
         Rejection::Identity(error) => identity(error),
         Rejection::Settings(SettingsError::VersionMoved { .. }) => with_reason(Reason::VersionMoved),
         Rejection::Settings(_) => with_reason(Reason::InvalidSettings),

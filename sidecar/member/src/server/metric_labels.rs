@@ -1,9 +1,9 @@
-//! Names of calls and reasons of responses, for metrics and traces. Both come from small fixed
+//! Names of requests and reasons of responses, for metrics and traces. Both come from small fixed
 //! sets, whatever callers send.
 
 use super::grpc::append_stream::STREAMED_APPEND;
-use super::http::{FailureReason, call_name};
-use crate::connections::{CallMetrics, CallObserver, REASON_OK};
+use super::http::{FailureReason, route_name};
+use crate::connections::{REASON_OK, RequestMetrics, RequestObserver};
 use prost::Message;
 use prost_types::FileDescriptorSet;
 use std::collections::BTreeMap;
@@ -16,17 +16,17 @@ use tonic::{Code, Status};
 /// Name for anything that is not a known call.
 const OTHER: &str = "other";
 
-/// How the calls on a member's sockets are counted.
+/// How the requests on a member's sockets are counted.
 ///
 /// The failures of appends are exported from the start. A counter that first appears with a value has no rate,
 /// and the first failures are those that matter.
-pub(crate) fn observer(calls: &CallMetrics) -> CallObserver {
+pub(crate) fn observer(requests: &RequestMetrics) -> RequestObserver {
     for call in ["Log.Append", STREAMED_APPEND, "POST /v1/entries"] {
         for reason in [Reason::NoLeader, Reason::OutcomeUnknown, Reason::Deadline, Reason::Backpressure] {
-            let _ = calls.completed.get_or_create(&[("call", call), ("reason", reason.word())]);
+            let _ = requests.completed.get_or_create(&[("call", call), ("reason", reason.word())]);
         }
     }
-    CallObserver { calls: calls.clone(), name, reason }
+    RequestObserver { requests: requests.clone(), name, reason }
 }
 
 /// Every method by its path, named like `Log.Append`. The map is created once and never freed.
@@ -50,7 +50,7 @@ fn methods() -> &'static BTreeMap<String, &'static str> {
 
 fn name(request: &Parts, is_http: bool) -> &'static str {
     match is_http {
-        true => call_name(&request.method, request.uri.path()).unwrap_or(OTHER),
+        true => route_name(&request.method, request.uri.path()).unwrap_or(OTHER),
         false => methods().get(request.uri.path()).copied().unwrap_or(OTHER),
     }
 }
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn calls_have_names() {
+    fn requests_have_names() {
         assert_eq!(methods()["/synod.v1.Log/AppendStream"], "Log.AppendStream");
         let request = |path: &str| tonic::codegen::http::Request::get(path).body(()).unwrap().into_parts().0;
         assert_eq!(name(&request("/synod.v1.Log/Read"), false), "Log.Read");

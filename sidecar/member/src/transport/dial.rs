@@ -61,7 +61,7 @@ enum DialError {
     #[error("{0}")]
     Connect(#[from] tonic::transport::Error),
     #[error("{0}")]
-    Call(Box<Status>),
+    Rpc(Box<Status>),
     #[error("the peer {0}")]
     Greeting(#[from] GreetingError),
     #[error("the peer's streams identify as different members")]
@@ -76,7 +76,7 @@ enum DialError {
 
 impl From<Status> for DialError {
     fn from(status: Status) -> Self {
-        DialError::Call(Box::new(status))
+        DialError::Rpc(Box::new(status))
     }
 }
 
@@ -171,7 +171,7 @@ async fn dial_loop(context: Context, address: String, timeout: Option<Duration>)
                 reached = Instant::now();
                 REDUNDANT_BACKOFF
             }
-            Err(DialError::Call(status)) if status.code() == Code::AlreadyExists => {
+            Err(DialError::Rpc(status)) if status.code() == Code::AlreadyExists => {
                 context.shared.note_duplicate(status.message());
                 backoff.next_delay()
             }
@@ -364,7 +364,7 @@ async fn open(
     frames: Frames,
 ) -> Result<(Peer, Streaming<Greeting>), DialError> {
     let opened = match greet(context, target, kind, own, false).await {
-        Err(DialError::Call(status)) if status.code() == Code::Unimplemented => {
+        Err(DialError::Rpc(status)) if status.code() == Code::Unimplemented => {
             greet(context, target, kind, own, true).await
         }
         opened => opened,

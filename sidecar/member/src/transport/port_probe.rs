@@ -1,5 +1,5 @@
 //! Finds out whether anything still listens where a connection to a peer broke: a killed process resets its
-//! connections and refuses new ones at once, while a lost node or a cut link does not answer at all.
+//! connections and refuses new ones at once, while a lost node or a cut link does not respond at all.
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};

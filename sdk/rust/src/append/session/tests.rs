@@ -94,7 +94,7 @@ struct World {
     in_transit: Vec<InTransit>,
     connection: u32,
     now: Instant,
-    told: Vec<TestCaller>,
+    reported: Vec<TestCaller>,
 }
 
 #[derive(Clone, Debug)]
@@ -102,7 +102,7 @@ enum Action {
     /// A request with this many milliseconds until its deadline.
     Call(u16),
     Send,
-    /// Applies an attempt in transit, and answers it if somebody waits.
+    /// Applies an attempt in transit, and responds it if somebody waits.
     Apply(usize),
     /// Rejects an attempt in transit, for certain.
     Reject(usize),
@@ -132,14 +132,21 @@ fn action() -> impl Strategy<Value = Action> {
 impl World {
     fn new() -> World {
         let (ordered, log) = (Ordered::new(), Log::default());
-        World { ordered, log, in_transit: Vec::new(), connection: 0, now: Instant::now(), told: Vec::new() }
+        World {
+            ordered,
+            log,
+            in_transit: Vec::new(),
+            connection: 0,
+            now: Instant::now(),
+            reported: Vec::new(),
+        }
     }
 
     fn act(&mut self, action: &Action) {
         match action {
             Action::Call(span) => {
-                let (response, told) = oneshot::channel();
-                let payload = Bytes::from(format!("call {}", self.told.len()));
+                let (response, reported) = oneshot::channel();
+                let payload = Bytes::from(format!("call {}", self.reported.len()));
                 let deadline = self.now + Duration::from_millis(u64::from(*span));
                 let content = vec![payload.clone()].into();
                 self.ordered.push(Job {
@@ -149,7 +156,7 @@ impl World {
                     response,
                     permit: None,
                 });
-                self.told.push(TestCaller { payload, response: Some(told) });
+                self.reported.push(TestCaller { payload, response: Some(reported) });
             }
             Action::Send => self.send(),
             Action::Apply(at) => {
@@ -179,8 +186,8 @@ impl World {
             }
             Action::ExpireSession => self.log.sessions.clear(),
             Action::Leave(at) => {
-                if let Some(told) = self.told.get_mut(*at) {
-                    told.response = None;
+                if let Some(reported) = self.reported.get_mut(*at) {
+                    reported.response = None;
                 }
             }
             Action::Pass(span) => {
@@ -210,7 +217,7 @@ impl World {
         }
     }
 
-    /// Repairs the network: everything is sent and applied in order, until every caller is answered.
+    /// Repairs the network: everything is sent and applied in order, until every caller has its response.
     fn heal(&mut self) {
         for _ in 0..10_000 {
             if self.ordered.is_idle() {
@@ -229,22 +236,22 @@ impl World {
 
     fn check(mut self) {
         let mut last = 0;
-        for told in &mut self.told {
+        for reported in &mut self.reported {
             let indexes: Vec<u64> = (1..)
                 .zip(&self.log.entries)
-                .filter(|(_, entry)| **entry == told.payload)
+                .filter(|(_, entry)| **entry == reported.payload)
                 .map(|(index, _)| index)
                 .collect();
-            assert!(indexes.len() <= 1, "{:?} stands at {indexes:?}", told.payload);
-            let Some(response) = &mut told.response else { continue };
+            assert!(indexes.len() <= 1, "{:?} stands at {indexes:?}", reported.payload);
+            let Some(response) = &mut reported.response else { continue };
             match response.try_recv().unwrap() {
                 Ok(appended) => {
-                    assert_eq!(indexes, [appended.first_index], "{:?}", told.payload);
-                    assert!(appended.first_index > last, "{:?} overtook an earlier call", told.payload);
+                    assert_eq!(indexes, [appended.first_index], "{:?}", reported.payload);
+                    assert!(appended.first_index > last, "{:?} overtook an earlier call", reported.payload);
                     last = appended.first_index;
                 }
                 Err(AppendError::NotAppended(error)) => {
-                    assert!(indexes.is_empty(), "{:?} was refused ({error}) and stands", told.payload);
+                    assert!(indexes.is_empty(), "{:?} was refused ({error}) and stands", reported.payload);
                 }
                 Err(AppendError::OutcomeUnknown(_)) => {}
                 Err(error) => panic!("{error}"),
@@ -303,9 +310,9 @@ fn filler_replaces_timed_out_append() {
     let filler = &world.in_transit[1].request;
     assert_eq!((filler.expected_index, filler.entries.as_slice()), (Some(NEVER), &[Bytes::new()][..]));
     world.heal();
-    let first = world.told[0].response.as_mut().unwrap().try_recv().unwrap();
+    let first = world.reported[0].response.as_mut().unwrap().try_recv().unwrap();
     assert!(matches!(first, Err(AppendError::OutcomeUnknown(_))), "{first:?}");
-    assert!(world.told[1].response.as_mut().unwrap().try_recv().unwrap().is_ok());
+    assert!(world.reported[1].response.as_mut().unwrap().try_recv().unwrap().is_ok());
 }
 
 /// A request without a caller is not retried, and does not block others.
@@ -322,7 +329,7 @@ fn a_caller_that_goes_away_leaves_no_trace() {
     world.act(&Action::Leave(0));
     world.act(&Action::Leave(2));
     world.heal();
-    assert!(world.told[1].response.as_mut().unwrap().try_recv().unwrap().is_ok());
+    assert!(world.reported[1].response.as_mut().unwrap().try_recv().unwrap().is_ok());
     assert_eq!(world.log.entries, ["call 1"]);
 }
 
@@ -339,7 +346,7 @@ fn a_log_that_lost_its_last_entries_gets_a_new_session() {
     session.rows.retain(|sequence, _| *sequence <= 1);
     job(&mut world, 1_000);
     world.heal();
-    let last = world.told[3].response.as_mut().unwrap().try_recv().unwrap();
+    let last = world.reported[3].response.as_mut().unwrap().try_recv().unwrap();
     assert_eq!(last.unwrap().first_index, 2);
 }
 
@@ -354,7 +361,7 @@ fn an_expired_session_duplicates_nothing() {
     // The first is appended and its response lost; the second is certainly rejected.
     world.act(&Action::Apply(0));
     world.act(&Action::Reject(0));
-    assert!(world.told[0].response.as_mut().unwrap().try_recv().unwrap().is_ok());
+    assert!(world.reported[0].response.as_mut().unwrap().try_recv().unwrap().is_ok());
     job(&mut world, 1_000);
     world.send();
     let lost = world.in_transit.pop().unwrap();
@@ -364,10 +371,10 @@ fn an_expired_session_duplicates_nothing() {
     world.act(&Action::ExpireSession);
     world.heal();
     for at in [1, 2] {
-        let told = world.told[at].response.as_mut().unwrap().try_recv().unwrap();
+        let reported = world.reported[at].response.as_mut().unwrap().try_recv().unwrap();
         assert!(
-            matches!(told, Err(AppendError::OutcomeUnknown(ref e)) if e.reason == Reason::SessionExpired),
-            "{told:?}"
+            matches!(reported, Err(AppendError::OutcomeUnknown(ref e)) if e.reason == Reason::SessionExpired),
+            "{reported:?}"
         );
     }
     assert_eq!(world.log.entries.len(), 2);

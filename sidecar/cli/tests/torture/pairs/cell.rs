@@ -4,7 +4,7 @@ use super::damage::{Damage, Versions, files};
 use super::template::{ELECTION_TIMEOUT, Template};
 use crate::common::{Cluster, Member, TIMEOUT, until};
 use futures::TryStreamExt;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -81,10 +81,6 @@ struct Run<'a> {
     holder: usize,
     /// The member that misses them, unless the second fault is `Nothing`.
     laggard: usize,
-}
-
-fn signal(member: &Member, signal: Signal) {
-    kill_process(Pid::from_raw(i32::try_from(member.process()).unwrap()).unwrap(), signal).unwrap();
 }
 
 impl Cell {
@@ -178,11 +174,11 @@ impl<'a> Run<'a> {
             (self.victim, self.holder) = if on_leader { (leader, follower) } else { (follower, leader) };
             self.laggard = (leader + 2) % 3;
             let victim = &self.cluster.members[self.victim];
-            signal(victim, Signal::STOP);
+            victim.signal(Signal::STOP);
             let recent = files.iter().map(|file| fs::read(victim.data_dir.join(file)).ok()).collect();
-            signal(victim, Signal::CONT);
+            victim.signal(Signal::CONT);
             if second != Second::Nothing {
-                signal(&self.cluster.members[self.laggard], Signal::STOP);
+                self.cluster.members[self.laggard].signal(Signal::STOP);
             }
             for _ in 0..4 {
                 self.must_append(leader).await;
@@ -193,14 +189,14 @@ impl<'a> Run<'a> {
                 self.must_append(leader).await;
                 return recent;
             }
-            signal(&self.cluster.members[self.laggard], Signal::CONT);
+            self.cluster.members[self.laggard].signal(Signal::CONT);
         }
         panic!("no leader lasts for four appends");
     }
 
     /// Kills members at the same moment.
     fn kill(&mut self, members: &[usize]) {
-        members.iter().for_each(|member| signal(&self.cluster.members[*member], Signal::KILL));
+        members.iter().for_each(|member| self.cluster.members[*member].signal(Signal::KILL));
         members.iter().for_each(|member| self.cluster.members[*member].kill());
     }
 
@@ -265,8 +261,8 @@ impl<'a> Run<'a> {
     async fn victims_outcome(&mut self) -> Result<Outcome, String> {
         let member = &mut self.cluster.members[self.victim];
         if member.has_ended() {
-            let said = fs::read_to_string(member.said.as_ref().unwrap()).unwrap();
-            return Ok(Outcome::Exited(said.lines().last().unwrap_or_default().to_owned()));
+            let output = fs::read_to_string(member.log_file.as_ref().unwrap()).unwrap();
+            return Ok(Outcome::Exited(output.lines().last().unwrap_or_default().to_owned()));
         }
         let client = member.client().timeout(REQUEST);
         let status = client.status().await.map_err(|error| error.to_string())?;
@@ -292,8 +288,8 @@ impl<'a> Run<'a> {
         Ok(Outcome::Healed)
     }
 
-    fn logs(&self) -> Vec<crate::common::LastWords> {
-        self.cluster.members.iter().map(Member::last_words).collect()
+    fn logs(&self) -> Vec<crate::common::LogTail> {
+        self.cluster.members.iter().map(Member::log_tail).collect()
     }
 
     fn note(&mut self, index: u64, payload: String) {

@@ -22,7 +22,7 @@ pub(super) struct Template {
 }
 
 fn configure(member: &mut Member) {
-    member.said = Some(member.data_dir.with_extension("said"));
+    member.log_file = Some(member.data_dir.with_extension("said"));
     member.extra = vec!["--disk-reserve".to_owned(), (1 << 20).to_string()];
     member.program = std::env::var_os("SYNOD_FAULT_PAIRS_SIDECAR").map(PathBuf::from);
 }
@@ -54,7 +54,7 @@ async fn append(cluster: &Cluster, entries: &[String]) {
 
 fn stop(cluster: &mut Cluster) {
     for member in &mut cluster.members {
-        assert_eq!(member.terminate(), Some(0), "{:?}", member.last_words());
+        assert_eq!(member.terminate(), Some(0), "{:?}", member.log_tail());
     }
 }
 

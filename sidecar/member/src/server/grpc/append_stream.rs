@@ -2,7 +2,7 @@
 
 use super::{Adapter, middleware};
 use crate::connections::REASON_OK;
-use crate::driver::{CallOutcome, CallReply, Handle};
+use crate::driver::{CommandOutcome, Handle, ReplyChannel};
 use crate::server::service::log::PreparedAppend;
 use crate::server::{convert, failure};
 use futures::Stream;
@@ -50,7 +50,7 @@ struct StreamWorker {
     adapter: Adapter,
     handle: Handle,
     responses: mpsc::Sender<Result<AppendStreamResponse, Status>>,
-    outcomes: mpsc::UnboundedSender<(u64, CallOutcome)>,
+    outcomes: mpsc::UnboundedSender<(u64, CommandOutcome)>,
     pending: HashMap<u64, PendingAppend>,
     deadlines: BTreeSet<(Instant, u64)>,
     /// The status that ends the stream once every request that was read has its response.
@@ -68,7 +68,7 @@ impl StreamWorker {
     async fn run(
         mut self,
         mut requests: Streaming<AppendStreamRequest>,
-        mut completions: mpsc::UnboundedReceiver<(u64, CallOutcome)>,
+        mut completions: mpsc::UnboundedReceiver<(u64, CommandOutcome)>,
     ) {
         let mut open = true;
         let shared = self.adapter.service.shared.clone();
@@ -156,8 +156,8 @@ impl StreamWorker {
             }
             Err(failure) => return self.fail(tag, *failure).await,
         };
-        let reply = CallReply::Tagged(tag, self.outcomes.clone());
-        match self.handle.call(append, reply) {
+        let reply = ReplyChannel::Tagged(tag, self.outcomes.clone());
+        match self.handle.propose(append, reply) {
             Ok(request) => {
                 let submitted_at = Instant::now();
                 let deadline =
@@ -172,7 +172,7 @@ impl StreamWorker {
         }
     }
 
-    async fn complete(&mut self, tag: u64, outcome: CallOutcome) -> bool {
+    async fn complete(&mut self, tag: u64, outcome: CommandOutcome) -> bool {
         let Some(PendingAppend { submitted_at, deadline, .. }) = self.pending.remove(&tag) else {
             return true;
         };

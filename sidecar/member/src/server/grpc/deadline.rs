@@ -4,8 +4,8 @@ use std::time::Duration;
 use tokio::time::Instant;
 use tonic::codegen::http::HeaderMap;
 
-/// The hard deadline for a response, after which the transport ends the call without error details; `None` if
-/// the call has no deadline.
+/// The hard deadline for a response, after which the transport ends the request without error details; `None` if
+/// the request has no deadline.
 pub(super) fn hard_deadline(headers: &HeaderMap) -> Option<Instant> {
     requested_timeout(headers).map(|span| Instant::now() + span - (span / 40).min(Duration::from_millis(25)))
 }

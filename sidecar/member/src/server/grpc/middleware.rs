@@ -1,7 +1,7 @@
 //! Replaces the transport's own errors by errors with a reason.
 //!
 //! The transport checks a message's length before it reads the message, so that a large one uses no
-//! memory, and it ends a call whose deadline has passed. But its errors carry no reason that a program
+//! memory, and it ends a request whose deadline has passed. But its errors carry no reason that a program
 //! could tell from others.
 
 use super::deadline;
@@ -57,11 +57,11 @@ impl<S: NamedService> NamedService for WithErrorDetails<S> {
 
 type ResponseResult = Result<http::Response<Body>, Infallible>;
 
-/// A response in progress. At the deadline the transport would end the call with CANCELLED and no
+/// A response in progress. At the deadline the transport would end the request with CANCELLED and no
 /// message. This future responds first, since it is polled before the transport checks its own timer,
 /// which was also started later.
 pub(super) struct ResponseFuture<F> {
-    /// `None` if the call was rejected before.
+    /// `None` if the request was rejected before.
     inner: Option<Pin<Box<F>>>,
     rejected: Option<Failure>,
     log: LogHeader,

@@ -1,4 +1,4 @@
-//! The client API over gRPC: an adapter that turns each RPC into a call of the [`Service`].
+//! The client API over gRPC: an adapter that turns each RPC into a request of the [`Service`].
 
 pub(super) mod append_stream;
 mod checkpoint_upload;
@@ -8,7 +8,7 @@ pub(crate) mod standard_services;
 
 use super::log_id;
 use super::service::{RequestContext, ResponseStream, Service};
-use crate::connections::{CallMetrics, PagePermitExtension};
+use crate::connections::{PagePermitExtension, RequestMetrics};
 use futures::TryStreamExt;
 use futures::stream::MapErr;
 use middleware::WithErrorDetails;
@@ -36,11 +36,11 @@ type RpcStream<T> = MapErr<ResponseStream<T>, fn(Box<Failure>) -> Status>;
 struct Adapter {
     service: Arc<Service>,
     /// Counts the appends of a stream, which are not RPCs of their own.
-    metrics: CallMetrics,
+    metrics: RequestMetrics,
 }
 
 /// The routes of `synod.v1`, and of the reflection service.
-pub(crate) fn routes(service: &Arc<Service>, metrics: &CallMetrics) -> Routes {
+pub(crate) fn routes(service: &Arc<Service>, metrics: &RequestMetrics) -> Routes {
     let adapter = Adapter { service: service.clone(), metrics: metrics.clone() };
     let log = LogServer::new(adapter.clone()).max_decoding_message_size(MAX_LOG_MESSAGE_BYTES);
     let checkpoints =

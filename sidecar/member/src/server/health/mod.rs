@@ -186,19 +186,23 @@ fn counter(registry: &mut Registry, name: &str, help: &str, value: u64) {
 /// Metrics that are updated while the member runs, registered once.
 fn live_metrics(metrics: &Metrics) -> Registry {
     let mut registry = Registry::with_prefix("synod");
-    let calls = &metrics.calls;
+    let requests = &metrics.requests;
     registry.register(
         "calls",
         "Completed requests, by RPC or route and by reason; OK: success",
-        calls.completed.clone(),
+        requests.completed.clone(),
     );
     registry.register(
         "call_seconds",
         "Request latency; for a stream, the time until its response began",
-        calls.seconds.clone(),
+        requests.seconds.clone(),
     );
-    registry.register("calls_open", "Requests in flight", calls.open.clone());
-    registry.register("append_calls", "Append requests received from clients", metrics.append_calls.clone());
+    registry.register("calls_open", "Requests in flight", requests.open.clone());
+    registry.register(
+        "append_calls",
+        "Append requests received from clients",
+        metrics.append_requests.clone(),
+    );
     registry.register("append_entries", "Entries in append requests", metrics.append_entries.clone());
     registry.register("appended", "Append requests that succeeded", metrics.appended.clone());
     registry.register(
@@ -296,30 +300,7 @@ fn sampled_metrics(running: &Running, report: &StatusReport) -> Registry {
     gauge("first_index", "The first index that can be read here", running.shared.handle().first_index().0);
     let waiting = status.damaged.len() as u64;
     gauge("rows_unhealed", "Damaged rows on this disk that await repair from a peer", waiting);
-    counter(
-        &mut registry,
-        "messages_dropped",
-        "Messages to peers dropped at full queues",
-        running.outbox.dropped(),
-    );
-    counter(
-        &mut registry,
-        "reads_under_lease",
-        "Read points that this leader granted under its lease",
-        status.reads_under_lease,
-    );
-    counter(
-        &mut registry,
-        "messages_unknown",
-        "Messages of peers of a kind that this version does not know",
-        running.shared.unknown_messages(),
-    );
-    counter(
-        &mut registry,
-        "duplicate_identities",
-        "Peer connections rejected because two processes have one member id",
-        running.shared.duplicates(),
-    );
+    peer_counters(&mut registry, running, report);
     state(&mut registry, &status.state);
     disk(&mut registry, running.shared.space());
     queues(&mut registry, running, status.unwritten_bytes);
@@ -328,6 +309,33 @@ fn sampled_metrics(running: &Running, report: &StatusReport) -> Registry {
         certificates(&mut registry, tls.validity());
     }
     registry
+}
+
+fn peer_counters(registry: &mut Registry, running: &Running, report: &StatusReport) {
+    counter(
+        registry,
+        "messages_dropped",
+        "Messages to peers dropped at full queues",
+        running.outbox.dropped(),
+    );
+    counter(
+        registry,
+        "reads_under_lease",
+        "Read points that this leader granted under its lease",
+        report.status.reads_under_lease,
+    );
+    counter(
+        registry,
+        "messages_unknown",
+        "Messages of peers of a kind that this version does not know",
+        running.shared.unknown_messages(),
+    );
+    counter(
+        registry,
+        "duplicate_identities",
+        "Peer connections rejected because two processes have one member id",
+        running.shared.duplicates(),
+    );
 }
 
 /// Positions of consumers. A log may have a thousand of them; those furthest behind are what keeps entries
@@ -373,8 +381,8 @@ fn sockets(registry: &mut Registry, socket_metrics: &SocketMetrics) {
         connections_rejected,
         connections_displaced,
         connections_stalled,
-        calls_ended,
-        calls_rejected,
+        requests_evicted,
+        requests_rejected,
         messages_ended,
         messages_rejected,
         responses_ended,
@@ -388,8 +396,8 @@ fn sockets(registry: &mut Registry, socket_metrics: &SocketMetrics) {
             "Connections closed because the client stopped reading",
             connections_stalled,
         ),
-        ("socket_calls_ended", "Requests evicted for those of other connections", calls_ended),
-        ("socket_calls_refused", "Requests rejected at the limit of requests in flight", calls_rejected),
+        ("socket_calls_ended", "Requests evicted for those of other connections", requests_evicted),
+        ("socket_calls_refused", "Requests rejected at the limit of requests in flight", requests_rejected),
         ("socket_messages_ended", "Request messages that timed out or were evicted", messages_ended),
         ("socket_messages_refused", "Request messages rejected for lack of memory", messages_rejected),
         ("socket_answers_ended", "Responses that were not read in time or were evicted", responses_ended),

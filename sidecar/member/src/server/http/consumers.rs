@@ -49,7 +49,7 @@ pub(super) struct Position {
 pub(super) struct Registered {
     /// The last index that it has processed.
     index: u64,
-    /// Whether this call registered it. If not, it was registered before.
+    /// Whether this request registered it. If not, it was registered before.
     created: bool,
     /// Number of entries after its position.
     lag: u64,

@@ -14,7 +14,7 @@ pub(super) struct Info {
     version: String,
     /// The versions of this interface.
     api: Vec<String>,
-    /// What a client may rely on besides the calls themselves. Names are added and never removed.
+    /// What a client may rely on besides the requests themselves. Names are added and never removed.
     features: Vec<String>,
     /// The value of the header `synod-log`; absent if the member belongs to no cluster.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -24,7 +24,7 @@ pub(super) const MAX_ENTRIES: usize = 4_096;
 pub(super) const ENTRY_HEADER: &str = "synod-header-";
 /// Longest timeout that a caller may set, in milliseconds.
 const MAX_TIMEOUT_MS: u64 = 600_000;
-/// Timeout of a call that sets none.
+/// Timeout of a request that sets none.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A log position in a query parameter.
@@ -121,7 +121,7 @@ impl Query {
         }
     }
 
-    /// The timeout of the call.
+    /// The timeout of the request.
     pub(super) fn timeout(&self) -> Result<Duration, Problem> {
         let default = u64::try_from(DEFAULT_TIMEOUT.as_millis()).unwrap_or(MAX_TIMEOUT_MS);
         Ok(Duration::from_millis(self.bounded("timeout_ms", default, MAX_TIMEOUT_MS)?))
@@ -201,7 +201,7 @@ pub(super) async fn discard(body: Body) -> Body {
     Body::empty()
 }
 
-/// The idempotency key, which identifies retries of a call.
+/// The idempotency key, which identifies retries of a request.
 pub(super) fn key(headers: &HeaderMap) -> Result<Option<Bytes>, Problem> {
     let mut keys = headers.get_all("idempotency-key").iter();
     let Some(key) = keys.next() else { return Ok(None) };
@@ -227,9 +227,9 @@ pub(super) fn is_json(headers: &HeaderMap) -> bool {
 #[derive(Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "NewEntries")]
-pub(super) struct Many {
+pub(super) struct NewEntries {
     /// 1 to 4,096 entries. All or none are appended, at consecutive indexes.
-    #[schemars(with = "Vec<One>", length(min = 1, max = 4_096))]
+    #[schemars(with = "Vec<JsonNewEntry>", length(min = 1, max = 4_096))]
     entries: Bounded,
 }
 
@@ -237,7 +237,7 @@ pub(super) struct Many {
 #[derive(Debug, Default, Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 #[schemars(rename = "NewEntry")]
-pub(super) struct One {
+pub(super) struct JsonNewEntry {
     /// The payload as a text.
     text: Option<String>,
     /// The payload in base64 with padding.
@@ -284,7 +284,7 @@ impl<'de> Deserialize<'de> for Headers {
 /// A list of entries. Parsing stops at the bound, so that more entries use no memory.
 #[derive(Debug, Serialize)]
 struct Bounded {
-    entries: Vec<One>,
+    entries: Vec<JsonNewEntry>,
     is_too_long: bool,
 }
 
@@ -333,7 +333,7 @@ pub(super) fn entry_headers(headers: &HeaderMap) -> Result<BTreeMap<String, Stri
 
 /// The entries of a JSON body.
 pub(super) fn entries(body: &[u8]) -> Result<Vec<NewEntry>, Problem> {
-    let many: Many = serde_json::from_slice(body).map_err(|error| {
+    let many: NewEntries = serde_json::from_slice(body).map_err(|error| {
         let message = format!(
             "the body is not {{\"entries\": [{{\"text\": ...}} or {{\"base64\": ...}}, ...]}}: {error}; to append a JSON \
              text as one entry send it as application/octet-stream"
@@ -345,19 +345,20 @@ pub(super) fn entries(body: &[u8]) -> Result<Vec<NewEntry>, Problem> {
         let message = "the request has more than 4,096 entries: split it into several requests";
         return Err(Problem::new(Reason::CallTooLarge, message));
     }
-    let new = |(position, One { text, base64, headers: Headers(headers) }): (usize, One)| {
-        let payload = match (text, base64) {
-            (Some(text), None) => Bytes::from(text),
-            (None, Some(text)) => STANDARD.decode(text).map(Bytes::from).map_err(|error| {
-                Problem::new(Reason::Malformed, format!("entry {} is not base64: {error}", position + 1))
-            })?,
-            _ => {
-                let message = format!("entry {} must have exactly one of text and base64", position + 1);
-                return Err(Problem::new(Reason::Malformed, message));
-            }
+    let new =
+        |(position, JsonNewEntry { text, base64, headers: Headers(headers) }): (usize, JsonNewEntry)| {
+            let payload = match (text, base64) {
+                (Some(text), None) => Bytes::from(text),
+                (None, Some(text)) => STANDARD.decode(text).map(Bytes::from).map_err(|error| {
+                    Problem::new(Reason::Malformed, format!("entry {} is not base64: {error}", position + 1))
+                })?,
+                _ => {
+                    let message = format!("entry {} must have exactly one of text and base64", position + 1);
+                    return Err(Problem::new(Reason::Malformed, message));
+                }
+            };
+            Ok(NewEntry { payload, headers })
         };
-        Ok(NewEntry { payload, headers })
-    };
     entries.into_iter().enumerate().map(new).collect()
 }
 

@@ -1,4 +1,4 @@
-//! The client API over HTTP and JSON, for clients without a gRPC library: an adapter that turns each request into a call
+//! The client API over HTTP and JSON, for clients without a gRPC library: an adapter that turns each request into a request
 //! of the [`Service`] (docs: socket.md, "With curl").
 
 mod checkpoints;
@@ -23,7 +23,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, Response, header};
 use axum::response::IntoResponse;
 use problem::Problem;
-use routes::{Call, Route};
+use routes::{Endpoint, Route};
 use serde::Serialize;
 use std::sync::Arc;
 use synod_proto::v1::{HistoryRequest, Reason, StatusRequest};
@@ -41,7 +41,7 @@ struct ApiRequest {
 }
 
 pub(super) use problem::FailureReason;
-pub(super) use routes::call_name;
+pub(super) use routes::route_name;
 
 type ApiResult = Result<Response<Body>, Problem>;
 
@@ -58,7 +58,7 @@ fn rejection(status: &Status) -> Response<tonic::body::Body> {
 /// Whether a request's body is consumed as it arrives, and is never in memory as a whole.
 fn is_streaming(request: &Parts) -> bool {
     routes::find(&request.method, request.uri.path())
-        .is_ok_and(|(route, _)| route.call == Call::SaveCheckpoint)
+        .is_ok_and(|(route, _)| route.endpoint == Endpoint::SaveCheckpoint)
 }
 
 async fn serve(State(service): State<Arc<Service>>, request: Request) -> Response<Body> {
@@ -71,44 +71,46 @@ async fn serve(State(service): State<Arc<Service>>, request: Request) -> Respons
 async fn dispatch(service: &Service, log: &LogHeader, request: Request) -> ApiResult {
     let (parts, body) = request.into_parts();
     let found = parse_request(&parts);
-    let call = found.as_ref().ok().map(|(route, ..)| route.call);
+    let endpoint = found.as_ref().ok().map(|(route, ..)| route.endpoint);
     let rejected = log.rejection(&parts.headers);
     // A client that gets its response while it still sends may mistake that for a broken connection.
-    let body = match call {
-        Some(Call::Append | Call::SaveCheckpoint) if rejected.is_none() => body,
-        Some(Call::SaveCheckpoint) => checkpoints::discard(body).await,
+    let body = match endpoint {
+        Some(Endpoint::Append | Endpoint::SaveCheckpoint) if rejected.is_none() => body,
+        Some(Endpoint::SaveCheckpoint) => checkpoints::discard(body).await,
         _ => input::discard(body).await,
     };
     let (route, name, query) = found?;
     if let Some(failure) = rejected {
         let problem = Problem::from(failure);
-        return Err(if route.call == Call::Append { problem.of_append() } else { problem });
+        return Err(if route.endpoint == Endpoint::Append { problem.of_append() } else { problem });
     }
     let timeout = query
         .timeout()
-        .map_err(|problem| if route.call == Call::Append { problem.of_append() } else { problem });
+        .map_err(|problem| if route.endpoint == Endpoint::Append { problem.of_append() } else { problem });
     let context = RequestContext::new(&parts.extensions, Some(timeout?));
     let incoming = ApiRequest { name, query, headers: parts.headers, context, body };
-    match route.call {
-        Call::Append => entries::append(service, incoming).await,
-        Call::Read => entries::read(service, incoming).await,
-        Call::Follow => entries::follow(service, incoming).await,
-        Call::Tail => entries::tail(service, incoming).await,
-        Call::Status => status(service, incoming).await,
-        Call::History => history(service, incoming).await,
-        Call::Info => info::get(service, incoming).await,
-        Call::Role => role::watch(service, incoming).await,
-        Call::ListConsumers => consumers::list(service, incoming).await,
-        Call::GetConsumer => consumers::get(service, incoming).await,
-        Call::RegisterConsumer => consumers::register(service, incoming).await,
-        Call::AdvanceConsumer => consumers::advance(service, incoming).await,
-        Call::SeekConsumer => consumers::seek(service, incoming).await,
-        Call::RemoveConsumer => consumers::remove(service, incoming).await,
-        Call::ListCheckpoints => checkpoints::list(service, incoming).await,
-        Call::FetchCheckpoint | Call::FetchNewestCheckpoint => checkpoints::fetch(service, incoming).await,
-        Call::SaveCheckpoint => checkpoints::save(service, incoming).await,
-        Call::ResumeCheckpoint => checkpoints::resume(service, incoming).await,
-        Call::Openapi => json(&openapi::document()),
+    match route.endpoint {
+        Endpoint::Append => entries::append(service, incoming).await,
+        Endpoint::Read => entries::read(service, incoming).await,
+        Endpoint::Follow => entries::follow(service, incoming).await,
+        Endpoint::Tail => entries::tail(service, incoming).await,
+        Endpoint::Status => status(service, incoming).await,
+        Endpoint::History => history(service, incoming).await,
+        Endpoint::Info => info::get(service, incoming).await,
+        Endpoint::Role => role::watch(service, incoming).await,
+        Endpoint::ListConsumers => consumers::list(service, incoming).await,
+        Endpoint::GetConsumer => consumers::get(service, incoming).await,
+        Endpoint::RegisterConsumer => consumers::register(service, incoming).await,
+        Endpoint::AdvanceConsumer => consumers::advance(service, incoming).await,
+        Endpoint::SeekConsumer => consumers::seek(service, incoming).await,
+        Endpoint::RemoveConsumer => consumers::remove(service, incoming).await,
+        Endpoint::ListCheckpoints => checkpoints::list(service, incoming).await,
+        Endpoint::FetchCheckpoint | Endpoint::FetchNewestCheckpoint => {
+            checkpoints::fetch(service, incoming).await
+        }
+        Endpoint::SaveCheckpoint => checkpoints::save(service, incoming).await,
+        Endpoint::ResumeCheckpoint => checkpoints::resume(service, incoming).await,
+        Endpoint::Openapi => json(&openapi::document()),
     }
 }
 
@@ -116,8 +118,8 @@ async fn dispatch(service: &Service, log: &LogHeader, request: Request) -> ApiRe
 fn parse_request(parts: &Parts) -> Result<(&'static Route, String, input::Query), Problem> {
     let (route, name) = routes::find(&parts.method, parts.uri.path())?;
     let query = input::Query::parse(parts.uri.query(), &route.parameters());
-    let query = query.map_err(|problem| match route.call {
-        Call::Append => problem.of_append(),
+    let query = query.map_err(|problem| match route.endpoint {
+        Endpoint::Append => problem.of_append(),
         _ => problem,
     })?;
     if let Some((missing, _, meaning)) = route.missing(&query) {

@@ -1,8 +1,8 @@
 //! The OpenAPI 3.1 description of all requests, generated from the table of routes.
 
-use super::input::Many;
+use super::input::NewEntries;
 use super::problem::{self, ProblemDetails};
-use super::routes::{Call, Parameter, ROUTES, ResponseKind, Route, Value as ValueType};
+use super::routes::{Endpoint, Parameter, ROUTES, ResponseKind, Route, Value as ValueType};
 use schemars::SchemaGenerator;
 use schemars::generate::SchemaSettings;
 use serde_json::{Map, Value, json};
@@ -53,7 +53,7 @@ fn operation(route: &Route, failure: &Value, schemas: &mut SchemaGenerator) -> V
         ResponseKind::Events => json!({ "text/event-stream": { "schema": { "type": "string" } } }),
     };
     let mut operation = json!({
-        "operationId": format!("{:?}", route.call),
+        "operationId": format!("{:?}", route.endpoint),
         "summary": route.summary,
         "parameters": parameters,
         "responses": {
@@ -68,20 +68,20 @@ fn operation(route: &Route, failure: &Value, schemas: &mut SchemaGenerator) -> V
         operation["responses"]["206"] =
             json!({ "description": "The range that the header Range asks for.", "content": content });
     }
-    if route.call == Call::SaveCheckpoint {
+    if route.endpoint == Endpoint::SaveCheckpoint {
         operation["requestBody"] = json!({
             "required": true,
             "description": "The state, from `offset` on.",
             "content": { "application/octet-stream": {} },
         });
     }
-    if route.call == Call::Append {
+    if route.endpoint == Endpoint::Append {
         operation["requestBody"] = json!({
             "required": true,
             "description": "The payload of one entry; or, as application/json, several entries.",
             "content": {
                 "application/octet-stream": {},
-                "application/json": { "schema": schemas.subschema_for::<Many>().to_value() },
+                "application/json": { "schema": schemas.subschema_for::<NewEntries>().to_value() },
             },
         });
     }

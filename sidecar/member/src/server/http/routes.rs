@@ -13,7 +13,7 @@ use std::sync::OnceLock;
 
 /// The operation of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Call {
+pub(super) enum Endpoint {
     Append,
     Read,
     Follow,
@@ -78,7 +78,7 @@ pub(super) struct Route {
     pub(super) method: &'static str,
     /// Path of the request; braces mark a variable part.
     pub(super) path: &'static str,
-    pub(super) call: Call,
+    pub(super) endpoint: Endpoint,
     pub(super) summary: &'static str,
     pub(super) query: &'static [&'static [Parameter]],
     pub(super) headers: &'static [Parameter],
@@ -186,11 +186,11 @@ fn schema_of<T: schemars::JsonSchema>(schemas: &mut SchemaGenerator) -> Schema {
 const fn route(
     method: &'static str,
     path: &'static str,
-    call: Call,
+    endpoint: Endpoint,
     summary: &'static str,
     response_kind: ResponseKind,
 ) -> Route {
-    Route { method, path, call, summary, query: &[], headers: &[], required: &[], response_kind }
+    Route { method, path, endpoint, summary, query: &[], headers: &[], required: &[], response_kind }
 }
 
 const ENTRIES: &str = "/v1/entries";
@@ -202,34 +202,52 @@ pub(super) const ROUTES: &[Route] = &[
     Route {
         query: &[APPEND, TIMEOUT],
         headers: KEY,
-        ..route("POST", ENTRIES, Call::Append, "Append one or more entries: all of them or none.", APPENDED)
+        ..route(
+            "POST",
+            ENTRIES,
+            Endpoint::Append,
+            "Append one or more entries: all of them or none.",
+            APPENDED,
+        )
     },
     Route {
         query: &[FROM, REVERSE, PAGE, CONSISTENCY, TIMEOUT],
-        ..route("GET", ENTRIES, Call::Read, "Read a page of entries.", ResponseKind::Json(schema_of::<Page>))
+        ..route(
+            "GET",
+            ENTRIES,
+            Endpoint::Read,
+            "Read a page of entries.",
+            ResponseKind::Json(schema_of::<Page>),
+        )
     },
     Route {
         query: &[STREAM],
         headers: LAST_EVENT_ID,
-        ..route("GET", "/v1/entries/stream", Call::Follow, FOLLOWS, ResponseKind::Events)
+        ..route("GET", "/v1/entries/stream", Endpoint::Follow, FOLLOWS, ResponseKind::Events)
     },
     Route {
         query: &[CONSISTENCY, TIMEOUT],
-        ..route("GET", "/v1/tail", Call::Tail, "The range of the log.", ResponseKind::Json(schema_of::<Tail>))
+        ..route(
+            "GET",
+            "/v1/tail",
+            Endpoint::Tail,
+            "The range of the log.",
+            ResponseKind::Json(schema_of::<Tail>),
+        )
     },
     route(
         "GET",
         "/v1/status",
-        Call::Status,
+        Endpoint::Status,
         "The state of this member and its cluster.",
         ResponseKind::Object,
     ),
-    route("GET", "/v1/history", Call::History, HISTORY, ResponseKind::Object),
-    route("GET", "/v1/role", Call::Role, ROLES, ResponseKind::Events),
+    route("GET", "/v1/history", Endpoint::History, HISTORY, ResponseKind::Object),
+    route("GET", "/v1/role", Endpoint::Role, ROLES, ResponseKind::Events),
     route(
         "GET",
         "/v1/info",
-        Call::Info,
+        Endpoint::Info,
         "Version, features and limits.",
         ResponseKind::Json(schema_of::<Info>),
     ),
@@ -238,7 +256,7 @@ pub(super) const ROUTES: &[Route] = &[
         ..route(
             "GET",
             "/v1/consumers",
-            Call::ListConsumers,
+            Endpoint::ListConsumers,
             "All consumers.",
             ResponseKind::Json(schema_of::<Consumers>),
         )
@@ -248,7 +266,7 @@ pub(super) const ROUTES: &[Route] = &[
         ..route(
             "GET",
             CONSUMER,
-            Call::GetConsumer,
+            Endpoint::GetConsumer,
             "One consumer.",
             ResponseKind::Json(schema_of::<Consumer>),
         )
@@ -258,7 +276,7 @@ pub(super) const ROUTES: &[Route] = &[
         ..route(
             "PUT",
             CONSUMER,
-            Call::RegisterConsumer,
+            Endpoint::RegisterConsumer,
             "Register a consumer.",
             ResponseKind::Json(schema_of::<Registered>),
         )
@@ -266,19 +284,19 @@ pub(super) const ROUTES: &[Route] = &[
     Route {
         query: &[INDEX, TIMEOUT],
         required: &["index"],
-        ..route("POST", CONSUMER, Call::AdvanceConsumer, "Move a consumer forward.", POSITION)
+        ..route("POST", CONSUMER, Endpoint::AdvanceConsumer, "Move a consumer forward.", POSITION)
     },
     Route {
         query: &[SEEK_INDEX, TIMEOUT],
         required: &["index"],
-        ..route("PATCH", CONSUMER, Call::SeekConsumer, "Move a consumer to any position.", POSITION)
+        ..route("PATCH", CONSUMER, Endpoint::SeekConsumer, "Move a consumer to any position.", POSITION)
     },
     Route {
         query: &[TIMEOUT],
         ..route(
             "DELETE",
             CONSUMER,
-            Call::RemoveConsumer,
+            Endpoint::RemoveConsumer,
             "Remove a consumer.",
             ResponseKind::Json(schema_of::<Removed>),
         )
@@ -288,7 +306,7 @@ pub(super) const ROUTES: &[Route] = &[
         ..route(
             "GET",
             "/v1/checkpoints",
-            Call::ListCheckpoints,
+            Endpoint::ListCheckpoints,
             "The newest checkpoints.",
             ResponseKind::Json(schema_of::<Checkpoints>),
         )
@@ -298,21 +316,21 @@ pub(super) const ROUTES: &[Route] = &[
         ..route(
             "GET",
             "/v1/checkpoints/newest",
-            Call::FetchNewestCheckpoint,
+            Endpoint::FetchNewestCheckpoint,
             "The newest state.",
             ResponseKind::Bytes,
         )
     },
     Route {
         query: &[CONSISTENCY, TIMEOUT],
-        ..route("GET", CHECKPOINT, Call::FetchCheckpoint, "The state at an index.", ResponseKind::Bytes)
+        ..route("GET", CHECKPOINT, Endpoint::FetchCheckpoint, "The state at an index.", ResponseKind::Bytes)
     },
     Route {
         query: &[SAVE],
         ..route(
             "PUT",
             CHECKPOINT,
-            Call::SaveCheckpoint,
+            Endpoint::SaveCheckpoint,
             "Save a state.",
             ResponseKind::Json(schema_of::<Checkpoint>),
         )
@@ -323,12 +341,12 @@ pub(super) const ROUTES: &[Route] = &[
         ..route(
             "GET",
             "/v1/checkpoints/{index}/standing",
-            Call::ResumeCheckpoint,
+            Endpoint::ResumeCheckpoint,
             "How much of a state this member has received, to continue an interrupted transfer.",
             ResponseKind::Json(schema_of::<UploadProgress>),
         )
     },
-    route("GET", "/openapi.json", Call::Openapi, "This document.", ResponseKind::Object),
+    route("GET", "/openapi.json", Endpoint::Openapi, "This document.", ResponseKind::Object),
 ];
 
 const APPENDED: ResponseKind = ResponseKind::Json(schema_of::<Appended>);
@@ -376,7 +394,7 @@ fn matching_routes(path: &str) -> Vec<(&'static Route, &str)> {
 }
 
 /// Name of a request in the metrics: its method and path as in the table.
-pub(in crate::server) fn call_name(method: &Method, path: &str) -> Option<&'static str> {
+pub(in crate::server) fn route_name(method: &Method, path: &str) -> Option<&'static str> {
     static NAMES: OnceLock<BTreeMap<(&str, &str), &'static str>> = OnceLock::new();
     let names = NAMES.get_or_init(|| {
         let name = |route: &Route| &*format!("{} {}", route.method, route.path).leak();

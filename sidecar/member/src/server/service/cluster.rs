@@ -15,7 +15,7 @@ use synod_proto::v1::{
 };
 use tokio::sync::watch;
 
-/// Features that a client may rely on besides the calls themselves. Names are added and never removed.
+/// Features that a client may rely on besides the requests themselves. Names are added and never removed.
 const FEATURES: [&str; 10] = [
     "consumers",
     "checkpoints",

@@ -25,7 +25,8 @@ impl Service {
         operation: Operation,
     ) -> Result<RegisterConsumerResponse, RequestError> {
         let handle = self.shared.handle();
-        let (Index(index), created) = match handle.call_and_wait(operation, Some(context.deadline)).await? {
+        let (Index(index), created) = match handle.propose_and_wait(operation, Some(context.deadline)).await?
+        {
             Reply::ConsumerSet(index) => (index, false),
             Reply::ConsumerCreated(index) => (index, true),
             other => unreachable!("the core set a consumer with {other:?}"),
@@ -100,7 +101,7 @@ impl Service {
         request: RemoveConsumerRequest,
     ) -> Result<RemoveConsumerResponse> {
         let operation = Operation::RemoveConsumer { name: request.name };
-        self.shared.handle().call_and_wait(operation, Some(context.deadline)).await?;
+        self.shared.handle().propose_and_wait(operation, Some(context.deadline)).await?;
         Ok(RemoveConsumerResponse {})
     }
 

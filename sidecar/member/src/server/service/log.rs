@@ -73,14 +73,14 @@ impl Service {
             };
         let operation =
             trace_headers::inject(operation, context.trace.as_ref(), handle.summary().settings.as_ref());
-        let outcome = handle.call_and_wait(operation, Some(context.deadline)).await;
+        let outcome = handle.propose_and_wait(operation, Some(context.deadline)).await;
         Ok(convert::appended(outcome.map_err(|error| failure::append_error(&error))?))
     }
 
     async fn execute(&self, context: &RequestContext, operation: Operation) -> Result<Reply> {
         ensure_active(&self.shared)?;
         self.ensure_space()?;
-        Ok(self.shared.handle().call_and_wait(operation, Some(context.deadline)).await?)
+        Ok(self.shared.handle().propose_and_wait(operation, Some(context.deadline)).await?)
     }
 
     pub(in crate::server) async fn open_session(

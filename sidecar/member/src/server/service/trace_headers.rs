@@ -42,7 +42,7 @@ fn with(append: Append, Trace(trace): &Trace, settings: &Settings) -> Append {
     }
 }
 
-/// Records the delivery of entries to a subscriber, whose own call may be traced.
+/// Records the delivery of entries to a subscriber, whose own request may be traced.
 pub(super) fn delivered(message: &SubscribeResponse, call: Option<&Trace>) {
     if !spans::is_on() {
         return;

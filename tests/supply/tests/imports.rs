@@ -1,6 +1,6 @@
-//! Modules of a crate do not import each other in a circle, so that each can be read without those that use it.
+//! Modules of a crate have no import cycles, so that each can be read without those that use it.
 //!
-//! The modules of each folder are compared: `driver` with `transport`, `server::http` with `server::log`. A module and
+//! The modules of each folder are compared: `driver` with `transport`, `server::http` with `server::grpc`. A module and
 //! those inside it are one thing: imports between them do not count. Tests may import anything.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,10 +9,8 @@ use std::path::Path;
 
 use synod_supply::workspace;
 
-/// The crates without a circle. Others are added when they have none.
-const CRATES: [&str; 5] = ["sidecar/member", "sidecar/cli", "sdk/rust", "sidecar/storage", "sidecar/types"];
 /// Minimum number of imports between modules: if the search finds fewer, it is broken.
-const LEAST_IMPORTS: usize = 250;
+const MIN_IMPORTS: usize = 250;
 
 /// The path of a module below its crate; empty for the crate itself.
 type Module = Vec<String>;
@@ -129,15 +127,15 @@ fn resolve(
 }
 
 /// For each folder: its modules, the modules beside them that they import, and where they do.
-type Arrows = BTreeMap<Module, BTreeMap<String, BTreeMap<String, String>>>;
+type ImportGraph = BTreeMap<Module, BTreeMap<String, BTreeMap<String, String>>>;
 
-fn arrows(modules: &BTreeMap<Module, Imports>) -> Arrows {
-    let mut arrows = Arrows::new();
+fn graph(modules: &BTreeMap<Module, Imports>) -> ImportGraph {
+    let mut graph = ImportGraph::new();
     for (from, imports) in modules {
         for to in imports.iter().filter_map(|(_, path)| resolve(modules, from, path, 0)) {
             let common = from.iter().zip(&to).take_while(|(a, b)| a == b).count();
             if let (Some(importing), Some(imported)) = (from.get(common), to.get(common)) {
-                let folder = arrows.entry(from[..common].to_vec()).or_default();
+                let folder = graph.entry(from[..common].to_vec()).or_default();
                 let places = folder.entry(importing.clone()).or_default();
                 places
                     .entry(imported.clone())
@@ -145,11 +143,11 @@ fn arrows(modules: &BTreeMap<Module, Imports>) -> Arrows {
             }
         }
     }
-    arrows
+    graph
 }
 
 /// The imports that lead from a module back to itself, if any.
-fn circle(folder: &BTreeMap<String, BTreeMap<String, String>>) -> Option<Vec<&str>> {
+fn cycle(folder: &BTreeMap<String, BTreeMap<String, String>>) -> Option<Vec<&str>> {
     for start in folder.keys() {
         // How each module was first reached.
         let mut reached: BTreeMap<&str, (&str, &str)> = BTreeMap::new();
@@ -177,29 +175,31 @@ fn circle(folder: &BTreeMap<String, BTreeMap<String, String>>) -> Option<Vec<&st
 }
 
 #[test]
-fn no_imports_go_in_a_circle() {
-    let (mut count, mut circles) = (0, Vec::new());
-    for name in CRATES {
+fn no_import_cycles() {
+    let (mut count, mut cycles) = (0, Vec::new());
+    let manifest = fs::read_to_string(workspace().join("Cargo.toml")).expect("the manifest can be read");
+    let (members, _) = manifest.split_once("\n]").expect("the manifest begins with the members");
+    for name in members.lines().filter_map(|line| line.trim().strip_prefix('"')?.strip_suffix("\",")) {
         let mut modules = BTreeMap::new();
         read(&workspace().join(name).join("src"), &Module::new(), &mut modules);
-        for (folder, arrows) in arrows(&modules) {
-            count += arrows.values().map(BTreeMap::len).sum::<usize>();
-            if let Some(way) = circle(&arrows) {
+        for (folder, graph) in graph(&modules) {
+            count += graph.values().map(BTreeMap::len).sum::<usize>();
+            if let Some(way) = cycle(&graph) {
                 let place = [&[format!("{name}/src")], folder.as_slice()].concat().join("/");
-                circles.push(format!("in {place}:\n  {}", way.join("\n  ")));
+                cycles.push(format!("in {place}:\n  {}", way.join("\n  ")));
             }
         }
     }
-    assert!(count >= LEAST_IMPORTS, "only {count} imports between modules were found");
+    assert!(count >= MIN_IMPORTS, "only {count} imports between modules were found");
     assert!(
-        circles.is_empty(),
-        "these imports go in a circle; move what both sides need to a module that imports neither:\n{}",
-        circles.join("\n")
+        cycles.is_empty(),
+        "these imports form a cycle; move what both sides need to a module that imports neither:\n{}",
+        cycles.join("\n")
     );
 }
 
 #[test]
-fn a_circle_is_found() {
+fn cycle_is_found() {
     let module = |name: &str| -> Module {
         name.split("::").filter(|part| !part.is_empty()).map(str::to_owned).collect()
     };
@@ -212,11 +212,11 @@ fn a_circle_is_found() {
     ];
     let mut modules: BTreeMap<Module, Imports> =
         sources.iter().map(|(name, source)| (module(name), imports(source))).collect();
-    let found = arrows(&modules);
-    assert_eq!(found.values().find_map(circle), None, "{found:?}");
+    let found = graph(&modules);
+    assert_eq!(found.values().find_map(cycle), None, "{found:?}");
     assert_eq!(found[&module("")]["b"]["a"], "b imports a::inner");
 
     modules.insert(module("c"), imports("fn made() -> crate::b::Made {}\n"));
-    let found = arrows(&modules);
-    assert_eq!(circle(&found[&module("")]), Some(vec!["a imports c", "c imports b", "b imports a::inner"]));
+    let found = graph(&modules);
+    assert_eq!(cycle(&found[&module("")]), Some(vec!["a imports c", "c imports b", "b imports a::inner"]));
 }

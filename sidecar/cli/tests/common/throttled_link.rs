@@ -18,7 +18,7 @@ const PIECE: usize = 16 << 10;
 const BUFFER: u32 = 64 << 10;
 
 /// One direction of the link: the time until which it is busy.
-type Way = Arc<Mutex<Instant>>;
+type Direction = Arc<Mutex<Instant>>;
 
 /// The rate, and the number of bytes so far.
 #[derive(Debug, Default)]
@@ -30,17 +30,17 @@ struct Gauge {
 
 /// A link to one member, which closes when it is dropped.
 #[derive(Debug)]
-pub struct Narrow {
+pub struct ThrottledLink {
     /// The address at which peers reach the member.
     pub address: SocketAddr,
     gauge: Arc<Gauge>,
     listening: JoinHandle<()>,
 }
 
-impl Narrow {
+impl ThrottledLink {
     /// A link to a member that listens at `member`, now or later, with `rate` bytes per
     /// second in each direction.
-    pub async fn to(member: SocketAddr, rate: u64) -> Narrow {
+    pub async fn to(member: SocketAddr, rate: u64) -> ThrottledLink {
         let socket = socket();
         socket.set_reuseaddr(true).unwrap();
         socket.bind(super::free_address()).unwrap();
@@ -48,7 +48,7 @@ impl Narrow {
         let address = listener.local_addr().unwrap();
         let gauge = Arc::new(Gauge { rate: AtomicU64::new(rate), passed: AtomicU64::new(0) });
         let listening = tokio::spawn(listen(listener, member, gauge.clone()));
-        Narrow { address, gauge, listening }
+        ThrottledLink { address, gauge, listening }
     }
 
     /// Sets the rate in bytes per second for each direction; 0: unlimited.
@@ -62,7 +62,7 @@ impl Narrow {
     }
 }
 
-impl Drop for Narrow {
+impl Drop for ThrottledLink {
     fn drop(&mut self) {
         self.listening.abort();
     }
@@ -77,7 +77,7 @@ fn socket() -> TcpSocket {
 }
 
 async fn listen(listener: TcpListener, member: SocketAddr, gauge: Arc<Gauge>) {
-    let ways: [Way; 2] = std::array::from_fn(|_| Arc::new(Mutex::new(Instant::now())));
+    let ways: [Direction; 2] = std::array::from_fn(|_| Arc::new(Mutex::new(Instant::now())));
     // The connections end with this task.
     let mut connections = JoinSet::new();
     loop {
@@ -90,7 +90,7 @@ async fn listen(listener: TcpListener, member: SocketAddr, gauge: Arc<Gauge>) {
     }
 }
 
-async fn connect(stream: TcpStream, member: SocketAddr, [there, back]: [Way; 2], gauge: Arc<Gauge>) {
+async fn connect(stream: TcpStream, member: SocketAddr, [there, back]: [Direction; 2], gauge: Arc<Gauge>) {
     // A member that is down refuses the connection.
     let Ok(other) = socket().connect(member).await else { return };
     for end in [&stream, &other] {
@@ -108,7 +108,7 @@ async fn connect(stream: TcpStream, member: SocketAddr, [there, back]: [Way; 2],
 async fn carry(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
-    way: Way,
+    way: Direction,
     gauge: &Gauge,
 ) -> std::io::Result<()> {
     let mut piece = vec![0; PIECE];

@@ -1,4 +1,4 @@
-//! Consumers, trimming, inactive members, and answers that are not read.
+//! Consumers, trimming, inactive members, and responses that are not read.
 
 use super::*;
 use crate::common::{Member, stderr};
@@ -10,43 +10,31 @@ async fn consumers_block_trimming_and_trims_are_reported() {
     let socket = &cluster.members[0].socket;
     let many = json!({"entries": vec![json!({"text": "x"}); 50]}).to_string();
     for _ in 0..2 {
-        done(socket, "/v1/entries", &[JSON[0], JSON[1], "-d", &many]).await;
+        curl_ok(socket, "/v1/entries", &[JSON[0], JSON[1], "-d", &many]).await;
     }
     let name = "/v1/consumers/a%2Fb%20c";
-    for spoken in SPOKEN {
-        let told = curl(socket, "/v1/consumers/nobody?index=1", &[spoken, "-X", "POST"]).await;
-        assert_eq!(told.reason(), (404, "UNKNOWN_CONSUMER"));
-        let told = curl(socket, "/v1/consumers/nobody", &[spoken]).await;
-        assert_eq!(told.reason(), (404, "UNKNOWN_CONSUMER"));
+    for version in HTTP_VERSIONS {
+        let response = curl(socket, "/v1/consumers/nobody?index=1", &[version, "-X", "POST"]).await;
+        assert_eq!(response.reason(), (404, "UNKNOWN_CONSUMER"));
+        let response = curl(socket, "/v1/consumers/nobody", &[version]).await;
+        assert_eq!(response.reason(), (404, "UNKNOWN_CONSUMER"));
     }
     let registered = |created| json!({"index": 0, "created": created, "lag": 100});
-    assert_eq!(done(socket, name, &["-X", "PUT"]).await, registered(true));
-    assert_eq!(done(socket, name, &["-X", "PUT"]).await, registered(false));
-    assert_eq!(
-        done(socket, &format!("{name}?index=60"), &["-X", "POST"]).await,
-        json!({"index": 60, "lag": 40})
-    );
-    // An advance never moves it back.
-    assert_eq!(
-        done(socket, &format!("{name}?index=7"), &["-X", "POST"]).await,
-        json!({"index": 60, "lag": 40})
-    );
-    // A seek does.
-    assert_eq!(
-        done(socket, &format!("{name}?index=7"), &["-X", "PATCH"]).await,
-        json!({"index": 7, "lag": 93})
-    );
-    assert_eq!(
-        done(socket, &format!("{name}?index=60"), &["-X", "PATCH"]).await,
-        json!({"index": 60, "lag": 40})
-    );
-    let put = done(socket, &format!("{name}?expiry_ms=60000"), &["-X", "PUT"]).await;
+    assert_eq!(curl_ok(socket, name, &["-X", "PUT"]).await, registered(true));
+    assert_eq!(curl_ok(socket, name, &["-X", "PUT"]).await, registered(false));
+    // An advance (POST) never moves it back; a seek (PATCH) does.
+    for (method, requested, index) in [("POST", 60, 60), ("POST", 7, 60), ("PATCH", 7, 7), ("PATCH", 60, 60)]
+    {
+        let moved = curl_ok(socket, &format!("{name}?index={requested}"), &["-X", method]).await;
+        assert_eq!(moved, json!({"index": index, "lag": 100 - index}));
+    }
+    let put = curl_ok(socket, &format!("{name}?expiry_ms=60000"), &["-X", "PUT"]).await;
     assert_eq!(put, json!({"index": 60, "created": false, "lag": 40}));
-    assert_eq!(done(socket, name, &[]).await["expiry_ms"], 60_000);
-    done(socket, &format!("{name}?expiry_ms=0"), &["-X", "PUT"]).await;
+    assert_eq!(curl_ok(socket, name, &[]).await["expiry_ms"], 60_000);
+    curl_ok(socket, &format!("{name}?expiry_ms=0"), &["-X", "PUT"]).await;
     let consumer = json!({"name": "a/b c", "index": 60, "lag": 40});
-    assert_eq!(done(socket, name, &[]).await, consumer);
-    let all = done(socket, "/v1/consumers", &[]).await;
+    assert_eq!(curl_ok(socket, name, &[]).await, consumer);
+    let all = curl_ok(socket, "/v1/consumers", &[]).await;
     assert_eq!(all, json!({"consumers": [consumer], "first_index": 1, "last_index": 100}));
     for (path, arguments, status, reason) in [
         ("?index=101", &["-X", "POST"][..], 409, "BEYOND_TAIL"),
@@ -61,33 +49,33 @@ async fn consumers_block_trimming_and_trims_are_reported() {
         ("%ff", &["-X", "PUT"], 400, "INVALID"),
         ("%0a", &["-X", "PUT"], 400, "INVALID"),
     ] {
-        let told = curl(socket, &format!("{name}{path}"), arguments).await;
-        assert_eq!(told.reason(), (status, reason), "{path} {arguments:?}");
+        let response = curl(socket, &format!("{name}{path}"), arguments).await;
+        assert_eq!(response.reason(), (status, reason), "{path} {arguments:?}");
     }
     let output = cluster.members[0].admin(&["settings", "--retain-entries", "1"]);
     assert!(output.status.success(), "{}", stderr(&output));
     let first = until("the log is trimmed", || async {
-        let appended = done(socket, "/v1/entries", &[JSON[0], JSON[1], "-d", &many]).await;
-        done(socket, &format!("{name}?index={}", appended["first_index"]), &["-X", "POST"]).await;
-        let first = done(socket, "/v1/tail", &[]).await["first_index"].as_u64().unwrap();
+        let appended = curl_ok(socket, "/v1/entries", &[JSON[0], JSON[1], "-d", &many]).await;
+        curl_ok(socket, &format!("{name}?index={}", appended["first_index"]), &["-X", "POST"]).await;
+        let first = curl_ok(socket, "/v1/tail", &[]).await["first_index"].as_u64().unwrap();
         if first > 1 { Ok(first) } else { Err(first) }
     })
     .await;
-    let position = done(socket, name, &[]).await["index"].as_u64().unwrap();
+    let position = curl_ok(socket, name, &[]).await["index"].as_u64().unwrap();
     assert!(first <= position, "{first} {position}");
     for path in ["/v1/entries?from=1", "/v1/entries/stream?from=1"] {
-        let told = curl(socket, path, &[]).await;
-        assert_eq!(told.reason(), (410, "COMPACTED"), "{path}");
-        assert!(told.body["first_index"].as_u64().unwrap() >= first, "{told:?}");
+        let response = curl(socket, path, &[]).await;
+        assert_eq!(response.reason(), (410, "COMPACTED"), "{path}");
+        assert!(response.body["first_index"].as_u64().unwrap() >= first, "{response:?}");
     }
-    let page = done(socket, "/v1/entries?limit=1", &[]).await;
+    let page = curl_ok(socket, "/v1/entries?limit=1", &[]).await;
     // The log is trimmed further.
     let index = page["entries"][0]["index"].as_u64().unwrap();
     assert!((first..=page["first_index"].as_u64().unwrap()).contains(&index), "{page}");
-    assert_eq!(done(socket, name, &["-X", "DELETE"]).await, json!({}));
-    assert_eq!(done(socket, name, &["-X", "DELETE"]).await, json!({}));
+    assert_eq!(curl_ok(socket, name, &["-X", "DELETE"]).await, json!({}));
+    assert_eq!(curl_ok(socket, name, &["-X", "DELETE"]).await, json!({}));
     assert_eq!(curl(socket, name, &[]).await.reason(), (404, "UNKNOWN_CONSUMER"));
-    assert_eq!(done(socket, "/v1/checkpoints", &[]).await, json!({"checkpoints": []}));
+    assert_eq!(curl_ok(socket, "/v1/checkpoints", &[]).await, json!({"checkpoints": []}));
 }
 
 /// docs: socket.md, "With curl": a stream has the same beginnings and ends as over gRPC, and says that it ended.
@@ -97,9 +85,9 @@ async fn a_stream_goes_from_a_position_to_an_end() {
     let cluster = Cluster::of(1).await;
     let socket = &cluster.members[0].socket;
     for text in ["a", "b", "c", "d"] {
-        done(socket, "/v1/entries", &["-d", text]).await;
+        curl_ok(socket, "/v1/entries", &["-d", text]).await;
     }
-    done(socket, "/v1/consumers/billing?index=2", &["-X", "PUT"]).await;
+    curl_ok(socket, "/v1/consumers/billing?index=2", &["-X", "PUT"]).await;
     let read = async |path: &str, arguments: &[&str]| {
         let mut events = Events::open(socket, &format!("/v1/entries/stream?{path}"), arguments);
         let mut ids = Vec::new();
@@ -116,8 +104,8 @@ async fn a_stream_goes_from_a_position_to_an_end() {
         ("from=now&until=tail", "end"),
         ("from=3&until=0", "end"),
     ] {
-        for spoken in SPOKEN {
-            assert_eq!(read(path, &[spoken]).await, ids, "{path}");
+        for version in HTTP_VERSIONS {
+            assert_eq!(read(path, &[version]).await, ids, "{path}");
         }
     }
     assert_eq!(read("consumer=billing&until=tail", &["-H", "Last-Event-ID: 3"]).await, "4 end");
@@ -131,15 +119,15 @@ async fn member_reports_features_limits_and_history() {
     use synod_proto::v1::cluster_client::ClusterClient;
     let cluster = Cluster::of(1).await;
     let socket = &cluster.members[0].socket;
-    let info = done(socket, "/v1/info", &[]).await;
+    let info = curl_ok(socket, "/v1/info", &[]).await;
     let mut grpc = ClusterClient::new(synod_client::wire::channel(socket).unwrap());
-    let told = grpc.server_info(ServerInfoRequest {}).await.unwrap().into_inner();
-    assert_eq!((&info["features"], &info["log"]), (&json!(told.features), &json!(told.log)));
-    let limits = told.limits.unwrap();
+    let response = grpc.server_info(ServerInfoRequest {}).await.unwrap().into_inner();
+    assert_eq!((&info["features"], &info["log"]), (&json!(response.features), &json!(response.log)));
+    let limits = response.limits.unwrap();
     assert_eq!(info["limits"]["call_entries"], limits.call_entries);
     assert_eq!(info["limits"]["header_value_bytes"], limits.header_value_bytes);
     assert!(info["entry_bytes"].as_u64().is_some_and(|bytes| bytes <= limits.entry_bytes), "{info}");
-    let history = done(socket, "/v1/history", &[]).await;
+    let history = curl_ok(socket, "/v1/history", &[]).await;
     assert_eq!(history["configurations"][0]["version"], 1);
     assert!(history["leaders"][0]["fencing_epoch"].as_u64().is_some_and(|epoch| epoch > 0), "{history}");
 }
@@ -149,13 +137,13 @@ async fn member_reports_features_limits_and_history() {
 async fn member_without_cluster_reports_its_state() {
     let cluster = Cluster::empty(1).await;
     let socket = &cluster.members[0].socket;
-    assert_eq!(done(socket, "/v1/status", &[]).await["state"], "uninitialized");
-    let info = done(socket, "/v1/info", &[]).await;
+    assert_eq!(curl_ok(socket, "/v1/status", &[]).await["state"], "uninitialized");
+    let info = curl_ok(socket, "/v1/info", &[]).await;
     assert_eq!((&info["entry_bytes"], &info["log"]), (&Value::Null, &Value::Null), "{info}");
     assert_eq!(info["state"], "uninitialized");
-    assert_eq!(done(socket, "/v1/history", &[]).await, json!({"configurations": [], "leaders": []}));
-    let told = curl(socket, "/v1/entries?timeout_ms=500", &["-d", "x"]).await;
-    assert_eq!((told.reason(), &told.body["outcome"]), ((503, "NOT_ACTIVE"), &json!("NOT_APPENDED")));
+    assert_eq!(curl_ok(socket, "/v1/history", &[]).await, json!({"configurations": [], "leaders": []}));
+    let response = curl(socket, "/v1/entries?timeout_ms=500", &["-d", "x"]).await;
+    assert_eq!((response.reason(), &response.body["outcome"]), ((503, "NOT_ACTIVE"), &json!("NOT_APPENDED")));
 }
 
 /// Only allowed users may use the socket: others get the same error as over gRPC.
@@ -168,9 +156,9 @@ async fn other_users_are_rejected() {
     member.extra = vec!["--allowed-uids".to_owned(), "4242".to_owned()];
     member.start();
     until("the socket is there", || async { UnixStream::connect(&member.socket).await }).await;
-    for spoken in SPOKEN {
-        let told = curl(&member.socket, "/v1/info", &[spoken]).await;
-        assert_eq!(told.reason(), (403, "UID"));
+    for version in HTTP_VERSIONS {
+        let response = curl(&member.socket, "/v1/info", &[version]).await;
+        assert_eq!(response.reason(), (403, "UID"));
     }
 }
 
@@ -184,10 +172,11 @@ fn descriptors(member: &Member) -> usize {
 async fn stream_ends_when_client_disconnects() {
     let cluster = Cluster::of(1).await;
     let member = &cluster.members[0];
-    done(&member.socket, "/v1/entries", &["-d", "x"]).await;
+    curl_ok(&member.socket, "/v1/entries", &["-d", "x"]).await;
     let mut streams = Vec::new();
     for number in 0..20 {
-        let mut events = Events::open(&member.socket, "/v1/entries/stream?from=1", &[SPOKEN[number % 2]]);
+        let mut events =
+            Events::open(&member.socket, "/v1/entries/stream?from=1", &[HTTP_VERSIONS[number % 2]]);
         assert_eq!(events.next().await.unwrap().0, "1");
         streams.push(events);
     }
@@ -201,7 +190,7 @@ async fn stream_ends_when_client_disconnects() {
     .await;
 }
 
-/// Unread answers over HTTP/1.1 make room for those of others: the call ends, and so does its connection.
+/// Unread responses over HTTP/1.1 make room for those of others: the request ends, and so does its connection.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn unread_responses_are_evicted() {
@@ -211,7 +200,7 @@ async fn unread_responses_are_evicted() {
     for size in [1_000, 800] {
         let entry = dir.join("entry");
         std::fs::write(&entry, vec![b'x'; size << 10]).unwrap();
-        done(&member.socket, "/v1/entries", &["--data-binary", &format!("@{}", entry.display())]).await;
+        curl_ok(&member.socket, "/v1/entries", &["--data-binary", &format!("@{}", entry.display())]).await;
     }
     let before = descriptors(member);
     let ended = || member.metric("synod_socket_answers_ended_total");
@@ -221,13 +210,13 @@ async fn unread_responses_are_evicted() {
         assert!(held.len() < 100, "more than 20 MiB are held");
         let mut stream = UnixStream::connect(&member.socket).await.unwrap();
         stream.write_all(b"GET /v1/entries?from=1&limit=1 HTTP/1.1\r\nhost: a\r\n\r\n").await.unwrap();
-        // The response has begun, or the call was rejected.
+        // The response has begun, or the request was rejected.
         tokio::time::timeout(TIMEOUT, stream.readable()).await.expect("something comes").unwrap();
         held.push(stream);
     }
-    // A smaller answer takes precedence.
+    // A smaller response takes precedence.
     assert_eq!(ended(), 0);
-    let page = done(&member.socket, "/v1/entries?from=2", &[]).await;
+    let page = curl_ok(&member.socket, "/v1/entries?from=2", &[]).await;
     assert_eq!(page["entries"][0]["text"].as_str().map(str::len), Some(800 << 10));
     assert_eq!(ended(), 1);
     until("one that was refused and one that was ended are closed", || async {

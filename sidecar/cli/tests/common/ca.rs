@@ -11,20 +11,20 @@ const SERVER: &str = "member.synod.test";
 pub const LONG: Duration = Duration::days(1);
 
 /// A cluster's certificate authority.
-pub struct Authority {
+pub struct Ca {
     pub pem: String,
     issuer: Issuer<'static, KeyPair>,
     prefix: String,
 }
 
-impl Authority {
-    pub fn new(uid: &str) -> Authority {
+impl Ca {
+    pub fn new(uid: &str) -> Ca {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let pem = params.self_signed(&key).unwrap().pem();
         let prefix = format!("spiffe://synod.dev/ns/test/cluster/{uid}");
-        Authority { pem, issuer: Issuer::new(params, key), prefix }
+        Ca { pem, issuer: Issuer::new(params, key), prefix }
     }
 
     /// A certificate and its key, valid from now on for this time.

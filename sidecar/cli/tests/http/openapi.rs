@@ -1,4 +1,4 @@
-//! Everything in /openapi.json exists, and answers as described.
+//! Everything in /openapi.json exists, and responds as described.
 
 use super::*;
 
@@ -91,15 +91,15 @@ fn a_difference_is_found() {
 async fn responses_match_the_api_description() {
     let cluster = Cluster::of(1).await;
     let socket = &cluster.members[0].socket;
-    let document = done(socket, "/openapi.json", &[]).await;
+    let document = curl_ok(socket, "/openapi.json", &[]).await;
     assert_eq!(document["openapi"], "3.1.0");
     let operations = operations(&document);
     let mut names: Vec<_> = operations.iter().map(|(method, path, _)| format!("{method} {path}")).collect();
     names.sort();
     assert_eq!(names, OPERATIONS);
-    done(socket, "/v1/consumers/billing?index=0", &["-X", "PUT"]).await;
-    done(socket, "/v1/entries", &["-d", "x"]).await;
-    let saved = done(socket, "/v1/checkpoints/1", &["-X", "PUT", "-d", "x"]).await;
+    curl_ok(socket, "/v1/consumers/billing?index=0", &["-X", "PUT"]).await;
+    curl_ok(socket, "/v1/entries", &["-d", "x"]).await;
+    let saved = curl_ok(socket, "/v1/checkpoints/1", &["-X", "PUT", "-d", "x"]).await;
     let named = format!("?length=1&digest={}", saved["digest"].as_str().unwrap());
     // Deletions come last.
     let (last, first): (Vec<_>, Vec<_>) = operations.iter().partition(|(method, ..)| method == "delete");
@@ -124,7 +124,7 @@ async fn responses_match_the_api_description() {
             let output = curl_command(socket, &format!("{real}{query}"), &arguments).output().await.unwrap();
             assert_eq!(output.stdout, b"x", "{method} {path}");
         } else {
-            let value = done(socket, &format!("{real}{query}"), &arguments).await;
+            let value = curl_ok(socket, &format!("{real}{query}"), &arguments).await;
             let schema = &content["application/json"]["schema"];
             assert_eq!(differs(&document, schema, &value), None, "{method} {path}");
         }
@@ -137,14 +137,14 @@ async fn responses_match_the_api_description() {
         let schema = &operation["responses"]["default"]["content"]["application/problem+json"]["schema"];
         assert_eq!(differs(&document, schema, &failed.body), None, "{method} {path}");
         let parameters = operation["parameters"].as_array().unwrap().iter();
-        for told in parameters.filter(|told| told["in"] == "query") {
-            if told["required"] == true {
+        for response in parameters.filter(|response| response["in"] == "query") {
+            if response["required"] == true {
                 let rejected = curl(socket, &real, &arguments).await;
                 assert_eq!(rejected.reason(), (400, "INVALID"), "{method} {path}");
                 assert!(rejected.body["detail"].as_str().unwrap().contains(" is missing: "), "{rejected:?}");
             }
             // Not a number: the request is rejected for that, and has no other effect.
-            let name = told["name"].as_str().unwrap();
+            let name = response["name"].as_str().unwrap();
             let query = if query.is_empty() { "?".to_owned() } else { format!("{query}&") };
             let rejected = curl(socket, &format!("{real}{query}{name}=x"), &arguments).await;
             rejected.reason();
@@ -154,7 +154,7 @@ async fn responses_match_the_api_description() {
     }
 }
 
-/// The headers of an endless answer.
+/// The headers of an endless response.
 async fn head(socket: &Path, request: &str) -> String {
     let mut stream = BufReader::new(UnixStream::connect(socket).await.unwrap());
     stream.write_all(request.as_bytes()).await.unwrap();
@@ -199,12 +199,12 @@ async fn the_documented_commands_work() {
             assert!(line.starts_with(begins), "{line}");
         } else {
             let output = shell.output().await.unwrap();
-            let (told, said) =
+            let (response, errors) =
                 (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-            assert!(output.status.success(), "{line}: {told} {said}");
+            assert!(output.status.success(), "{line}: {response} {errors}");
         }
         count += 1;
     }
     assert_eq!(count, 24);
-    assert_eq!(done(socket, "/v1/tail", &[]).await["last_index"], 6);
+    assert_eq!(curl_ok(socket, "/v1/tail", &[]).await["last_index"], 6);
 }

@@ -24,7 +24,7 @@ async fn bytes(socket: &Path, path: &str, arguments: &[&str]) -> Vec<u8> {
 async fn with_entries() -> Cluster {
     let cluster = Cluster::of(1).await;
     for text in ["a", "b", "c"] {
-        done(&cluster.members[0].socket, "/v1/entries", &["-d", text]).await;
+        curl_ok(&cluster.members[0].socket, "/v1/entries", &["-d", text]).await;
     }
     cluster
 }
@@ -38,30 +38,30 @@ async fn checkpoint_round_trips() {
     let state = large();
     let (file, sent) = (dir.join("state"), format!("@{}", dir.join("state").display()));
     std::fs::write(&file, &state).unwrap();
-    for (index, spoken) in (1..).zip(SPOKEN) {
+    for (index, version) in (1..).zip(HTTP_VERSIONS) {
         // With and without its length.
-        for told in
+        for response in
             [&["-H", "content-type: application/octet-stream"][..], &["-H", "transfer-encoding: chunked"]]
         {
-            if spoken.contains("http2") && told[1].contains("chunked") {
+            if version.contains("http2") && response[1].contains("chunked") {
                 continue;
             }
             let path = format!("/v1/checkpoints/{index}?digest={}", digest(&state));
-            let arguments = [&[spoken, "-X", "PUT", "--data-binary", &sent], told].concat();
-            let saved = done(socket, &path, &arguments).await;
+            let arguments = [&[version, "-X", "PUT", "--data-binary", &sent], response].concat();
+            let saved = curl_ok(socket, &path, &arguments).await;
             let expected =
                 json!({"index": index, "length": state.len(), "digest": digest(&state), "here": true});
             assert_eq!(saved, expected);
         }
         for path in [format!("/v1/checkpoints/{index}"), "/v1/checkpoints/newest".to_owned()] {
-            assert!(bytes(socket, &path, &[spoken]).await == state, "{path}");
+            assert!(bytes(socket, &path, &[version]).await == state, "{path}");
         }
         // curl does not request the part that it already has.
         let part = dir.join("part");
         std::fs::write(&part, &state[..4_000_000]).unwrap();
-        bytes(socket, "/v1/checkpoints/newest", &[spoken, "-C", "-", "-o", part.to_str().unwrap()]).await;
+        bytes(socket, "/v1/checkpoints/newest", &[version, "-C", "-", "-o", part.to_str().unwrap()]).await;
         assert!(std::fs::read(&part).unwrap() == state);
-        let head = bytes(socket, "/v1/checkpoints/newest", &[spoken, "-r", "10-19", "-D", "-"]).await;
+        let head = bytes(socket, "/v1/checkpoints/newest", &[version, "-r", "10-19", "-D", "-"]).await;
         let head = String::from_utf8_lossy(&head).into_owned();
         assert!(head.contains(" 206"), "{head}");
         for header in [
@@ -72,7 +72,7 @@ async fn checkpoint_round_trips() {
         ] {
             assert!(head.contains(&header), "{header}: {head}");
         }
-        let beyond = curl(socket, "/v1/checkpoints/newest", &[spoken, "-r", "6000000-"]).await;
+        let beyond = curl(socket, "/v1/checkpoints/newest", &[version, "-r", "6000000-"]).await;
         assert_eq!(beyond.reason(), (416, "INVALID"));
     }
     // gRPC returns the same checkpoint.
@@ -90,11 +90,11 @@ async fn interrupted_upload_resumes() {
     let socket = &member.socket;
     let state = large();
     let named = format!("digest={}&length={}", digest(&state), state.len());
-    let standing = || async {
-        let told = done(socket, &format!("/v1/checkpoints/3/standing?{named}"), &[]).await;
-        told["bytes"].as_u64().unwrap()
+    let received_bytes = || async {
+        let response = curl_ok(socket, &format!("/v1/checkpoints/3/standing?{named}"), &[]).await;
+        response["bytes"].as_u64().unwrap()
     };
-    assert_eq!(standing().await, 0);
+    assert_eq!(received_bytes().await, 0);
     let mut stream = UnixStream::connect(socket).await.unwrap();
     let length = state.len();
     let head = format!(
@@ -105,7 +105,7 @@ async fn interrupted_upload_resumes() {
     stream.write_all(&state[..3_000_000]).await.unwrap();
     drop(stream);
     let stands = until("a part of it stands", || async {
-        match standing().await {
+        match received_bytes().await {
             0 => Err(0),
             some => Ok(some),
         }
@@ -115,7 +115,7 @@ async fn interrupted_upload_resumes() {
     let rest = dir.join("rest");
     std::fs::write(&rest, &state[usize::try_from(stands).unwrap()..]).unwrap();
     let path = format!("/v1/checkpoints/3?digest={}&offset={stands}", digest(&state));
-    let saved = done(socket, &path, &["-T", rest.to_str().unwrap()]).await;
+    let saved = curl_ok(socket, &path, &["-T", rest.to_str().unwrap()]).await;
     assert_eq!((saved["index"].as_u64(), saved["length"].as_u64()), (Some(3), Some(6_000_000)));
     assert!(bytes(socket, "/v1/checkpoints/3", &[]).await == state);
     // Over gRPC, the same question begins a save, which ends at once.
@@ -142,9 +142,9 @@ async fn invalid_checkpoint_is_rejected() {
         (format!("/v1/checkpoints/1?digest={wrong}&offset=1"), (409, "OFFSET")),
         ("/v1/checkpoints/newest".to_owned(), (405, "INVALID")),
     ] {
-        for spoken in SPOKEN {
-            let told = curl(socket, &path, &[spoken, "-X", "PUT", "-d", "state"]).await;
-            assert_eq!(told.reason(), expected, "{path}: {told:?}");
+        for version in HTTP_VERSIONS {
+            let response = curl(socket, &path, &[version, "-X", "PUT", "-d", "state"]).await;
+            assert_eq!(response.reason(), expected, "{path}: {response:?}");
         }
     }
     for (path, expected) in [
@@ -155,5 +155,5 @@ async fn invalid_checkpoint_is_rejected() {
     ] {
         assert_eq!(curl(socket, path, &[]).await.reason(), expected, "{path}");
     }
-    assert_eq!(done(socket, "/v1/checkpoints", &[]).await["checkpoints"], json!([]));
+    assert_eq!(curl_ok(socket, "/v1/checkpoints", &[]).await["checkpoints"], json!([]));
 }

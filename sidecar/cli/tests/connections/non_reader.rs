@@ -1,7 +1,7 @@
 //! Clients that request a lot, with windows for all of it, and never read from their sockets.
 
-use super::local::{Raw, beside, framed, prefix};
-use super::{patient, stops_at_once, telling};
+use super::local::{Raw, framed, prefix, well_behaved_client};
+use super::{long_timeout, stops_at_once, with_log_file};
 use crate::common::{Member, until};
 use bytes::Bytes;
 use std::path::Path;
@@ -17,14 +17,14 @@ use tonic::codegen::tokio_stream::StreamExt;
 /// Window of every stream and connection: the bytes that may be sent before the reader confirms any.
 const WIDE: u32 = 1 << 30;
 /// Calls on each connection.
-const CALLS: usize = 256;
+const REQUESTS: usize = 256;
 /// Connections of each kind.
 const CONNECTIONS: usize = 8;
 
 /// A stream that is written to but never read.
-struct Deaf(UnixStream);
+struct NonReader(UnixStream);
 
-impl AsyncRead for Deaf {
+impl AsyncRead for NonReader {
     fn poll_read(
         self: Pin<&mut Self>,
         _: &mut Context<'_>,
@@ -34,7 +34,7 @@ impl AsyncRead for Deaf {
     }
 }
 
-impl AsyncWrite for Deaf {
+impl AsyncWrite for NonReader {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -53,14 +53,14 @@ impl AsyncWrite for Deaf {
 }
 
 /// A connection with wide windows from which nothing is ever read.
-async fn deaf(path: &Path) -> Raw {
-    let stream = Deaf(UnixStream::connect(path).await.unwrap());
+async fn non_reader(path: &Path) -> Raw {
+    let stream = NonReader(UnixStream::connect(path).await.unwrap());
     let mut builder = h2::client::Builder::new();
     builder
         .initial_window_size(WIDE)
         .initial_connection_window_size(WIDE)
         .max_frame_size((1 << 24) - 1)
-        .initial_max_send_streams(CALLS);
+        .initial_max_send_streams(REQUESTS);
     let (calls, connection) = builder.handshake(stream).await.unwrap();
     Raw::new(calls, connection)
 }
@@ -71,7 +71,7 @@ async fn fill(member: &Member) {
     let client = member.client();
     for number in 0..32_u8 {
         let entries = (0..4).map(|_| Bytes::from(vec![number; 250 << 10])).collect();
-        client.append_with(entries, patient()).await.unwrap();
+        client.append_with(entries, long_timeout()).await.unwrap();
     }
 }
 
@@ -83,32 +83,32 @@ fn subscriptions() -> Bytes {
     framed(&SubscribeRequest { start: Some(Start::From(1)), end: None })
 }
 
-/// Opens calls on connections that are never read, and waits until the member has answered each call
+/// Opens calls on connections that are never read, and waits until the member has answered each request
 /// or closed its connection.
-async fn ask(member: &Member, held: &mut Vec<Box<dyn std::any::Any + Send>>) {
+async fn query(member: &Member, held: &mut Vec<Box<dyn std::any::Any + Send>>) {
     let mut sent = 0;
     for _ in 0..CONNECTIONS {
         for (method, message) in [("Read", reads(300 << 10)), ("Subscribe", subscriptions())] {
-            let mut raw = deaf(&member.socket).await;
-            for _ in 0..CALLS {
+            let mut raw = non_reader(&member.socket).await;
+            for _ in 0..REQUESTS {
                 let Some((response, mut body)) = raw.call(method, false).await else { break };
                 drop(body.send_data(message.clone(), true));
                 held.push(Box::new((response, body)));
             }
-            sent += CALLS;
+            sent += REQUESTS;
             held.push(Box::new(raw));
         }
     }
     until("each call is answered, or its connection closed", || async {
-        let begun: u64 = ["Log.Read", "Log.Subscribe"].iter().map(|call| answered(member, call)).sum();
+        let begun: u64 = ["Log.Read", "Log.Subscribe"].iter().map(|call| responded(member, call)).sum();
         let closed = number(member, "synod_socket_connections_stalled_total ");
-        let seen = begun + closed * CALLS as u64;
+        let seen = begun + closed * REQUESTS as u64;
         if seen >= sent as u64 { Ok(()) } else { Err((begun, closed, sent)) }
     })
     .await;
 }
 
-fn answered(member: &Member, call: &str) -> u64 {
+fn responded(member: &Member, call: &str) -> u64 {
     number(member, &format!("synod_call_seconds_count{{call=\"{call}\"}} "))
 }
 
@@ -121,12 +121,12 @@ fn number(member: &Member, name: &str) -> u64 {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn responses_to_stalled_clients_stay_bounded() {
-    let (mut cluster, said) = telling().await;
+    let (mut cluster, output) = with_log_file().await;
     let member = &mut cluster.members[0];
     fill(member).await;
     let mut held = Vec::new();
-    beside(member, ask(member, &mut held)).await;
-    stops_at_once(member, &said);
+    well_behaved_client(member, query(member, &mut held)).await;
+    stops_at_once(member, &output);
 }
 
 /// Few calls, so that there is memory for all of them. Their clients read nothing, or read everything but
@@ -134,7 +134,7 @@ async fn responses_to_stalled_clients_stay_bounded() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn stalled_clients_do_not_delay_shutdown() {
-    let (mut cluster, said) = telling().await;
+    let (mut cluster, output) = with_log_file().await;
     let member = &mut cluster.members[0];
     fill(member).await;
     until("the calls that filled the log have ended", || async {
@@ -143,8 +143,8 @@ async fn stalled_clients_do_not_delay_shutdown() {
     })
     .await;
     let mut held: Vec<Box<dyn std::any::Any + Send>> = Vec::new();
-    for mut raw in [deaf(&member.socket).await, Raw::connect(&member.socket).await] {
-        // A smaller answer could fit into the socket's buffers: its call would end, and then its connection.
+    for mut raw in [non_reader(&member.socket).await, Raw::connect(&member.socket).await] {
+        // A smaller response could fit into the socket's buffers: its request would end, and then its connection.
         for (method, message) in [("Read", reads(4 << 20)), ("Subscribe", subscriptions())] {
             let (response, mut body) = raw.call(method, false).await.unwrap();
             body.send_data(message, true).unwrap();
@@ -165,7 +165,7 @@ async fn stalled_clients_do_not_delay_shutdown() {
         held.push(Box::new(stream));
     }
     until("all calls are open", || async {
-        // A page is handed to the transport as a whole, which ends its call.
+        // A page is handed to the transport as a whole, which ends its request.
         let ended = number(member, "synod_calls_total{call=\"GET /v1/entries\",reason=\"OK\"} ");
         let open = member.metric("synod_calls_open") + ended;
         if open >= 9 { Ok(()) } else { Err((open, ended)) }
@@ -173,9 +173,9 @@ async fn stalled_clients_do_not_delay_shutdown() {
     .await;
     // Other clients are still served.
     let client = member.client();
-    let appended = client.append_with(vec![Bytes::from_static(b"on")], patient()).await.unwrap();
+    let appended = client.append_with(vec![Bytes::from_static(b"on")], long_timeout()).await.unwrap();
     let read: Vec<_> = client.read(appended.first_index, ReadOptions::default()).collect().await;
     assert!(read.iter().all(Result::is_ok) && !read.is_empty(), "{:?}", read.last());
     drop(client);
-    stops_at_once(member, &said);
+    stops_at_once(member, &output);
 }
