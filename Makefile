@@ -16,10 +16,12 @@ NEXTEST_VERSION := 0.9.132
 DENY_VERSION := 0.19.0
 FUZZ_VERSION := 0.13.2
 TARPAULIN_VERSION := 0.37.5
+CYCLONEDX_VERSION := 0.5.10
 NEXTEST := $(CACHE)/tools/cargo-nextest-$(NEXTEST_VERSION)/bin/cargo-nextest
 DENY := $(CACHE)/tools/cargo-deny-$(DENY_VERSION)/bin/cargo-deny
 FUZZ := $(CACHE)/tools/cargo-fuzz-$(FUZZ_VERSION)/bin/cargo-fuzz
 TARPAULIN := $(CACHE)/tools/cargo-tarpaulin-$(TARPAULIN_VERSION)/bin/cargo-tarpaulin
+CYCLONEDX := $(CACHE)/tools/cargo-cyclonedx-$(CYCLONEDX_VERSION)/bin/cargo-cyclonedx
 
 BIN := $(or $(CARGO_TARGET_DIR),target)/debug
 # Builds a program and runs it. The whole workspace chooses the features of libraries, so that each is built once.
@@ -221,12 +223,12 @@ bench: rust ## Compare with etcd and NATS on this machine: make bench, QUICK=1, 
 	@SYNOD_BENCH_PEERS="$$(tests/bench/peers/build)" SYNOD_SIDECAR=target/release/synod-sidecar \
 	  target/release/synod-bench $(BENCH_ARGS)
 
-sbom: rust ## Write what the sidecar and the operator are built from (CycloneDX) to target/sbom
-	@$(call run,synod-sbom) $(SBOM_ARGS)
+sbom: rust $(CYCLONEDX) ## Write the SBOMs (CycloneDX) of the sidecar and the operator to target/sbom
+	@tests/supply/sbom '$(CYCLONEDX)' $(SBOM_ARGS)
 
 tools: rust $(NEXTEST) $(DENY) ## Install the test runner and the dependency checker, once
 
-$(NEXTEST) $(DENY) $(FUZZ) $(TARPAULIN): | rust
+$(NEXTEST) $(DENY) $(FUZZ) $(TARPAULIN) $(CYCLONEDX): | rust
 	@tests/tools/install '$(patsubst %/bin/,%,$(dir $@))'
 
 # cargo cannot be built by cargo: what must be there before anything else.
