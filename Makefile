@@ -5,7 +5,7 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 SUITES := test-process test-simulation test-torture test-sdk test-kubernetes test-e2e test-mutants test-search test-interop test-upgrade
 .PHONY: help try demo demo-down cluster cluster-down test $(SUITES) test-all suites lint verify advisories fix tools rust
-.PHONY: sdks chaos figures bench sim sim-explain opsim opsim-explain mutants search fuzz torture volumes powercut
+.PHONY: sdks chaos bench-operator bench sim sim-explain opsim opsim-explain mutants search fuzz torture volumes powercut
 .PHONY: fault-pairs
 .PHONY: cover sbom
 # Targets share target/ and the local Kubernetes.
@@ -36,21 +36,21 @@ help: ## List the targets
 	@sed -nE 's/^([a-z0-9-]+):[^#]*## (.*)/\1\t\2/p' $(MAKEFILE_LIST) \
 	  | while IFS=$$'\t' read -r target text; do printf '  %-16s %s\n' "$$target" "$$text"; done
 
-try: rust ## Try Synod on this machine, without root or Kubernetes: a job, a killed leader, a verdict
+try: rust ## Try Synod on this machine, without root or Kubernetes: append while the leader is killed
 	@cargo build --locked --workspace --bin synod
 	@tests/try/run $(BIN)
 
-demo: rust ## Show Synod at work on a real three-node Kubernetes; leaves it running
+demo: rust ## Run the demo on a real three-node Kubernetes; leaves it running
 	@$(call run,synod-demo) $(VERSION)
 
 demo-down: rust ## Remove the demo's cluster and everything that belongs to it
 	@$(CLUSTER) down --name demo
 
-cluster: rust ## Bring up a local Kubernetes named dev, with Synod's images on every node
+cluster: rust ## Start a local Kubernetes named dev, with Synod's images on every node
 	@$(UP) --name dev
 	@$(CLUSTER) images --load dev
 
-cluster-down: rust ## Remove the cluster that `make cluster` brought up
+cluster-down: rust ## Remove the cluster that `make cluster` started
 	@$(CLUSTER) down --name dev
 
 test: rust ## The tests for every change; needs Rust and a C compiler, and no root
@@ -78,7 +78,7 @@ test-sdk: sdks $(NEXTEST) ## Suite: conformance of the four SDKs; needs Go, Pyth
 	@$(call suite,sdk) -- --test-threads 4
 
 # Starts the cluster `test` with Synod's images, built with the flags $(1), until the recipe's line ends.
-test_cluster = trap '$(BIN)/synod-cluster down --quiet --name test; $(BIN)/synod-cluster down --quiet --name another' EXIT; \
+test_cluster = trap '$(BIN)/synod-cluster down --quiet --name test; $(BIN)/synod-cluster down --quiet --name ipv6' EXIT; \
   $(UP) --name test; $(BIN)/synod-cluster images $(1) --load test
 # These tests wait for Kubernetes far more than they compute, so more of them run at once than there are cores.
 WAITING := -- --test-threads 3
@@ -136,12 +136,12 @@ lint: rust
 	@cargo fmt --all --check
 	@cargo clippy --workspace --all-targets --locked -- --deny warnings
 
-chaos: rust ## Faults by chance on a local Kubernetes, under load: make chaos FOR=1h, or SEED=7 again
+chaos: rust ## Inject random faults into a local Kubernetes under load: make chaos FOR=1h [SEED=7]
 	@tests/history/build > /dev/null
 	@$(call test_cluster); $(call run,chaos) $(FOR) $(SEED)
 
-figures: rust ## How fast the operator is on a local Kubernetes: make figures, or FIGURES_ARGS='--many 500'
-	@$(call test_cluster,--release); $(call run,figures) $(FIGURES_ARGS)
+bench-operator: rust ## Measure the operator on a local Kubernetes; for its idle cost: BENCH_OPERATOR_ARGS='--many 500'
+	@$(call test_cluster,--release); $(call run,bench-operator) $(BENCH_OPERATOR_ARGS)
 
 verify: tools lint ## Check without changing: format, clippy, bans, licences, sources, generated files, suites
 	@$(DENY) --log-level warn check bans licenses sources
@@ -153,7 +153,7 @@ advisories: rust $(DENY) ## Check the lock files against the current RustSec dat
 	  $(DENY) --locked --manifest-path "$$manifest" check --config deny.toml advisories || failed=1; \
 	done; exit "$$failed"
 
-fix: rust ## Format the code and write the generated files anew
+fix: rust ## Format the code and regenerate the generated files
 	@cargo fmt --all
 	@$(call run,crdgen)
 	@SYNOD_WRITE=1 cargo test --locked --workspace --test proto > /dev/null
@@ -167,20 +167,20 @@ FIRST := $(shell od -An -N4 -tu4 /dev/urandom | tr -d ' ')
 endif
 SIM := cargo run --locked --profile sim --package synod-sim --bin synod-sim --
 
-sim: rust ## Try to break the core with fresh seeds: make sim FOR=10m
+sim: rust ## Simulate the core with fresh seeds: make sim FOR=10m
 	@echo 'Seeds from FIRST=$(FIRST)'
 	@$(SIM) sweep --first $(FIRST) --for $(FOR) --report target/sim/report.json $(SIM_ARGS)
 
-sim-explain: rust ## Show how a seed breaks a promise: make sim-explain SEED=7
+sim-explain: rust ## Explain how a seed violates an invariant: make sim-explain SEED=7
 	@$(SIM) explain $(SEED)
 
 OPSIM := cargo run --locked --profile sim --package synod-opsim --bin synod-opsim --
 
-opsim: rust ## Try to break the operator with fresh seeds: make opsim FOR=10m, or SEEDS=10000
+opsim: rust ## Simulate the operator with fresh seeds: make opsim FOR=10m, or SEEDS=10000
 	@echo 'Seeds from FIRST=$(FIRST)'
 	@$(OPSIM) sweep --first $(FIRST) $(if $(SEEDS),--seeds $(SEEDS),--for $(FOR)) $(OPSIM_ARGS)
 
-opsim-explain: rust ## Show how a seed breaks a rule of the operator: make opsim-explain SEED=7
+opsim-explain: rust ## Explain how a seed violates a rule of the operator: make opsim-explain SEED=7
 	@$(OPSIM) explain $(SEED) $(OPSIM_ARGS)
 
 mutants: rust ## Search again for a seed or test that kills each mutant of the core
@@ -189,7 +189,7 @@ mutants: rust ## Search again for a seed or test that kills each mutant of the c
 search: rust ## Visit every state of small clusters: make search SEARCH_ARGS='--help'
 	@$(call run,synod-search) --depth-first $(SEARCH_ARGS)
 
-fuzz: rust $(FUZZ) ## Throw bytes at every decoder, FOR each: make fuzz FOR=10m
+fuzz: rust $(FUZZ) ## Fuzz every decoder, FOR each: make fuzz FOR=10m
 	@CARGO_FUZZ='$(FUZZ)' fuzz/run '$(FOR)' $(TARGETS)
 
 TORTURE := cargo test --release --locked --package synod-cli --test process -- --nocapture --ignored
@@ -207,16 +207,16 @@ powercut: rust ## Cut the power of all real members at once under load: make pow
 	@tests/history/build > /dev/null
 	@SYNOD_POWERCUT='$(RUNS)' $(TORTURE) torture::power_cut torture::a_power_cut
 
-fault-pairs: rust ## Damage each file of a member while another is away; ONLY='journal-0 zero' selects cells
+fault-pairs: rust ## Damage each file of a member while another is down; ONLY='journal-0 zero' selects cells
 	@SYNOD_FAULT_PAIRS='$(ONLY)' cargo test --locked --workspace --test process -- --nocapture --ignored torture::pairs
 
-cover: rust $(TARPAULIN) ## Which lines of sidecar/paxos the core's tests and some simulated seeds run
+cover: rust $(TARPAULIN) ## Line coverage of sidecar/paxos by its tests and some simulator seeds
 	@'$(TARPAULIN)' tarpaulin --packages synod-paxos synod-sim --tests --engine llvm --skip-clean --locked \
 	  --target-dir target/cover --output-dir target/cover --out Lcov --include-files 'sidecar/paxos/src/*' \
 	  --timeout 1800
 
-# Beside etcd and NATS; BENCH_ARGS has the other figures.
-BENCH_ARGS ?= beside $(if $(QUICK),closed --rounds 3 --seconds 1 --only ' 1 client;256 clients')
+# The default compares with etcd and NATS; BENCH_ARGS selects other benchmarks.
+BENCH_ARGS ?= compare $(if $(QUICK),closed --rounds 3 --seconds 1 --only ' 1 client;256 clients')
 
 bench: rust ## Compare with etcd and NATS on this machine: make bench, QUICK=1, or BENCH_ARGS='--help' for more
 	@cargo build --release --locked --package synod-cli --package synod-bench
@@ -231,7 +231,7 @@ tools: rust $(NEXTEST) $(DENY) ## Install the test runner and the dependency che
 $(NEXTEST) $(DENY) $(FUZZ) $(TARPAULIN) $(CYCLONEDX): | rust
 	@tests/tools/install '$(patsubst %/bin/,%,$(dir $@))'
 
-# cargo cannot be built by cargo: what must be there before anything else.
+# Checks the prerequisites that cargo cannot install.
 rust:
 	@command -v cargo > /dev/null || { \
 	  echo 'Rust is missing. Get it at https://rustup.rs (as root: `sudo -E make` keeps your PATH).' >&2; \
@@ -241,4 +241,4 @@ rust:
 	    echo 'Installing gcc, which links Rust programs'; \
 	    apt-get update -q > /dev/null; \
 	    DEBIAN_FRONTEND=noninteractive apt-get install -y -q --no-install-recommends gcc libc6-dev > /dev/null; \
-	  else echo 'A C compiler is missing: install gcc and libc6-dev, or your system'"'"'s like.' >&2; exit 1; fi; }
+	  else echo 'A C compiler is missing: install gcc and libc6-dev, or your system'"'"'s equivalent.' >&2; exit 1; fi; }

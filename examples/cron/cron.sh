@@ -11,7 +11,7 @@ call() {
   curl --silent --unix-socket "$SYNOD_SOCKET" --max-time 10 "$@"
 }
 
-# Appends standard input as one entry, and succeeds if it is in the log. The key makes a repeat harmless: append KEY [QUERY]
+# Appends standard input as one entry, and succeeds if it is in the log. The key makes a retry harmless: append KEY [QUERY]
 append() {
   call "http://synod/v1/entries${2:-}" -H "Idempotency-Key: $1" --data-binary @- --fail --output /dev/null
 }
@@ -25,7 +25,7 @@ while sleep 1; do
     *'"role":"leader"'*) epoch="$(echo "$status" | sed 's/.*"fencing_epoch":\([0-9]*\).*/\1/')" ;;
     *) continue ;;
   esac
-  # The period is run by the process that appends this: the log refuses another text under the same key, and, by the fence, a
+  # The period is run by the process that appends this: the log rejects another text under the same key, and, by the fence, a
   # leader that has been replaced and does not know it yet.
   echo "$now begins at $me" | append "cron-$now" "?fence=$epoch" || continue
   last="$now"

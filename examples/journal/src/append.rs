@@ -9,15 +9,15 @@ use std::time::Duration;
 use synod_client::{AppendOptions, Client};
 use tokio::io::{AsyncBufReadExt, BufReader};
 
-/// Payload bytes after which a call is full; the log's own bound is 1 MiB.
-const CALL_BYTES: usize = 512 << 10;
+/// Payload bytes at which a request is full; the log's limit is 1 MiB.
+const REQUEST_BYTES: usize = 512 << 10;
 
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// At most this many lines in one call: they stand or fall together.
+    /// At most this many lines per request; each request is atomic.
     #[arg(long, default_value_t = 256, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=4096))]
     batch: u16,
-    /// How long to try each call, in seconds.
+    /// The timeout of each request, in seconds.
     #[arg(long, default_value_t = 30, value_name = "SECONDS")]
     timeout: u64,
 }
@@ -29,8 +29,7 @@ struct Acknowledged {
     sha256: String,
 }
 
-/// One call at a time: its lines are printed before the next are read. The session keeps the order, and appends
-/// each call once whatever has to be tried again.
+/// Sends one request at a time. The client's session preserves order and deduplicates retries.
 pub(crate) async fn run(client: Client, options: Options) -> anyhow::Result<()> {
     let mut lines = BufReader::with_capacity(1 << 16, tokio::io::stdin());
     let append = AppendOptions { timeout: Some(Duration::from_secs(options.timeout)), ..Default::default() };
@@ -56,11 +55,11 @@ pub(crate) async fn run(client: Client, options: Options) -> anyhow::Result<()> 
     Ok(())
 }
 
-/// Up to `most` lines; none at the end of the input. Waits for the first line only: what is at hand goes.
+/// Up to `most` lines; none at the end of the input. Blocks only for the first line.
 async fn next_batch(lines: &mut BufReader<tokio::io::Stdin>, most: usize) -> anyhow::Result<Vec<Bytes>> {
     let mut batch = Vec::new();
     let mut bytes = 0;
-    while batch.len() < most && bytes < CALL_BYTES {
+    while batch.len() < most && bytes < REQUEST_BYTES {
         let mut line = Vec::new();
         let read = lines.read_until(b'\n', &mut line).await.context("cannot read standard input")?;
         if read == 0 {
@@ -71,10 +70,9 @@ async fn next_batch(lines: &mut BufReader<tokio::io::Stdin>, most: usize) -> any
         }
         bytes += line.len();
         batch.push(Bytes::from(line));
-        // The next line's length is known here only where it is in the buffer as a whole; one that is not
-        // would have to be waited for, and one that is large must not break the call's bound.
+        // Take the next line only if it is completely buffered and fits into the request.
         match lines.buffer().iter().position(|&byte| byte == b'\n') {
-            Some(length) if bytes + length <= CALL_BYTES => {}
+            Some(length) if bytes + length <= REQUEST_BYTES => {}
             _ => break,
         }
     }

@@ -14,7 +14,7 @@ use synod_client::Client;
 
 /// Keep a journal in a replicated log.
 ///
-/// Speaks only to a member's socket: in a pod the one that SYNOD_SOCKET names, elsewhere --socket PATH
+/// Connects to a member's socket: SYNOD_SOCKET in a pod, or --socket PATH
 /// (`synod-sidecar dev` prints the paths of a cluster on this machine).
 #[derive(Debug, Parser)]
 #[command(name = "journal", version, max_term_width = 80)]
@@ -30,45 +30,45 @@ struct Cli {
 enum Command {
     /// Follow the log and keep a summary of it, until SIGTERM.
     Run(run::Options),
-    /// Append each line of standard input, an empty one too; print a JSON line an acknowledgement.
+    /// Append each line of standard input, an empty one too; print one JSON line per acknowledgement.
     Append(append::Options),
-    /// Append entries that exist once only; print a JSON line an outcome, as it comes.
+    /// Append unique entries; print one JSON line per outcome.
     Write(write::Options),
     /// Print the entries.
     Cat(read::CatOptions),
     /// Print SHA-256 over the entries, joined by newlines.
     Digest(read::DigestOptions),
-    /// Print the last entries, then live with -f.
+    /// Print the last entries, and follow the log with -f.
     Tail(read::TailOptions),
 }
 
-/// Which entries to read, and how fresh.
+/// Which entries to read, and with which consistency.
 #[derive(Clone, Copy, Debug, Args)]
 struct Span {
     /// The first index.
     #[arg(long, default_value_t = 1, value_name = "INDEX")]
     from: u64,
-    /// The last index; without it the tail as it stands now.
+    /// The last index; by default the current end of the log.
     #[arg(long, value_name = "INDEX")]
     to: Option<u64>,
-    /// How fresh.
-    #[arg(long, value_enum, default_value_t = Freshness::Linearizable)]
-    consistency: Freshness,
+    /// The read consistency.
+    #[arg(long, value_enum, default_value_t = ReadConsistency::Linearizable)]
+    consistency: ReadConsistency,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum Freshness {
+enum ReadConsistency {
     /// Everything that was acknowledged before, anywhere; needs a leader.
     Linearizable,
     /// What this pod's member has applied.
     Sequential,
 }
 
-impl From<Freshness> for synod_client::Consistency {
-    fn from(freshness: Freshness) -> Self {
+impl From<ReadConsistency> for synod_client::Consistency {
+    fn from(freshness: ReadConsistency) -> Self {
         match freshness {
-            Freshness::Linearizable => synod_client::Consistency::Linearizable,
-            Freshness::Sequential => synod_client::Consistency::Sequential,
+            ReadConsistency::Linearizable => synod_client::Consistency::Linearizable,
+            ReadConsistency::Sequential => synod_client::Consistency::Sequential,
         }
     }
 }
@@ -91,11 +91,11 @@ fn main() -> ExitCode {
         }
     };
     let result = runtime.block_on(dispatch(cli));
-    // A read of standard input that nobody waits for any more must not hold the process.
+    // A blocked read of standard input must not delay the exit.
     runtime.shutdown_background();
     match result {
         Ok(()) => ExitCode::SUCCESS,
-        // A reader that went away (`journal cat | head`) is no fault.
+        // A closed pipe (`journal cat | head`) is not an error.
         Err(error) if output::is_broken_pipe(&error) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("journal: {error:#}");

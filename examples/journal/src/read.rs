@@ -1,6 +1,6 @@
 //! `journal cat`, `digest` and `tail`.
 
-use crate::output::{hex, json_line, sha256};
+use crate::output::{json_line, sha256};
 use crate::{Format, Span};
 use anyhow::bail;
 use clap::Args;
@@ -33,12 +33,12 @@ pub(crate) struct TailOptions {
     /// How many entries.
     #[arg(short = 'n', default_value_t = 10, value_name = "N")]
     count: u64,
-    /// Go on with what is appended from now on.
+    /// Keep printing new entries.
     #[arg(short, long)]
     follow: bool,
-    /// How fresh.
-    #[arg(long, value_enum, default_value_t = crate::Freshness::Linearizable)]
-    consistency: crate::Freshness,
+    /// The read consistency.
+    #[arg(long, value_enum, default_value_t = crate::ReadConsistency::Linearizable)]
+    consistency: crate::ReadConsistency,
 }
 
 #[derive(Serialize)]
@@ -107,7 +107,7 @@ pub(crate) async fn digest(client: Client, options: DigestOptions) -> anyhow::Re
     {
         bail!("the log ends at {}, before {to}", from + count - 1);
     }
-    let sha256 = hex(&digest.finalize());
+    let sha256 = hex::encode(digest.finalize());
     match options.output {
         Format::Text => println!("{sha256}"),
         Format::Json => {

@@ -1,10 +1,10 @@
-//! `journal run`: state made from the log, which is what most applications do with one.
+//! `journal run`: a replicated state machine, which is how most applications use a log.
 //!
-//! The state and the index it stands at are written together, by renaming a new file over the old one:
-//! after a restart the log is followed from the index behind it, so that each entry counts exactly once. The log's id is
-//! written with them: after a restore the index would point into another log, so the state is rebuilt.
+//! The state and its index are saved atomically, by a rename. After a restart the program resumes at the next index, so
+//! each entry is applied exactly once. The log's id is written with them: after a restore the index would point into
+//! another log, so the state is rebuilt.
 
-use crate::output::{hex, stop_signal};
+use crate::output::stop_signal;
 use anyhow::Context;
 use clap::Args;
 use serde::{Deserialize, Serialize};
@@ -17,10 +17,10 @@ use tokio::time::interval;
 
 #[derive(Debug, Args)]
 pub(crate) struct Options {
-    /// Keep the summary in this file, and go on from it after a restart; without it in memory.
+    /// Keep the summary in this file, and resume from it after a restart; by default it is only in memory.
     #[arg(long, env = "JOURNAL_STATE", value_name = "FILE")]
     state: Option<PathBuf>,
-    /// How often to write the summary, in seconds, where it changed.
+    /// How often to write the summary, in seconds, if it has changed.
     #[arg(long, default_value_t = 10, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..))]
     every: u64,
 }
@@ -42,7 +42,7 @@ impl Summary {
     fn load(path: &Path) -> anyhow::Result<Summary> {
         match std::fs::read(path) {
             Ok(bytes) => serde_json::from_slice(&bytes)
-                .with_context(|| format!("{} is no summary of a journal: move it away", path.display())),
+                .with_context(|| format!("{} is not a journal summary: remove it", path.display())),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(Summary::default()),
             Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),
         }
@@ -59,7 +59,7 @@ impl Summary {
         let mut digest = Sha256::new();
         digest.update(self.chain.as_bytes());
         digest.update(&entry.payload);
-        self.chain = hex(&digest.finalize());
+        self.chain = hex::encode(digest.finalize());
         self.last_index = entry.index;
         self.entries += 1;
         self.bytes += entry.payload.len() as u64;
@@ -81,7 +81,7 @@ pub(crate) async fn run(socket: &Path, options: Options) -> anyhow::Result<()> {
         };
         if !stopped.as_ref().is_err_and(is_restored) {
             stopped?;
-            tell(&summary, options.state.as_deref())?;
+            save_and_print(&summary, options.state.as_deref())?;
             eprintln!("journal: stopped at index {}", summary.last_index);
             return Ok(());
         }
@@ -105,14 +105,14 @@ async fn follow(client: &Client, summary: &mut Summary, options: &Options) -> an
         tokio::select! {
             entry = entries.recv() => summary.apply(&entry?.context("the log ended, which it never does")?),
             _ = write.tick(), if *summary != written => {
-                tell(summary, options.state.as_deref())?;
+                save_and_print(summary, options.state.as_deref())?;
                 written = summary.clone();
             }
         }
     }
 }
 
-fn tell(summary: &Summary, state: Option<&Path>) -> anyhow::Result<()> {
+fn save_and_print(summary: &Summary, state: Option<&Path>) -> anyhow::Result<()> {
     if let Some(path) = state {
         summary.store(path)?;
     }
@@ -125,7 +125,7 @@ fn tell(summary: &Summary, state: Option<&Path>) -> anyhow::Result<()> {
 mod tests {
     use super::*;
 
-    /// docs: architecture.md, "Vocabulary": an index has no gaps, so state and index can ride together.
+    /// docs: architecture.md, "Vocabulary": an index has no gaps, so state and index can be saved together.
     #[test]
     fn a_summary_survives_its_file() {
         let folder = std::env::temp_dir().join(format!("journal-{}", std::process::id()));

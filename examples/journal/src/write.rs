@@ -18,23 +18,23 @@ pub(crate) struct Options {
     /// Stop after this many entries.
     #[arg(long, value_name = "N", required_unless_present = "until_signal")]
     count: Option<u64>,
-    /// Go on until SIGTERM or SIGINT, or until --count entries.
+    /// Run until SIGTERM or SIGINT, or until --count entries.
     #[arg(long)]
     until_signal: bool,
-    /// Entries a second at most; without it as fast as they are acknowledged.
+    /// Maximum entries per second; unlimited by default.
     #[arg(long, value_name = "R", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     rate: Option<u32>,
-    /// Unanswered appends at a time.
+    /// Maximum number of in-flight appends.
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=4096))]
     in_flight: u16,
-    /// Timeout of each append, including retries, in seconds; each stands once, however often it has to be tried.
+    /// The timeout of each append, in seconds. Retries never duplicate an entry.
     #[arg(long, default_value_t = 10, value_name = "SECONDS")]
     timeout: u64,
     /// The name of this run, part of every entry [default: the time and the process].
     #[arg(long, value_name = "NAME")]
     run: Option<String>,
-    /// Give each entry a key of its own, so that a writer that was killed can be started again with the same --id
-    /// and --run: what it had appended before stands once still.
+    /// Give each entry an idempotency key, so that a killed writer can be restarted with the same --id
+    /// and --run without appending duplicates.
     #[arg(long, requires = "run")]
     keyed: bool,
     /// The first entry's number: with --keyed, the first whose outcome is not known from an earlier start.
@@ -47,9 +47,9 @@ pub(crate) struct Options {
 
 impl Options {
     /// How to append the entry `seq`; `last` is the last index that is known of.
-    fn how(&self, seq: u64, payload: &[u8], last: u64) -> AppendOptions {
+    fn append_options(&self, seq: u64, payload: &[u8], last: u64) -> AppendOptions {
         let repeats = if self.keyed {
-            // An earlier start may have tried as many as it had under way; the others are new now.
+            // An earlier start may have tried as many as it had in flight; the others are new now.
             let again = seq < self.first + u64::from(self.in_flight);
             let index = if again { self.minted_at } else { last.max(self.minted_at) };
             Repeats::Key(IdempotencyKey::new(Sha256::digest(payload).to_vec()).minted_at(index))
@@ -77,39 +77,39 @@ struct Line<'a> {
 pub(crate) async fn run(client: Client, options: Options) -> anyhow::Result<()> {
     let run = options.run.clone().unwrap_or_else(|| format!("{}-{}", now_ms(), std::process::id()));
     let most = options.count.map_or(u64::MAX, |count| count.saturating_add(options.first - 1));
-    let mut pace = options.rate.map(|rate| {
-        let mut pace = interval(Duration::from_secs(1) / rate);
-        // A writer that was held up does not make up for it in a burst.
-        pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        pace
+    let mut rate_limit = options.rate.map(|rate| {
+        let mut rate_limit = interval(Duration::from_secs(1) / rate);
+        // No catch-up burst after a delay.
+        rate_limit.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        rate_limit
     });
     let mut stop = std::pin::pin!(stop_signal());
     let mut stopping = false;
     let mut seq = options.first - 1;
     let mut last = 0;
     let mut tally = [0_u64; 3];
-    let mut under_way = FuturesUnordered::new();
+    let mut in_flight = FuturesUnordered::new();
     let began = Instant::now();
-    while !under_way.is_empty() || (seq < most && !stopping) {
-        let room = under_way.len() < usize::from(options.in_flight) && seq < most && !stopping;
+    while !in_flight.is_empty() || (seq < most && !stopping) {
+        let can_send = in_flight.len() < usize::from(options.in_flight) && seq < most && !stopping;
         tokio::select! {
             _ = &mut stop, if !stopping => stopping = true,
-            Some((seq, sha256, outcome)) = under_way.next(), if !under_way.is_empty() => {
+            Some((seq, sha256, outcome)) = in_flight.next(), if !in_flight.is_empty() => {
                 last = last.max(report(&options.id, seq, sha256, outcome, &mut tally)?);
             }
-            () = tick(&mut pace), if room => {
+            () = tick(&mut rate_limit), if can_send => {
                 seq += 1;
                 let payload = Bytes::from(format!("writer={} seq={seq} run={run}", options.id));
-                let how = options.how(seq, &payload, last);
+                let append_options = options.append_options(seq, &payload, last);
                 let client = &client;
-                under_way.push(async move {
+                in_flight.push(async move {
                     let digest = sha256(&payload);
-                    (seq, digest, client.append_with(vec![payload], how).await)
+                    (seq, digest, client.append_with(vec![payload], append_options).await)
                 });
             }
         }
     }
-    drop(under_way);
+    drop(in_flight);
     client.close().await;
     let [ok, unknown, refused] = tally;
     let seconds = began.elapsed().as_secs_f64();
@@ -117,13 +117,13 @@ pub(crate) async fn run(client: Client, options: Options) -> anyhow::Result<()> 
     Ok(())
 }
 
-async fn tick(pace: &mut Option<tokio::time::Interval>) {
-    if let Some(pace) = pace {
-        pace.tick().await;
+async fn tick(rate_limit: &mut Option<tokio::time::Interval>) {
+    if let Some(rate_limit) = rate_limit {
+        rate_limit.tick().await;
     }
 }
 
-/// The last index that the outcome tells of; 0: none.
+/// Prints an outcome. Returns its last index, or 0 if it has none.
 fn report(
     writer: &str,
     seq: u64,

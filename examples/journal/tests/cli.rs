@@ -39,8 +39,8 @@ async fn member(dir: &std::path::Path) -> (Member, PathBuf) {
     let handle = member.shared().handle();
     let id = handle.status().await.unwrap().status.member;
     let genesis = Genesis::new(ClusterId([1; 16]), BTreeMap::from([(id, "only".to_owned())]));
-    let patience = Instant::now() + Duration::from_secs(30);
-    handle.admin(AdminCommand::Initialize(genesis), patience).await.unwrap();
+    let deadline = Instant::now() + Duration::from_secs(30);
+    handle.admin(AdminCommand::Initialize(genesis), deadline).await.unwrap();
     (member, socket)
 }
 
@@ -62,12 +62,12 @@ fn lines(text: &str) -> Vec<Value> {
     text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
-fn hex(text: &str) -> String {
-    Sha256::digest(text).iter().map(|byte| format!("{byte:02x}")).collect()
+fn sha256(text: &str) -> String {
+    hex::encode(Sha256::digest(text))
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn lines_go_in_and_come_out() {
+async fn appended_lines_are_read_back() {
     let dir = tempfile::tempdir().unwrap();
     let (member, socket) = member(dir.path()).await;
     let text: String =
@@ -78,7 +78,7 @@ async fn lines_go_in_and_come_out() {
     assert_eq!(acknowledged.len(), 1_000);
     for ((n, line), source) in (1..).zip(&acknowledged).zip(text.lines()) {
         assert_eq!((line["line"].as_u64(), line["index"].as_u64()), (Some(n), Some(n)));
-        assert_eq!(line["sha256"], hex(source));
+        assert_eq!(line["sha256"], sha256(source));
     }
     for consistency in ["linearizable", "sequential"] {
         let (output, ok) = journal(&socket, &["cat", "--consistency", consistency], "").await;
@@ -86,11 +86,11 @@ async fn lines_go_in_and_come_out() {
         assert_eq!(output, text);
     }
     let (output, _) = journal(&socket, &["cat", "--from", "999", "-o", "json"], "").await;
-    assert_eq!(lines(&output)[1]["sha256"], hex("line 999"));
+    assert_eq!(lines(&output)[1]["sha256"], sha256("line 999"));
     let (output, _) = journal(&socket, &["digest"], "").await;
-    assert_eq!(output.trim(), hex(text.trim_end_matches('\n')));
+    assert_eq!(output.trim(), sha256(text.trim_end_matches('\n')));
     let (output, _) = journal(&socket, &["digest", "--from", "2", "--to", "3", "-o", "json"], "").await;
-    assert_eq!(lines(&output)[0]["sha256"], hex("line 1\nline 2"));
+    assert_eq!(lines(&output)[0]["sha256"], sha256("line 1\nline 2"));
     let (_, ok) = journal(&socket, &["digest", "--to", "1001"], "").await;
     assert!(!ok, "the log is shorter");
     let (output, _) = journal(&socket, &["tail", "-n", "1"], "").await;
@@ -99,7 +99,7 @@ async fn lines_go_in_and_come_out() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_writer_leaves_a_record() {
+async fn writer_outcomes_match_the_log() {
     let dir = tempfile::tempdir().unwrap();
     let (member, socket) = member(dir.path()).await;
     let (output, ok) =
@@ -119,34 +119,34 @@ async fn a_writer_leaves_a_record() {
     member.stop().await;
 }
 
-/// A writer that is started again with the same name and run appends nothing twice: its keys tell.
+/// A writer that is started again with the same name and run appends nothing twice, thanks to its idempotency keys.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_keyed_writer_goes_on_where_it_was_killed() {
+async fn keyed_writer_resumes_after_a_kill() {
     let dir = tempfile::tempdir().unwrap();
     let (member, socket) = member(dir.path()).await;
     let keyed = ["write", "--id", "w0", "--run", "r", "--keyed", "--in-flight", "8"];
     let (output, _) = journal(&socket, &[&keyed[..], &["--count", "20"]].concat(), "").await;
-    let place = |line: &Value| (line["seq"].as_u64(), line["index"].as_u64());
-    let first: BTreeMap<_, _> = lines(&output).iter().map(place).collect();
+    let position = |line: &Value| (line["seq"].as_u64(), line["index"].as_u64());
+    let first: BTreeMap<_, _> = lines(&output).iter().map(position).collect();
     assert_eq!(first.len(), 20);
-    // As far as it knows, the last ten were never told of.
+    // Pretend that the last ten acknowledgements were lost.
     let (output, ok) =
         journal(&socket, &[&keyed[..], &["--first", "11", "--count", "20"]].concat(), "").await;
     assert!(ok);
     for line in &lines(&output) {
-        let (seq, index) = place(line);
+        let (seq, index) = position(line);
         let known = seq <= Some(20);
         assert_eq!(line["repeated"], known, "{line}");
         assert_eq!(first.get(&seq).copied().unwrap_or(index), index, "{line}");
     }
     let (output, _) = journal(&socket, &["cat", "-o", "json"], "").await;
-    assert_eq!(lines(&output).len(), 30, "each stands once");
+    assert_eq!(lines(&output).len(), 30, "each entry is appended once");
     member.stop().await;
 }
 
 /// As a container's main process: it stays, keeps its state, and ends at SIGTERM.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_run_follows_and_stops() {
+async fn run_follows_the_log_until_sigterm() {
     let dir = tempfile::tempdir().unwrap();
     let (member, socket) = member(dir.path()).await;
     let state = dir.path().join("state.json");
@@ -160,21 +160,21 @@ async fn a_run_follows_and_stops() {
         let mut command = Command::new(env!("CARGO_BIN_EXE_journal"));
         command.arg("--socket").arg(&socket).args(["run", "--every", "1", "--state"]).arg(&state);
         let mut child = command.stderr(Stdio::piped()).spawn().unwrap();
-        let told = BufReader::new(child.stderr.take().unwrap());
+        let stderr = BufReader::new(child.stderr.take().unwrap());
         let reading = tokio::task::spawn_blocking(move || {
-            let mut told = told.lines().map(Result::unwrap);
-            told.find(|line| line.contains(&format!("index {}, ", round * 2))).unwrap();
+            let mut stderr = stderr.lines().map(Result::unwrap);
+            stderr.find(|line| line.contains(&format!("index {}, ", round * 2))).unwrap();
             rustix::process::kill_process(
                 rustix::process::Pid::from_child(&child),
                 rustix::process::Signal::TERM,
             )
             .unwrap();
-            assert!(told.any(|line| line.contains("stopped at index")));
+            assert!(stderr.any(|line| line.contains("stopped at index")));
             child.wait().unwrap()
         });
         assert!(reading.await.unwrap().success());
-        let kept: Value = serde_json::from_slice(&std::fs::read(&state).unwrap()).unwrap();
-        assert_eq!(kept["entries"].as_u64(), Some(round * 2));
+        let saved: Value = serde_json::from_slice(&std::fs::read(&state).unwrap()).unwrap();
+        assert_eq!(saved["entries"].as_u64(), Some(round * 2));
     }
     member.stop().await;
 }

@@ -1,10 +1,11 @@
-//! How long writers wait when the leader's process is killed, or hands leadership over.
+//! How long writers wait when the leader's process is killed, or it transfers leadership.
 
 use crate::Format;
-use crate::storage::cluster::{Cluster, Place, until};
+use crate::storage::cluster::{Cluster, Setup, until};
 use clap::{Args, ValueEnum};
+use parking_lot::Mutex;
 use serde::Serialize;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use synod_client::Client;
 use tokio::task::JoinHandle;
@@ -13,7 +14,7 @@ use tokio::time::{Instant, sleep};
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Options {
     #[command(flatten)]
-    place: Place,
+    setup: Setup,
     /// Leaderships to end.
     #[arg(long, default_value_t = 100, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     kills: u32,
@@ -30,17 +31,17 @@ pub(crate) struct Options {
 enum By {
     /// Kill the leader's process.
     Kill,
-    /// Pause the leader's process: like a lost node it refuses nothing, so that an election timeout passes.
+    /// Pause the leader's process: as with a lost node, no connection is reset, so an election timeout passes.
     Pause,
-    /// Ask the leader to hand over.
+    /// Transfer leadership.
     HandOver,
 }
 
 /// Time for which clients write before the next kill.
 const WARM: Duration = Duration::from_millis(500);
 
-/// Number of gaps between answers among which the one caused by the kill must be.
-const ON_THE_WAY: usize = 3;
+/// Number of gaps between responses among which the one caused by the kill must be.
+const GAPS_AROUND_KILL: usize = 3;
 
 /// A client that appends one entry after the other.
 struct Writer {
@@ -55,7 +56,7 @@ impl Writer {
         let task = tokio::spawn(async move {
             loop {
                 match client.append("one of many").await {
-                    Ok(_) => answers.lock().unwrap_or_else(PoisonError::into_inner).push(Instant::now()),
+                    Ok(_) => answers.lock().push(Instant::now()),
                     Err(error) => eprintln!("an append failed: {error}"),
                 }
             }
@@ -63,21 +64,21 @@ impl Writer {
         Writer { answered, task }
     }
 
-    /// The longest time between two answers of which the later one came after `from` and the earlier one before
-    /// `to`; `None` until an answer came after `to`.
+    /// The longest time between two responses of which the later one came after `from` and the earlier one before
+    /// `to`; `None` until a response came after `to`.
     fn longest(&self, from: Instant, to: Instant) -> Option<Duration> {
-        let answered = self.answered.lock().unwrap_or_else(PoisonError::into_inner);
+        let answered = self.answered.lock();
         answered.last().filter(|last| **last >= to)?;
         let during = answered.windows(2).filter(|pair| pair[1] > from && pair[0] < to);
         during.map(|pair| pair[1] - pair[0]).max()
     }
 
-    /// The longest time without an answer around `from`; `None` until the answers after it have come.
+    /// The longest time without a response around `from`; `None` until the responses after it have come.
     fn gap(&self, from: Instant) -> Option<Duration> {
-        let answered = self.answered.lock().unwrap_or_else(PoisonError::into_inner);
+        let answered = self.answered.lock();
         let first = answered.partition_point(|at| *at < from).saturating_sub(1);
-        // Calls that were under way at the kill may still be answered. Later gaps are caused by the disk.
-        let around = answered.get(first..=first + ON_THE_WAY)?;
+        // Requests that were in flight at the kill may still be completed. Later gaps are caused by the disk.
+        let around = answered.get(first..=first + GAPS_AROUND_KILL)?;
         around.windows(2).map(|pair| pair[1] - pair[0]).max()
     }
 }
@@ -103,10 +104,10 @@ struct Gaps {
 /// Kills the leader repeatedly, while a client at each other member appends. The longest gap of
 /// any of them counts.
 pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
-    let mut cluster = Cluster::start(&options.place).await?;
+    let mut cluster = Cluster::start(&options.setup).await?;
     let mut gaps = Vec::new();
     for number in 1..=options.kills {
-        cluster.level().await?;
+        cluster.wait_replicated().await?;
         cluster.connected().await?;
         let leader = cluster.leader().await?;
         let others = cluster.members.iter().enumerate().filter(|(member, _)| *member != leader);
@@ -118,8 +119,8 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
             By::Kill => cluster.members[leader].end(),
             By::Pause => cluster.members[leader].pause()?,
             By::HandOver => {
-                let told = cluster.admin(leader, &["transfer-leader"])?;
-                anyhow::ensure!(told.status.success(), "{}", String::from_utf8_lossy(&told.stderr));
+                let result = cluster.admin(leader, &["transfer-leader"])?;
+                anyhow::ensure!(result.status.success(), "{}", String::from_utf8_lossy(&result.stderr));
             }
         }
         let done = Instant::now();
@@ -128,8 +129,7 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
             By::Kill | By::Pause => writer.gap(killed),
         };
         let gaps_of_all = || async { writers.iter().map(gap_of).collect::<Option<Vec<_>>>() };
-        let gap =
-            until("appends are answered again", gaps_of_all).await?.into_iter().max().unwrap_or_default();
+        let gap = until("appends resume", gaps_of_all).await?.into_iter().max().unwrap_or_default();
         drop(writers);
         let gap = gap.as_secs_f64() * 1_000.0;
         match options.output {

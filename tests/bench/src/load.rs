@@ -1,6 +1,6 @@
-//! Generates load on Synod's sockets with a number of clients, each with one call at a time.
+//! Generates load on Synod's sockets with a number of clients, each with one request at a time.
 
-use crate::measure::{Call, Seen, Span, measure};
+use crate::measure::{Call, LoadStats, Span, measure};
 use anyhow::Context;
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
@@ -17,13 +17,13 @@ use tonic::transport::Channel;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Mode {
-    /// A gRPC call an append.
+    /// A gRPC request an append.
     Unary,
     /// The SDK's stream, which all clients share.
     Stream,
 }
 
-/// By what the log tells a repeat of an append.
+/// How the log deduplicates retried appends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Identity {
     /// A session that all clients of a socket share: exactly once, the SDK's default.
@@ -35,7 +35,7 @@ pub(crate) enum Identity {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Freshness {
+pub(crate) enum ReadConsistency {
     /// By the leader's lease, or a round of its own.
     Linearizable,
     /// What the member has applied.
@@ -56,7 +56,7 @@ pub(crate) struct Load {
     /// The sockets; clients are spread over them.
     #[arg(long, env = "SYNOD_SOCKET", required = true, value_delimiter = ',', value_name = "PATH")]
     pub(crate) socket: Vec<PathBuf>,
-    /// Calls under way at a time.
+    /// Requests in flight at a time.
     #[arg(long, default_value_t = 64, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub(crate) clients: u32,
     /// Connections to each socket; not for streams.
@@ -68,7 +68,7 @@ pub(crate) struct Load {
     /// How long to warm up before, in seconds.
     #[arg(long, default_value_t = 2, value_name = "SECONDS")]
     pub(crate) warm_up: u64,
-    /// Calls that are due each second, whether or not earlier ones were answered; by default each client calls again
+    /// Offered requests per second, whether or not earlier ones were completed; by default each client sends again
     /// at once.
     #[arg(long, value_name = "N")]
     pub(crate) rate: Option<f64>,
@@ -84,13 +84,13 @@ pub(crate) struct AppendOptions {
     /// How to append.
     #[arg(long, value_enum, default_value_t = Mode::Stream)]
     pub(crate) mode: Mode,
-    /// How a repeat would be told; stream only.
+    /// How retries are deduplicated; stream only.
     #[arg(long, value_enum, default_value_t = Identity::Session)]
     pub(crate) identity: Identity,
     /// Bytes of an entry.
     #[arg(long, default_value_t = 100, value_name = "BYTES", value_parser = clap::value_parser!(u32).range(0..=1_048_576))]
     pub(crate) size: u32,
-    /// Entries of one call.
+    /// Entries of one request.
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=4_096))]
     pub(crate) batch: u32,
 }
@@ -99,9 +99,9 @@ pub(crate) struct AppendOptions {
 pub(crate) struct ReadOptions {
     #[command(flatten)]
     pub(crate) load: Load,
-    /// How fresh.
-    #[arg(long, value_enum, default_value_t = Freshness::Linearizable)]
-    pub(crate) consistency: Freshness,
+    /// The read consistency.
+    #[arg(long, value_enum, default_value_t = ReadConsistency::Linearizable)]
+    pub(crate) consistency: ReadConsistency,
 }
 
 #[derive(Debug, Serialize)]
@@ -119,25 +119,25 @@ pub(crate) struct Outcome {
     pub(crate) p99_ms: f64,
     pub(crate) max_ms: f64,
     #[serde(skip)]
-    pub(crate) seen: Seen,
+    pub(crate) stats: LoadStats,
 }
 
-/// The call that a client repeats.
+/// The request that a client repeats.
 #[derive(Clone)]
-enum Work {
+enum Request {
     Unary(LogClient<Channel>, Vec<Bytes>),
     Stream(Client, Vec<Bytes>, Identity, Arc<AtomicU64>),
     Read(LogClient<Channel>, ReadRequest),
 }
 
-impl Call for Work {
+impl Call for Request {
     async fn once(&mut self) -> Result<(), String> {
         match self {
-            Work::Unary(log, entries) => {
+            Request::Unary(log, entries) => {
                 let request = AppendRequest { entries: entries.clone(), ..AppendRequest::default() };
                 log.append(request).await.map(drop).map_err(|status| status.message().to_owned())
             }
-            Work::Stream(client, entries, identity, next_key) => {
+            Request::Stream(client, entries, identity, next_key) => {
                 let repeats = match identity {
                     Identity::Session => Repeats::Session,
                     Identity::None => Repeats::Untold,
@@ -152,9 +152,9 @@ impl Call for Work {
                 let outcome = client.append_with(entries.clone(), how).await;
                 outcome.map(drop).map_err(|error| error.to_string())
             }
-            Work::Read(log, request) => {
-                let said = |status: tonic::Status| status.message().to_owned();
-                let entries = log.read(*request).await.map_err(said)?.into_inner().entries.len();
+            Request::Read(log, request) => {
+                let message = |status: tonic::Status| status.message().to_owned();
+                let entries = log.read(*request).await.map_err(message)?.into_inner().entries.len();
                 if entries == 1 { Ok(()) } else { Err(format!("{entries} entries came, not one")) }
             }
         }
@@ -178,15 +178,15 @@ pub(crate) async fn append(options: &AppendOptions) -> anyhow::Result<Outcome> {
     let entries = vec![entry; *batch as usize];
     let (what, all) = match mode {
         Mode::Unary => {
-            let works = connections(load)?.into_iter().map(|log| Work::Unary(log, entries.clone()));
-            ("append, unary".to_owned(), works.collect())
+            let workloads = connections(load)?.into_iter().map(|log| Request::Unary(log, entries.clone()));
+            ("append, unary".to_owned(), workloads.collect())
         }
         Mode::Stream => {
             let keys = Arc::new(AtomicU64::new(0));
             let mut all = Vec::new();
             for socket in &load.socket {
                 let client = Client::connect(socket)?;
-                all.push(Work::Stream(client, entries.clone(), *identity, keys.clone()));
+                all.push(Request::Stream(client, entries.clone(), *identity, keys.clone()));
             }
             (format!("append, stream, {identity:?}").to_lowercase(), all)
         }
@@ -199,16 +199,16 @@ pub(crate) async fn read(options: &ReadOptions) -> anyhow::Result<Outcome> {
     let first = load.socket.first().context("no socket")?;
     let from = Client::connect(first)?.append("read me").await?.first_index;
     let kind = match consistency {
-        Freshness::Linearizable => Kind::Linearizable(v1::Linearizable {}),
-        Freshness::Sequential => Kind::Sequential(v1::Sequential { at_least: from }),
-        Freshness::StaleBounded => {
+        ReadConsistency::Linearizable => Kind::Linearizable(v1::Linearizable {}),
+        ReadConsistency::Sequential => Kind::Sequential(v1::Sequential { at_least: from }),
+        ReadConsistency::StaleBounded => {
             let max = Some(synod_proto::duration(Duration::from_secs(1)));
             Kind::StaleBounded(v1::StaleBounded { max })
         }
     };
     let consistency_wanted = Some(v1::Consistency { kind: Some(kind) });
     let request = ReadRequest { from, limit: 1, consistency: consistency_wanted, ..ReadRequest::default() };
-    let all = connections(load)?.into_iter().map(|log| Work::Read(log, request)).collect();
+    let all = connections(load)?.into_iter().map(|log| Request::Read(log, request)).collect();
     let what = format!("read, {consistency:?}").to_lowercase();
     run(load, all, Shape { what, entry_bytes: 7, batch: 1 }).await
 }
@@ -220,28 +220,28 @@ struct Shape {
     batch: u32,
 }
 
-async fn run(load: &Load, all: Vec<Work>, shape: Shape) -> anyhow::Result<Outcome> {
+async fn run(load: &Load, all: Vec<Request>, shape: Shape) -> anyhow::Result<Outcome> {
     all.first().context("no socket")?.clone().once().await.map_err(anyhow::Error::msg)?;
     let span = Span {
         warm_up: Duration::from_secs(load.warm_up),
         measured: Duration::from_secs(load.seconds),
         rate: load.rate,
     };
-    let seen = measure(all, load.clients, span).await?;
+    let stats = measure(all, load.clients, span).await?;
     Ok(Outcome {
         what: shape.what,
         clients: load.clients,
         entry_bytes: shape.entry_bytes,
         batch: shape.batch,
-        seconds: seen.seconds,
-        calls: seen.answered,
-        failed: seen.failed,
-        entries_per_second: seen.rate() * f64::from(shape.batch),
-        p50_ms: seen.millis(0.5),
-        p90_ms: seen.millis(0.9),
-        p99_ms: seen.millis(0.99),
-        max_ms: seen.millis(1.0),
-        seen,
+        seconds: stats.seconds,
+        calls: stats.answered,
+        failed: stats.failed,
+        entries_per_second: stats.rate() * f64::from(shape.batch),
+        p50_ms: stats.millis(0.5),
+        p90_ms: stats.millis(0.9),
+        p99_ms: stats.millis(0.99),
+        max_ms: stats.millis(1.0),
+        stats,
     })
 }
 

@@ -1,10 +1,10 @@
 //! A load generator for a member's socket, and measurements of its storage.
 //!
-//! By default the load is a closed loop: each client has one call at a time. The warm-up of a run is not counted.
-//! Latencies are those of single calls, from the call to its answer.
+//! By default the load is a closed loop: each client has one request at a time. The warm-up of a run is not counted.
+//! Latencies are those of single requests, from the request to its response.
 #![forbid(unsafe_code)]
 
-mod beside;
+mod compare;
 mod fail_over;
 mod load;
 mod measure;
@@ -31,17 +31,19 @@ enum Command {
     Append(AppendOptions),
     /// Read single entries for a while, with a number of clients at a time.
     Read(ReadOptions),
-    /// Start etcd, NATS and Synod, three servers each, and compare them, one after the other in each round. All figures
+    /// Start etcd, NATS and Synod, three servers each, and compare them, one after the other in each round. All results
     /// go to target/bench/report.json.
-    Beside(beside::Options),
+    #[command(alias = "beside")]
+    Compare(compare::Options),
     /// Write docs/benchmarks from target/bench/report.json: tables and plots.
     Page,
-    /// Start three sidecars, kill the leader again and again, and measure how long writers wait.
+    /// Start three sidecars, kill the leader repeatedly, and measure how long writers wait.
     FailOver(fail_over::Options),
     /// Start sidecars and measure how an append's cost grows with clients, sizes, members, entries, subscribers and keys.
     Scale(scale::Options),
     /// Start three sidecars, append at full speed for an hour, and watch memory and files.
-    Endure(scale::EndureOptions),
+    #[command(alias = "endure")]
+    Soak(scale::SoakOptions),
     /// Start sidecars and measure what their sockets do.
     #[command(subcommand)]
     Socket(socket::Command),
@@ -57,11 +59,11 @@ async fn main() -> anyhow::Result<()> {
     match command {
         Command::Append(options) => load::append(&options).await?.print(options.load.output),
         Command::Read(options) => load::read(&options).await?.print(options.load.output),
-        Command::Beside(options) => beside::run(options).await,
+        Command::Compare(options) => compare::run(options).await,
         Command::Page => page::run(),
         Command::FailOver(options) => fail_over::run(options).await,
         Command::Scale(options) => scale::run(options).await,
-        Command::Endure(options) => scale::endure(options).await,
+        Command::Soak(options) => scale::soak(options).await,
         Command::Socket(command) => socket::run(command).await,
         Command::Storage(command) => storage::run(command).await,
     }

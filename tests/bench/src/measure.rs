@@ -1,8 +1,8 @@
-//! Measures a call that many clients repeat.
+//! Measures a request that many clients repeat.
 //!
-//! In a closed loop, each client calls again as soon as it has an answer. In an open loop, calls are due at
-//! fixed times, whether or not earlier ones were answered, and a latency is counted from the time at which
-//! its call was due. So a system that stalls pays for all calls that waited, not for one a client.
+//! In a closed loop, each client sends again as soon as it has a response. In an open loop, requests are due at
+//! fixed times, whether or not earlier ones were completed, and a latency is counted from the time at which
+//! its request was due. This avoids coordinated omission.
 
 use anyhow::bail;
 use serde::{Deserialize, Serialize};
@@ -12,49 +12,49 @@ use tokio::sync::{Mutex, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// The parts of all calls whose largest latency is kept.
+/// The reported latency quantiles.
 pub(crate) const QUANTILES: [f64; 10] = [0.1, 0.25, 0.5, 0.75, 0.9, 0.95, 0.99, 0.995, 0.999, 1.0];
 
 /// The shortest sleep of the schedule: shorter ones would cost more than they are worth.
-const NAP: Duration = Duration::from_micros(100);
+const MIN_SLEEP: Duration = Duration::from_micros(100);
 
-/// A call that can be repeated.
+/// A request that can be repeated.
 pub(crate) trait Call: Clone + Send + 'static {
-    /// Makes the call and waits for its answer.
+    /// Makes the request and waits for its response.
     fn once(&mut self) -> impl Future<Output = Result<(), String>> + Send;
 }
 
-/// How long calls are made, and when.
+/// How long requests are made, and when.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Span {
     pub(crate) warm_up: Duration,
     pub(crate) measured: Duration,
-    /// Calls that are due each second; `None` for a closed loop.
+    /// Offered requests per second; `None` for a closed loop.
     pub(crate) rate: Option<f64>,
 }
 
 /// What all clients saw together. The load program of the other systems prints the same.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
-pub(crate) struct Seen {
-    /// Calls that were answered within the measured time.
+pub(crate) struct LoadStats {
+    /// Requests that were completed within the measured time.
     pub(crate) answered: u64,
-    /// Calls that were answered at all, those of the warm-up too.
+    /// Requests that were completed at all, those of the warm-up too.
     pub(crate) all: u64,
     pub(crate) failed: u64,
     pub(crate) seconds: f64,
-    /// Calls that were due within the measured time, answered then or later.
+    /// Requests that were due within the measured time, completed then or later.
     pub(crate) due: u64,
-    /// Of the calls that were due within the measured time, in microseconds, at each of [`QUANTILES`].
+    /// Of the requests that were due within the measured time, in microseconds, at each of [`QUANTILES`].
     pub(crate) latencies_us: Vec<u64>,
     /// User and system time of the clients' process, in microseconds.
     pub(crate) cpu_us: u64,
-    /// When answers came, in microseconds since 1970. The other systems' program omits them unless asked.
+    /// When responses came, in microseconds since 1970. The other systems' program omits them unless asked.
     #[serde(default)]
     pub(crate) times_us: Option<Vec<u64>>,
 }
 
-impl Seen {
-    /// Answered calls a second.
+impl LoadStats {
+    /// Completed requests a second.
     pub(crate) fn rate(&self) -> f64 {
         self.answered as f64 / self.seconds
     }
@@ -85,10 +85,10 @@ fn micros(span: Duration) -> u32 {
     u32::try_from(span.as_micros()).unwrap_or(u32::MAX)
 }
 
-/// Times at which calls are due, for all clients.
+/// Times at which requests are due, for all clients.
 type Schedule = Arc<Mutex<mpsc::UnboundedReceiver<Instant>>>;
 
-/// Hands out the times at which calls are due. It has a thread of its own, because the runtime's timers are
+/// Produces the scheduled send times. It has a thread of its own, because the runtime's timers are
 /// only precise to a millisecond.
 fn schedule(rate: f64, (start, end): (Instant, Instant)) -> Schedule {
     let (due, calls) = mpsc::unbounded_channel();
@@ -99,7 +99,7 @@ fn schedule(rate: f64, (start, end): (Instant, Instant)) -> Schedule {
                 return;
             }
             if let Some(wait) = at.checked_duration_since(Instant::now()).filter(|wait| !wait.is_zero()) {
-                std::thread::sleep(wait.max(NAP));
+                std::thread::sleep(wait.max(MIN_SLEEP));
             }
             if due.send(at).is_err() {
                 return;
@@ -131,7 +131,7 @@ async fn client<C: Call>(mut call: C, (begin, end): (Instant, Instant), due: Opt
         if let Err(error) = call.once().await {
             record.failed += 1;
             if record.failed == 1 {
-                eprintln!("a call failed: {error}");
+                eprintln!("a request failed: {error}");
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
             continue;
@@ -145,11 +145,11 @@ async fn client<C: Call>(mut call: C, (begin, end): (Instant, Instant), due: Opt
     }
 }
 
-/// Has this many clients repeat the calls, which are distributed over them.
+/// Has this many clients repeat the requests, which are distributed over them.
 ///
 /// # Errors
-/// If no call was answered.
-pub(crate) async fn measure<C: Call>(calls: Vec<C>, clients: u32, span: Span) -> anyhow::Result<Seen> {
+/// If no request was acknowledged.
+pub(crate) async fn measure<C: Call>(calls: Vec<C>, clients: u32, span: Span) -> anyhow::Result<LoadStats> {
     let cpu = crate::storage::cluster::usage("self").cpu;
     let start = Instant::now();
     let begin = start + span.warm_up;
@@ -164,11 +164,13 @@ pub(crate) async fn measure<C: Call>(calls: Vec<C>, clients: u32, span: Span) ->
     let mut latencies: Vec<u32> = records.iter().flat_map(|record| &record.latencies).copied().collect();
     let mut times: Vec<u64> = records.iter().flat_map(|record| &record.times).copied().collect();
     let failed = records.iter().map(|record| record.failed).sum();
-    let Some(last) = latencies.len().checked_sub(1) else { bail!("no call was answered; {failed} failed") };
+    let Some(last) = latencies.len().checked_sub(1) else {
+        bail!("no call was acknowledged; {failed} failed")
+    };
     latencies.sort_unstable();
     times.sort_unstable();
     let at = |quantile: f64| latencies[((latencies.len() as f64 * quantile) as usize).min(last)];
-    Ok(Seen {
+    Ok(LoadStats {
         answered: records.iter().map(|record| record.answered).sum(),
         all: times.len() as u64,
         due: latencies.len() as u64,
@@ -186,7 +188,7 @@ mod tests {
 
     const MEASURED: Duration = Duration::from_millis(100);
 
-    /// Answers only when the measured time is over.
+    /// Responds only when the measured time is over.
     #[derive(Clone)]
     struct Stalls;
 
@@ -198,7 +200,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_open_loop_counts_the_calls_that_a_stall_held_up() -> anyhow::Result<()> {
+    async fn open_loop_counts_requests_delayed_by_a_stall() -> anyhow::Result<()> {
         let span = |rate| Span { warm_up: Duration::ZERO, measured: MEASURED, rate };
         assert_eq!(measure(vec![Stalls], 1, span(None)).await?.due, 1);
         assert_eq!(measure(vec![Stalls], 1, span(Some(1_000.0))).await?.due, 100);

@@ -1,4 +1,4 @@
-//! The figures of all measurements on this machine, kept in one file. A measurement replaces its own figures
+//! The results of all measurements on this machine, kept in one file. A measurement replaces its own results
 //! and leaves the others, so that a comparison can be made in several runs.
 
 use anyhow::Context;
@@ -25,25 +25,25 @@ pub(crate) enum System {
 /// How clients use a system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Way {
-    /// A call, its answer, the next call: etcd's client, NATS' `Publish`, a unary call on Synod's socket.
+pub(crate) enum ClientMode {
+    /// One request at a time: etcd's client, NATS' `Publish`, a unary request on Synod's socket.
     Calls,
-    /// Many calls on their way at once: NATS' `PublishAsync`, the stream of Synod's SDK.
+    /// Pipelined requests: NATS' `PublishAsync`, the stream of Synod's SDK.
     Shared,
-    /// A unary call on Synod's socket through the gRPC library of etcd's client.
+    /// A unary request on Synod's socket through the gRPC library of etcd's client.
     Go,
-    /// A call that Synod's leader answers under a lease.
+    /// A read that Synod's leader serves under a lease.
     Leases,
 }
 
 /// The result of one system in one round.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Figure {
+pub(crate) struct Measurement {
     pub(crate) work: String,
     pub(crate) system: System,
-    pub(crate) way: Way,
+    pub(crate) way: ClientMode,
     pub(crate) round: u32,
-    /// Calls that were due each second; none in a closed loop.
+    /// Offered requests per second; none in a closed loop.
     pub(crate) rate: Option<f64>,
     /// Entries a second, or reads.
     pub(crate) per_second: f64,
@@ -62,7 +62,7 @@ pub(crate) struct Figure {
     pub(crate) durable_write_ms: f64,
 }
 
-impl Figure {
+impl Measurement {
     /// Microseconds of processor time for an entry, in all processes together.
     pub(crate) fn all_us(&self) -> f64 {
         self.client_us + self.leader_us + 2.0 * self.follower_us
@@ -74,22 +74,22 @@ impl Figure {
     }
 }
 
-/// Appends at a surviving server around the death of a leader.
+/// Appends at a surviving server while a leader is killed.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Death {
+pub(crate) struct LeaderKill {
     pub(crate) system: System,
     pub(crate) round: u32,
-    /// The longest time without an answer after the kill.
+    /// The longest time without a response after the kill.
     pub(crate) gap_ms: f64,
     pub(crate) failed: u64,
-    /// When the first of the answers below was due, in milliseconds from the kill.
+    /// The start of the first bucket, in milliseconds from the kill.
     pub(crate) from_ms: f64,
     pub(crate) each_ms: f64,
-    /// The number of answers in each span of `each_ms`.
+    /// The number of responses in each bucket of `each_ms`.
     pub(crate) answers: Vec<u32>,
 }
 
-/// The origin of figures.
+/// The origin of results.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Run {
     pub(crate) commit: String,
@@ -101,16 +101,16 @@ pub(crate) struct Run {
 /// The whole report.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Report {
-    /// By the name of a work or of another measurement.
+    /// By the name of a workload or of another measurement.
     pub(crate) runs: BTreeMap<String, Run>,
-    pub(crate) figures: Vec<Figure>,
-    pub(crate) deaths: Vec<Death>,
-    /// The figures of other commands, by name.
+    pub(crate) figures: Vec<Measurement>,
+    pub(crate) deaths: Vec<LeaderKill>,
+    /// The results of other commands, by name.
     pub(crate) others: BTreeMap<String, serde_json::Value>,
 }
 
 /// What a program prints, without the end of the line; empty if there is no such program.
-fn said(program: &str, arguments: &[&str]) -> String {
+fn stdout_of(program: &str, arguments: &[&str]) -> String {
     let output = Command::new(program).args(arguments).output();
     output.map(|output| String::from_utf8_lossy(&output.stdout).trim().to_owned()).unwrap_or_default()
 }
@@ -128,7 +128,7 @@ fn machine() -> String {
         "{cores} cores ({}), {:.0} GiB, Linux {}",
         line("/proc/cpuinfo", "model name"),
         memory / 1_048_576.0,
-        said("uname", &["-r"])
+        stdout_of("uname", &["-r"])
     )
 }
 
@@ -143,9 +143,9 @@ impl Run {
         let quoted = |one: String| if one.contains([' ', ';']) { format!("\"{one}\"") } else { one };
         let arguments: Vec<String> = std::env::args().skip(1).map(quoted).collect();
         Run {
-            commit: said("git", &["describe", "--always", "--dirty", "--exclude=*"]),
+            commit: stdout_of("git", &["describe", "--always", "--dirty", "--exclude=*"]),
             command: format!("make bench BENCH_ARGS='{}'", arguments.join(" ")),
-            date: said("date", &["-u", "+%Y-%m-%d"]),
+            date: stdout_of("date", &["-u", "+%Y-%m-%d"]),
             machine: machine(),
         }
     }
@@ -169,14 +169,16 @@ impl Report {
         fs::write(PATH, text).with_context(|| format!("{PATH} cannot be written"))
     }
 
-    /// The figures of a system for a work, in the order of their rounds.
-    pub(crate) fn of(&self, work: &str, system: System, way: Way) -> Vec<&Figure> {
-        let is = |figure: &&Figure| figure.work == work && figure.system == system && figure.way == way;
+    /// The results of a system for a workload, in the order of their rounds.
+    pub(crate) fn of(&self, work: &str, system: System, way: ClientMode) -> Vec<&Measurement> {
+        let is = |measurement: &&Measurement| {
+            measurement.work == work && measurement.system == system && measurement.way == way
+        };
         self.figures.iter().filter(is).collect()
     }
 }
 
-/// Adds the figures of another command to the report.
+/// Adds the results of another command to the report.
 pub(crate) fn note(name: &str, figures: &impl Serialize) -> anyhow::Result<()> {
     let mut report = Report::load()?;
     report.runs.insert(name.to_owned(), Run::this());

@@ -6,7 +6,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::error::{At, Result};
+use crate::error::{IoContext, Result};
 use crate::layout::{Layout, Node};
 
 /// How this machine's cgroups are mounted.

@@ -8,14 +8,14 @@ use std::time::{Duration, Instant};
 use serde::Serialize;
 
 use crate::components::Components;
-use crate::error::{At, Error, Result};
+use crate::error::{Error, IoContext, Result};
 use crate::image::Image;
-use crate::layout::{Inside, Layout, Link, MAX_NODES, Node};
+use crate::layout::{ClusterConfig, Layout, Link, MAX_NODES, Node};
 use crate::lock::Lock;
-use crate::process::Membership;
+use crate::process::ProcessGroup;
 use crate::programs::Programs;
 use crate::progress::Progress;
-use crate::{about, cgroup, config, images, machine, network, node, pki, process, run, sysctl};
+use crate::{cgroup, config, descriptor, images, machine, network, node, pki, process, run, sysctl};
 
 /// Settings of a cluster.
 #[derive(Debug, Clone)]
@@ -29,7 +29,7 @@ pub struct Options {
     /// The four addresses of its link with this machine; `None` to derive them.
     pub link: Option<Link>,
     /// Its Kubernetes, domain and addresses.
-    pub inside: Inside,
+    pub inside: ClusterConfig,
 }
 
 /// The paths and programs of a cluster, whether it runs or not.
@@ -45,9 +45,9 @@ pub struct Cluster {
 pub struct Status {
     /// Its name.
     pub name: String,
-    /// Whether all its processes run and its API server answers.
+    /// Whether all its processes run and its API server responds.
     pub up: bool,
-    /// The version that the API server reports; empty if it does not answer.
+    /// The version that the API server reports; empty if it does not respond.
     pub kubernetes_version: String,
     /// The user's kubeconfig.
     pub kubeconfig: PathBuf,
@@ -101,7 +101,7 @@ impl Cluster {
     /// [`Error::NotUp`] with `hint`, the command that starts the cluster, if it does not run.
     pub fn attach(root: &Path, name: &str, hint: &str) -> Result<Self> {
         let layout = Layout::new(root, name, None)?;
-        let about = about::read(&layout).filter(|_| layout.kubeconfig().is_file());
+        let about = descriptor::read(&layout).filter(|_| layout.kubeconfig().is_file());
         let Some(about) = about else {
             return Err(Error::NotUp { name: name.into(), root: root.into(), hint: hint.into() });
         };
@@ -171,13 +171,13 @@ impl Cluster {
         progress.step("Addresses", None, |_| self.check_addresses())?;
         self.programs.ensure(progress)?;
         let _lock = self.lock()?;
-        self.clear_if_other(progress)?;
+        self.clear_if_changed(progress)?;
         let log = |name: &str| Some(self.layout.log(name));
         let base = progress.step("Base images", None, |_| images::base(&self.programs, &self.layout))?;
         progress.step("Network namespaces and cgroups", None, |_| {
             network::ensure(&self.layout, &self.nodes)?;
-            self.write_about()?;
-            sysctl::remember()?;
+            self.write_descriptor()?;
+            sysctl::save()?;
             cgroup::ensure(&self.layout, &self.nodes)
         })?;
         progress.step("Certificates", None, |_| pki::ensure(&self.layout, &self.nodes))?;
@@ -237,7 +237,7 @@ impl Cluster {
     /// Loads an image archive on every node.
     ///
     /// # Errors
-    /// If a node's runtime refuses it.
+    /// If a node's runtime rejects it.
     pub fn load_archive(&self, archive: &Path) -> Result<()> {
         let archive = fs::canonicalize(archive).at("read", archive)?;
         self.on_nodes(|node| node::import(&self.components(), node, &archive))
@@ -246,7 +246,7 @@ impl Cluster {
     /// Loads images on every node that lacks them.
     ///
     /// # Errors
-    /// If a node's runtime refuses one.
+    /// If a node's runtime rejects one.
     pub fn load_images(&self, images: &[Image]) -> Result<()> {
         self.on_nodes(|node| node::load(&self.components(), node, images))
     }
@@ -262,7 +262,7 @@ impl Cluster {
             api_server.check(&self.layout)?;
             if Instant::now() > deadline {
                 return Err(Error::Timeout {
-                    what: "the API server to answer".into(),
+                    what: "the API server to respond".into(),
                     seconds: 120,
                     state: "it runs but is not ready".into(),
                 });
@@ -326,7 +326,7 @@ impl Cluster {
         std::os::unix::fs::symlink(program, &link).at("create", &link)
     }
 
-    /// Waits until every node is Ready and DNS answers on each. Fails if a process has ended.
+    /// Waits until every node is Ready and DNS responds on each. Fails if a process has ended.
     fn wait_ready(&self, at: impl Fn(&str)) -> Result<()> {
         let limit = Duration::from_secs(180);
         let deadline = Instant::now() + limit;
@@ -356,7 +356,7 @@ impl Cluster {
         value["gitVersion"].as_str().map(str::to_owned)
     }
 
-    /// The names of the nodes that are Ready now; empty if the API server does not answer.
+    /// The names of the nodes that are Ready now; empty if the API server does not respond.
     pub fn ready_nodes(&self) -> Vec<String> {
         let template = "{range .items[*]}{.metadata.name}{range .status.conditions[?(@.type==\"Ready\")]} \
                         {.status}{end}{\"\\n\"}{end}";
@@ -393,8 +393,8 @@ impl Cluster {
 
     /// Removes an existing cluster unless it has the same programs and configuration and was started since
     /// the last boot. Any other one cannot be converted.
-    fn clear_if_other(&self, progress: &Progress) -> Result<()> {
-        let known = about::read(&self.layout).is_some_and(|about| about == self.about());
+    fn clear_if_changed(&self, progress: &Progress) -> Result<()> {
+        let known = descriptor::read(&self.layout).is_some_and(|about| about == self.descriptor());
         let certified = self.layout.pki().is_dir();
         if known && certified {
             return Ok(());
@@ -410,7 +410,7 @@ impl Cluster {
     fn clear(&self, progress: &Progress) -> Result<()> {
         let name = format!("Remove cluster {}", self.layout.name);
         progress.step(&name, None, |_| {
-            Membership::of_cluster(&self.layout).kill()?;
+            ProcessGroup::of_cluster(&self.layout).kill()?;
             network::remove(&self.layout)?;
             cgroup::remove(&self.layout)?;
             for name in process::names_in(&self.layout.state) {
@@ -421,7 +421,7 @@ impl Cluster {
             remove_all(&self.layout.run)?;
             if !others_run() {
                 sysctl::restore()?;
-                network::remove_covered();
+                network::remove_node_paths();
             }
             Ok(())
         })

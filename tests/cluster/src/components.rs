@@ -60,7 +60,7 @@ impl Components<'_> {
         self.inside(node, "kube-proxy", config::proxy(self.layout, node))
     }
 
-    /// What decides by NetworkPolicies on a node. It runs only while [`crate::Cluster::policies_enforce`] is in force.
+    /// A node's NetworkPolicy agent, which [`crate::Cluster::enforce_policies`] starts.
     pub(crate) fn policies(&self, node: &Node) -> Process {
         let args = config::policies(self.layout, node);
         self.process(format!("policies-{}", node.name), "policies", args, node.netns.clone(), None)

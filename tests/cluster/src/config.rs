@@ -10,10 +10,9 @@ use serde_json::{Value, json};
 use crate::layout::{Layout, Node};
 use crate::policies::QUEUE;
 
-/// Names of the images that every node needs before anything else runs.
-pub const PAUSE_IMAGE: &str = "localhost/pause:1";
-/// CoreDNS.
-pub const COREDNS_IMAGE: &str = "localhost/coredns:1";
+/// The image of pod sandboxes.
+const PAUSE_IMAGE: &str = "localhost/pause:1";
+
 /// For the helper pods of the storage provisioner, and for tests that need a shell.
 pub const BUSYBOX_IMAGE: &str = "localhost/busybox:1";
 
@@ -270,7 +269,7 @@ pub(crate) fn local_path_provisioner(layout: &Layout) -> Vec<String> {
     ]
 }
 
-/// The arguments of what decides by NetworkPolicies.
+/// The arguments of the NetworkPolicy agent.
 pub(crate) fn policies(layout: &Layout, node: &Node) -> Vec<String> {
     vec![
         flag("kubeconfig", layout.pki().join("admin.kubeconfig").display()),
@@ -307,14 +306,14 @@ fn quoted(path: &Path) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::layout::Inside;
+    use crate::layout::ClusterConfig;
 
     fn layout() -> Layout {
         Layout::new(Path::new("/home/a \"b\""), "demo", None).unwrap()
     }
 
     #[test]
-    fn containerd_keeps_to_its_own_folders() {
+    fn containerd_uses_only_its_node_directories() {
         let node = layout().node(2);
         let text = containerd(&node, "overlayfs");
         for line in text.lines().filter(|line| line.contains("= \"/")) {
@@ -335,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn volumes_are_kept_apart_by_node() {
+    fn each_node_has_its_own_volume_directory() {
         let layout = layout();
         let config = local_path(&layout.nodes(3));
         let map = config["nodePathMap"].as_array().unwrap();
@@ -350,14 +349,14 @@ mod tests {
         assert!(args.contains(&"--secure-port=6443".to_owned()));
     }
 
-    /// No component of an IPv6 cluster with another domain is told of the usual domain or addresses, but for
-    /// those of the control plane's own machine.
+    /// With IPv6 and a custom domain, no component is configured with the default domain or ranges.
     #[test]
     fn every_component_has_the_clusters_own_domain_and_addresses() {
-        let inside = Inside { domain: "example.internal".into(), ipv6: true, ..Inside::default() };
+        let inside =
+            ClusterConfig { domain: "example.internal".into(), ipv6: true, ..ClusterConfig::default() };
         let layout = layout().with(&inside).unwrap();
         let node = layout.node(1);
-        let told = [
+        let configs = [
             api_server(&layout).join(" "),
             controller_manager(&layout).join(" "),
             proxy(&layout, &node).join(" "),
@@ -366,7 +365,7 @@ mod tests {
             cni(&node).to_string(),
             coredns(&layout),
         ];
-        for text in told {
+        for text in configs {
             assert!(
                 !text.contains("cluster.local") && !text.contains("10.2") && !text.contains("10.96."),
                 "{text}"

@@ -124,7 +124,7 @@ impl fmt::Display for Log<'_> {
 }
 
 /// Adds the path and the action to an [`io::Result`].
-pub(crate) trait At<T> {
+pub(crate) trait IoContext<T> {
     /// Turns the error into [`Error::Io`].
     ///
     /// # Errors
@@ -132,7 +132,7 @@ pub(crate) trait At<T> {
     fn at(self, action: &'static str, path: &Path) -> Result<T>;
 }
 
-impl<T> At<T> for io::Result<T> {
+impl<T> IoContext<T> for io::Result<T> {
     fn at(self, action: &'static str, path: &Path) -> Result<T> {
         self.map_err(|source| Error::Io { action, path: path.to_path_buf(), source })
     }

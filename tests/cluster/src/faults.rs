@@ -1,9 +1,8 @@
 //! Injects faults, and offers ways to observe a cluster from outside while they last.
 //!
-//! | fault | what is cut | how to look on |
+//! | fault | what is cut | observable with |
 //! |---|---|---|
 //! | [`Cluster::node_cut`] | everything between the node and the rest | [`Cluster::exec_on_node`], [`Cluster::container_logs`] |
-//! | [`Cluster::pods_cut`] | the node's pods from everything outside the node | kubectl |
 //! | [`Cluster::pod_isolate`] | one pod from everything but its own node | kubectl |
 //! | [`Cluster::port_cut`] | one port of one pod, in both directions | kubectl |
 //! | [`Cluster::container_kill`] | one container's process, by SIGKILL | kubectl |
@@ -18,9 +17,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::cluster::Cluster;
-use crate::error::{At, Error, Result};
+use crate::error::{Error, IoContext, Result};
 use crate::layout::Node;
-use crate::process::{self, Membership};
+use crate::process::{self, ProcessGroup};
 use crate::{network, node, run};
 
 /// A running container.
@@ -59,7 +58,7 @@ impl Cluster {
     /// If the node does not exist, or its link cannot be changed.
     pub fn node_cut(&self, name: &str) -> Result<()> {
         let node = self.node(name)?;
-        network::do_ip(Some(&self.layout().netns()), &["link", "set", &node.port, "down"])
+        network::run_ip(Some(&self.layout().netns()), &["link", "set", &node.port, "down"])
     }
 
     /// Reconnects a node.
@@ -68,30 +67,7 @@ impl Cluster {
     /// As [`Cluster::node_cut`].
     pub fn node_heal(&self, name: &str) -> Result<()> {
         let node = self.node(name)?;
-        network::do_ip(Some(&self.layout().netns()), &["link", "set", &node.port, "up"])
-    }
-
-    /// Disconnects a node's pods from everything outside the node. The node itself stays in the cluster.
-    ///
-    /// # Errors
-    /// If the node does not exist, or a rule cannot be set.
-    pub fn pods_cut(&self, name: &str) -> Result<()> {
-        self.pod_rules(name, true)
-    }
-
-    /// Reverts [`Cluster::pods_cut`].
-    ///
-    /// # Errors
-    /// As [`Cluster::pods_cut`].
-    pub fn pods_heal(&self, name: &str) -> Result<()> {
-        self.pod_rules(name, false)
-    }
-
-    fn pod_rules(&self, name: &str, cut: bool) -> Result<()> {
-        let node = self.node(name)?;
-        let target = format!("--net=/run/netns/{}", node.netns);
-        rule(&target, cut, &["FORWARD", "-i", "eth0", "-d", &node.pods])?;
-        rule(&target, cut, &["FORWARD", "-o", "eth0", "-s", &node.pods])
+        network::run_ip(Some(&self.layout().netns()), &["link", "set", &node.port, "up"])
     }
 
     /// Disconnects one pod from everything except its own node, whose kubelet can still probe it. `kubectl
@@ -119,9 +95,7 @@ impl Cluster {
         rule(&target, cut, &["OUTPUT", "-o", "eth0", "!", "-d", &gateway])
     }
 
-    /// Cuts off one TCP port of a pod: no connection to it works, and none from the pod to another one's port of this
-    /// number.
-    /// Everything else goes on.
+    /// Blocks one TCP port of a pod in both directions: inbound to that port, and outbound to that port of other pods.
     ///
     /// # Errors
     /// As [`Cluster::pod_isolate`].
@@ -157,7 +131,7 @@ impl Cluster {
     pub fn node_stop(&self, name: &str) -> Result<()> {
         let node = self.node(name)?;
         self.node_cut(name)?;
-        Membership::of_node(node).kill()?;
+        ProcessGroup::of_node(node).kill()?;
         network::remove_mount_namespace(node)?;
         match fs::remove_dir_all(&node.run) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error).at("remove", &node.run),
@@ -224,10 +198,10 @@ impl Cluster {
         self.components().api_server().kill()
     }
 
-    /// Starts the API server and waits until it answers.
+    /// Starts the API server and waits until it responds.
     ///
     /// # Errors
-    /// If it does not start or answer.
+    /// If it does not start or respond.
     pub fn api_server_start(&self) -> Result<()> {
         self.start_control_plane()
     }
@@ -238,7 +212,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If one does not start.
-    pub fn restart_ended(&self) -> Result<()> {
+    pub fn restart_exited(&self) -> Result<()> {
         let components = self.components();
         for process in components.controllers().iter().chain([&components.provisioner()]) {
             process.ensure(self.layout())?;
@@ -269,7 +243,7 @@ impl Cluster {
     /// If the container does not run.
     pub fn container_kill(&self, namespace: &str, pod: &str, container: &str) -> Result<Container> {
         let found = self.container(namespace, pod, container)?;
-        let node = Membership::of_node(self.node(&found.node)?);
+        let node = ProcessGroup::of_node(self.node(&found.node)?);
         if process::kill_if(found.pid, || node.has(found.pid)) {
             return Ok(found);
         }
@@ -397,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn a_containers_filter_is_no_sandboxs() {
+    fn container_and_sandbox_filters_differ() {
         let named = filter("ns", "pod-0", &Part::Named("synod"));
         assert!(named.contains("\"io.kubernetes.container.name\"==\"synod\""));
         assert!(!filter("ns", "pod-0", &Part::Sandbox).contains("container.name"));

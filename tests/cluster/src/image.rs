@@ -13,13 +13,13 @@ use std::process::Command;
 use serde_json::json;
 use sha2::{Digest, Sha256};
 
-use crate::error::{At, Error, Result};
-use crate::layout::hex;
+use crate::error::{Error, IoContext, Result};
+
 use crate::run;
 
 /// The content of an image.
 #[derive(Debug, Clone, Default)]
-pub struct Recipe {
+pub struct ImageSpec {
     /// Name of the image without registry and tag, such as `synod-sidecar`.
     pub name: String,
     /// Files and folders to copy, and their paths in the image; both absolute. The shared libraries that
@@ -52,16 +52,16 @@ pub struct Image {
     pub bytes: u64,
 }
 
-impl Recipe {
+impl ImageSpec {
     /// Writes the archive `NAME-TAG.tar` to `folder`, unless it already exists with this content.
     ///
     /// # Errors
     /// If a program cannot be read or the archive cannot be written.
     pub fn write(&self, folder: &Path) -> Result<Image> {
         let layer = self.layer()?;
-        let digest = hex(&Sha256::digest(&layer));
+        let digest = hex::encode(Sha256::digest(&layer));
         let config = self.config(&digest);
-        let id = hex(&Sha256::digest(config.as_bytes()));
+        let id = hex::encode(Sha256::digest(config.as_bytes()));
         let tag = self.tag.clone().unwrap_or_else(|| id[..12].to_owned());
         let reference = format!("localhost/{}:{tag}", self.name);
         let archive = folder.join(format!("{}-{}.tar", self.name, &id[..12]));
@@ -108,13 +108,13 @@ impl Recipe {
     }
 
     fn layer(&self) -> Result<Vec<u8>> {
-        let place = Path::new("layer");
+        let destination = Path::new("layer");
         let mut tar = tar::Builder::new(Vec::new());
         for (folder, mode) in
             [("bin", 0o755), ("etc", 0o755), ("run", 0o755), ("tmp", 0o1777), ("var", 0o755)]
         {
             let mut header = header(tar::EntryType::Directory, 0, mode);
-            tar.append_data(&mut header, folder, std::io::empty()).at("write", place)?;
+            tar.append_data(&mut header, folder, std::io::empty()).at("write", destination)?;
         }
         for (path, content) in self.content()? {
             let path = path.strip_prefix("/").unwrap_or(&path);
@@ -126,11 +126,11 @@ impl Recipe {
                 }
                 Content::Link(target) => {
                     let mut header = header(tar::EntryType::Symlink, 0, 0o777);
-                    tar.append_link(&mut header, path, target).at("write", place)?;
+                    tar.append_link(&mut header, path, target).at("write", destination)?;
                 }
             }
         }
-        tar.into_inner().at("write", place)
+        tar.into_inner().at("write", destination)
     }
 
     /// Everything in the image, by its path there.
@@ -197,9 +197,9 @@ fn libraries(programs: &[PathBuf]) -> Result<Vec<PathBuf>> {
     let mut command = Command::new("ldd");
     command.args(programs);
     // It says so, and fails, if one of them is static. Such a program loads nothing.
-    let said = command.output().map_err(|source| Error::Spawn { command: run::show(&command), source })?;
+    let output = command.output().map_err(|source| Error::Spawn { command: run::show(&command), source })?;
     // `\tlibc.so.6 => /lib/libc.so.6 (0x7f..)`, and the loader as `\t/lib64/ld-linux.so.2 (0x7f..)`.
-    let text = String::from_utf8_lossy(&said.stdout).into_owned();
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let needed = text.lines().filter(|line| line.starts_with('\t'));
     Ok(needed
         .filter_map(|line| line.split_whitespace().find(|word| word.starts_with('/')))
@@ -232,16 +232,16 @@ fn header(kind: tar::EntryType, size: u64, mode: u32) -> tar::Header {
 mod tests {
     use super::*;
 
-    fn recipe(folder: &Path, content: &str) -> Recipe {
+    fn spec(folder: &Path, content: &str) -> ImageSpec {
         let program = folder.join("program");
         fs::write(&program, content).unwrap();
-        Recipe {
+        ImageSpec {
             name: "thing".into(),
             files: vec![(program, "/bin/thing".into())],
             links: vec![("/bin/other".into(), "thing".into())],
             entrypoint: vec!["/bin/thing".into()],
             user: "65532".into(),
-            ..Recipe::default()
+            ..ImageSpec::default()
         }
     }
 
@@ -259,11 +259,11 @@ mod tests {
     }
 
     #[test]
-    fn the_same_content_has_the_same_tag_and_other_content_another() {
+    fn tag_depends_on_content() {
         let folder = tempfile::tempdir().unwrap();
-        let one = recipe(folder.path(), "one").write(folder.path()).unwrap();
-        let again = recipe(folder.path(), "one").write(folder.path()).unwrap();
-        let two = recipe(folder.path(), "two").write(folder.path()).unwrap();
+        let one = spec(folder.path(), "one").write(folder.path()).unwrap();
+        let again = spec(folder.path(), "one").write(folder.path()).unwrap();
+        let two = spec(folder.path(), "two").write(folder.path()).unwrap();
         assert_eq!(one, again);
         assert_ne!(one.reference, two.reference);
         assert_ne!(one.archive, two.archive);
@@ -272,7 +272,7 @@ mod tests {
     #[test]
     fn the_manifest_names_what_the_archive_holds() {
         let folder = tempfile::tempdir().unwrap();
-        let image = recipe(folder.path(), "one").write(folder.path()).unwrap();
+        let image = spec(folder.path(), "one").write(folder.path()).unwrap();
         let files = entries(&fs::read(&image.archive).unwrap());
         let get = |name: &str| &files.iter().find(|(path, _)| path == name).unwrap().1;
         let manifest: serde_json::Value = serde_json::from_slice(get("manifest.json")).unwrap();
@@ -281,7 +281,7 @@ mod tests {
             serde_json::from_slice(get(manifest[0]["Config"].as_str().unwrap())).unwrap();
         assert_eq!(config["config"]["User"], "65532");
         let layer = get(manifest[0]["Layers"][0].as_str().unwrap());
-        assert_eq!(config["rootfs"]["diff_ids"][0], format!("sha256:{}", hex(&Sha256::digest(layer))));
+        assert_eq!(config["rootfs"]["diff_ids"][0], format!("sha256:{}", hex::encode(Sha256::digest(layer))));
         let names: Vec<String> = entries(layer).into_iter().map(|(name, _)| name).collect();
         assert!(
             names.contains(&"bin/thing".to_owned()) && names.contains(&"bin/other".to_owned()),
@@ -296,8 +296,8 @@ mod tests {
         fs::create_dir_all(source.join("deep")).unwrap();
         fs::copy(std::env::current_exe().unwrap(), source.join("deep/program")).unwrap();
         std::os::unix::fs::symlink("deep/program", source.join("short")).unwrap();
-        let recipe = Recipe { files: vec![(source, "/app".into())], ..Recipe::default() };
-        let layer = recipe.layer().unwrap();
+        let spec = ImageSpec { files: vec![(source, "/app".into())], ..ImageSpec::default() };
+        let layer = spec.layer().unwrap();
         let names: Vec<String> = entries(&layer).into_iter().map(|(name, _)| name).collect();
         assert!(names.contains(&"app/deep/program".to_owned()), "{names:?}");
         assert!(names.iter().any(|name| name.contains("/libc.so")), "{names:?}");
@@ -314,7 +314,7 @@ mod tests {
     #[test]
     fn a_fixed_tag_is_kept() {
         let folder = tempfile::tempdir().unwrap();
-        let recipe = Recipe { tag: Some("1".into()), ..recipe(folder.path(), "one") };
-        assert_eq!(recipe.write(folder.path()).unwrap().reference, "localhost/thing:1");
+        let spec = ImageSpec { tag: Some("1".into()), ..spec(folder.path(), "one") };
+        assert_eq!(spec.write(folder.path()).unwrap().reference, "localhost/thing:1");
     }
 }

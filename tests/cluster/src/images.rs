@@ -7,8 +7,8 @@ use std::process::{Command, Stdio};
 
 use serde::Serialize;
 
-use crate::error::{At, Error, Result};
-use crate::image::{Image, Recipe};
+use crate::error::{Error, IoContext, Result};
+use crate::image::{Image, ImageSpec};
 use crate::layout::Layout;
 use crate::programs::{Programs, cache_dir};
 use crate::progress::Progress;
@@ -16,20 +16,18 @@ use crate::run;
 
 /// One of the project's own images.
 #[derive(Debug, Clone, Copy, Serialize)]
-pub struct Product {
-    /// The crate.
-    pub package: &'static str,
-    /// Its program.
+pub struct ProjectImage {
+    /// The program in the image.
     pub bin: &'static str,
     /// The image's name.
     pub image: &'static str,
 }
 
 /// All of the project's images. Each contains one program, which runs as user 65532.
-pub const PRODUCTS: &[Product] = &[
-    Product { package: "synod-cli", bin: "synod-sidecar", image: "synod-sidecar" },
-    Product { package: "synod-operator", bin: "synod-operator", image: "synod-operator" },
-    Product { package: "journal", bin: "journal", image: "journal" },
+pub const PROJECT_IMAGES: &[ProjectImage] = &[
+    ProjectImage { bin: "synod-sidecar", image: "synod-sidecar" },
+    ProjectImage { bin: "synod-operator", image: "synod-operator" },
+    ProjectImage { bin: "journal", image: "journal" },
 ];
 
 /// The kubectl plugin, which runs on the user's machine and is therefore in no image.
@@ -60,7 +58,7 @@ fn target() -> &'static str {
 /// If cargo fails; `log` then contains its output.
 pub fn build(
     root: &Path,
-    products: &[Product],
+    products: &[ProjectImage],
     plugin: bool,
     profile: Profile,
     log: &Path,
@@ -69,9 +67,10 @@ pub fn build(
     let bins: Vec<&str> =
         products.iter().map(|product| product.bin).chain(plugin.then_some(PLUGIN)).collect();
     let folders: BTreeSet<&str> = bins.iter().map(|bin| folder(bin, profile)).collect();
-    for place in folders {
-        let bins: Vec<&str> = bins.iter().filter(|bin| folder(bin, profile) == place).copied().collect();
-        cargo(root, &bins, place, log, &at)?;
+    for destination in folders {
+        let bins: Vec<&str> =
+            bins.iter().filter(|bin| folder(bin, profile) == destination).copied().collect();
+        cargo(root, &bins, destination, log, &at)?;
     }
     Ok(())
 }
@@ -140,10 +139,10 @@ pub fn build_all(root: &Path, profile: Profile, progress: &Progress) -> Result<V
     let folder = root.join("target/images");
     let log = folder.join("build.log");
     progress.step("Build Synod's programs", Some(log.clone()), |step| {
-        build(root, PRODUCTS, true, profile, &log, |line| step.at(line))
+        build(root, PROJECT_IMAGES, true, profile, &log, |line| step.at(line))
     })?;
     progress.step("Pack images", None, |_| {
-        let list = pack(root, PRODUCTS, profile, &folder)?;
+        let list = pack(root, PROJECT_IMAGES, profile, &folder)?;
         let file = folder.join("images.json");
         fs::write(&file, serde_json::to_string_pretty(&list).unwrap_or_default()).at("write", &file)?;
         Ok(list)
@@ -168,9 +167,9 @@ pub fn listed(root: &Path) -> Result<Vec<Image>> {
 ///
 /// # Errors
 /// If a program is missing or an archive cannot be written.
-pub fn pack(root: &Path, products: &[Product], profile: Profile, folder: &Path) -> Result<Vec<Image>> {
+pub fn pack(root: &Path, products: &[ProjectImage], profile: Profile, folder: &Path) -> Result<Vec<Image>> {
     let image =
-        |product: &Product| pack_program(&built(root, product.bin, profile), product, profile, folder);
+        |product: &ProjectImage| pack_program(&built(root, product.bin, profile), product, profile, folder);
     products.iter().map(image).collect()
 }
 
@@ -178,15 +177,20 @@ pub fn pack(root: &Path, products: &[Product], profile: Profile, folder: &Path) 
 ///
 /// # Errors
 /// If the program is missing or the archive cannot be written.
-pub fn pack_program(program: &Path, product: &Product, profile: Profile, folder: &Path) -> Result<Image> {
+pub fn pack_program(
+    program: &Path,
+    product: &ProjectImage,
+    profile: Profile,
+    folder: &Path,
+) -> Result<Image> {
     let inside = format!("/bin/{}", product.bin);
     let program = if profile == Profile::Dev { stripped(program, folder)? } else { program.to_owned() };
-    Recipe {
+    ImageSpec {
         name: product.image.into(),
         files: vec![(program, inside.clone())],
         entrypoint: vec![inside],
         user: USER.into(),
-        ..Recipe::default()
+        ..ImageSpec::default()
     }
     .write(folder)
 }
@@ -206,13 +210,13 @@ fn stripped(program: &Path, folder: &Path) -> Result<PathBuf> {
 pub fn base(programs: &Programs, layout: &Layout) -> Result<Vec<Image>> {
     let folder = layout.state.join("images");
     let fixed = |name: &str, source: PathBuf, target: &str, links: Vec<(String, String)>, entry: &[&str]| {
-        Recipe {
+        ImageSpec {
             name: name.into(),
             files: vec![(source, target.into())],
             links,
             entrypoint: entry.iter().map(|part| (*part).to_owned()).collect(),
             tag: Some("1".into()),
-            ..Recipe::default()
+            ..ImageSpec::default()
         }
         .write(&folder)
     };
@@ -231,8 +235,8 @@ pub fn base(programs: &Programs, layout: &Layout) -> Result<Vec<Image>> {
 }
 
 fn busybox() -> Result<PathBuf> {
-    let places = ["/usr/bin/busybox", "/bin/busybox"].map(PathBuf::from);
-    places
+    let candidates = ["/usr/bin/busybox", "/bin/busybox"].map(PathBuf::from);
+    candidates
         .into_iter()
         .find(|path| path.is_file())
         .ok_or_else(|| Error::Missing("busybox is missing: `apt-get install busybox-static`".into()))
@@ -243,7 +247,7 @@ fn pause() -> Result<PathBuf> {
     const SOURCE: &str = include_str!("../programs/pause/pause.c");
     let folder = cache_dir()?.join("programs");
     fs::create_dir_all(&folder).at("create", &folder)?;
-    let key = crate::layout::hex(&<sha2::Sha256 as sha2::Digest>::digest(SOURCE)[..6]);
+    let key = hex::encode(&<sha2::Sha256 as sha2::Digest>::digest(SOURCE)[..6]);
     let program = folder.join(format!("pause-{key}"));
     if !program.is_file() {
         let partial = folder.join(format!("pause-{key}.{}", std::process::id()));

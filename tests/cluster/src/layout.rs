@@ -10,7 +10,7 @@
 //! ```
 //! Only the first column exists on the machine itself: one link with one address.
 
-use std::fmt::{self, Write as _};
+use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::path::{Path, PathBuf};
 
@@ -57,21 +57,21 @@ impl fmt::Display for Kubernetes {
     }
 }
 
-/// What may differ between clusters inside: their Kubernetes, the domain of their names, and the family of their addresses.
+/// A cluster's Kubernetes version, cluster domain and IP family.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Inside {
+pub struct ClusterConfig {
     /// The version of Kubernetes.
     pub kubernetes: Kubernetes,
-    /// The domain of all names of the cluster's DNS.
+    /// The cluster domain.
     pub domain: String,
     /// Whether nodes, pods and Services have IPv6 addresses and no others.
     pub ipv6: bool,
 }
 
-impl Default for Inside {
+impl Default for ClusterConfig {
     fn default() -> Self {
-        Inside { kubernetes: Kubernetes::default(), domain: "cluster.local".into(), ipv6: false }
+        ClusterConfig { kubernetes: Kubernetes::default(), domain: "cluster.local".into(), ipv6: false }
     }
 }
 
@@ -126,7 +126,7 @@ pub struct Layout {
     /// The link between this machine and the cluster.
     pub link: Link,
     /// Its domain and addresses.
-    pub inside: Inside,
+    pub inside: ClusterConfig,
 }
 
 /// Four addresses: those of the network, this machine and the cluster, and the broadcast address.
@@ -143,7 +143,7 @@ impl Link {
     pub fn parse(text: &str) -> Result<Self> {
         let wrong = || {
             Error::Invalid(format!(
-                "`{text}` is no range of four addresses such as 10.255.255.0/30 outside \
+                "`{text}` is not a range of four addresses such as 10.255.255.0/30 outside \
                  10.96.0.0/16, 10.244.0.0/16 and 10.250.0.0/24, which the cluster uses inside"
             ))
         };
@@ -227,7 +227,7 @@ impl Layout {
         check_name(name)?;
         let state = root.join("target").join("cluster").join(name);
         let digest = Sha256::digest(state.as_os_str().as_encoded_bytes());
-        let id = hex(&digest[..4]);
+        let id = hex::encode(&digest[..4]);
         let derived = Link { base: Ipv4Addr::new(172, 30, digest[4], digest[5] & 0xfc) };
         Ok(Layout {
             name: name.to_owned(),
@@ -236,15 +236,15 @@ impl Layout {
             id,
             state,
             link: link.unwrap_or(derived),
-            inside: Inside::default(),
+            inside: ClusterConfig::default(),
         })
     }
 
     /// The same cluster with another domain or other addresses inside.
     ///
     /// # Errors
-    /// [`Error::Invalid`] for a domain that is none.
-    pub fn with(self, inside: &Inside) -> Result<Self> {
+    /// [`Error::Invalid`] for an invalid domain.
+    pub fn with(self, inside: &ClusterConfig) -> Result<Self> {
         check_domain(&inside.domain)?;
         Ok(Layout { inside: inside.clone(), ..self })
     }
@@ -333,7 +333,7 @@ pub fn find_root(start: &Path) -> Result<PathBuf> {
         .map(Path::to_path_buf)
         .ok_or_else(|| {
             Error::Invalid(format!(
-                "{} is in no checkout of Synod; go into one, or name it with --root",
+                "{} is not in a checkout of Synod; change into one, or name it with --root",
                 start.display()
             ))
         })
@@ -353,7 +353,7 @@ fn check_name(name: &str) -> Result<()> {
     )))
 }
 
-/// Refuses what no DNS server would take for a domain of several labels.
+/// Validates a DNS domain name.
 fn check_domain(domain: &str) -> Result<()> {
     let label = |label: &str| {
         (1..=63).contains(&label.len())
@@ -364,17 +364,7 @@ fn check_domain(domain: &str) -> Result<()> {
     if domain.len() <= 200 && domain.split('.').all(label) {
         return Ok(());
     }
-    Err(Error::Invalid(format!("`{domain}` is no domain in lower case such as example.internal")))
-}
-
-/// Lower-case hexadecimal.
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len() * 2);
-    for byte in bytes {
-        // Writing to a String cannot fail.
-        let _ = write!(text, "{byte:02x}");
-    }
-    text
+    Err(Error::Invalid(format!("`{domain}` is not a lower-case domain such as example.internal")))
 }
 
 #[cfg(test)]
@@ -401,7 +391,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_place_gives_the_same_layout() {
+    fn layout_is_deterministic() {
         assert_eq!(layout("/a", "demo"), layout("/a", "demo"));
     }
 
@@ -412,7 +402,7 @@ mod tests {
         for node in layout.nodes(MAX_NODES) {
             assert!(node.port.len() <= 15);
             assert!(node.socket().as_os_str().len() + ".ttrpc".len() <= 107);
-            // containerd refuses a longer path for its shims' sockets.
+            // containerd rejects a longer path for its shims' sockets.
             assert!(node.run.join("s").as_os_str().len() <= 38);
         }
     }
@@ -430,7 +420,8 @@ mod tests {
 
     #[test]
     fn an_ipv6_cluster_has_no_other_addresses() {
-        let inside = Inside { domain: "example.internal".into(), ipv6: true, ..Inside::default() };
+        let inside =
+            ClusterConfig { domain: "example.internal".into(), ipv6: true, ..ClusterConfig::default() };
         let layout = layout("/a", "demo").with(&inside).unwrap();
         let (addresses, nodes) = (layout.addresses(), layout.nodes(MAX_NODES));
         let all = nodes.iter().flat_map(|node| [node.address, node.gateway]);
@@ -442,15 +433,15 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_domain_is_refused() {
+    fn invalid_domain_is_rejected() {
         for domain in ["", "Example.internal", "a..b", "a.", "-a.b", "a b"] {
-            let inside = Inside { domain: domain.into(), ..Inside::default() };
+            let inside = ClusterConfig { domain: domain.into(), ..ClusterConfig::default() };
             assert!(layout("/a", "demo").with(&inside).is_err(), "{domain}");
         }
     }
 
     #[test]
-    fn a_link_has_its_machine_and_its_cluster() {
+    fn link_has_host_and_cluster_addresses() {
         let link = Link::parse("10.255.255.4/30").unwrap();
         assert_eq!(link.host().to_string(), "10.255.255.5");
         assert_eq!(link.cluster().to_string(), "10.255.255.6");
@@ -458,14 +449,14 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_link_is_refused() {
+    fn invalid_link_is_rejected() {
         for text in ["10.0.0.0/24", "10.0.0.1/30", "10.244.3.0/30", "10.96.0.0/30", "127.0.0.0/30", "x", ""] {
             assert!(Link::parse(text).is_err(), "{text}");
         }
     }
 
     #[test]
-    fn overlapping_ranges_are_seen() {
+    fn overlapping_ranges_are_detected() {
         let link = Link::parse("172.30.8.4/30").unwrap();
         for (address, prefix, overlaps) in [
             ([172, 30, 8, 6], 32, true),
@@ -479,7 +470,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_name_is_refused() {
+    fn invalid_name_is_rejected() {
         for name in ["", "-a", "a-", "A", "a/b", "1a", &"a".repeat(33)] {
             assert!(Layout::new(Path::new("/a"), name, None).is_err(), "{name}");
         }

@@ -8,11 +8,11 @@
 //! A cluster adds to the machine itself: one link with one address, a directory under `/run`, the cgroups,
 //! and the state under `target/cluster/NAME`. [`Cluster::down`] removes all of it except the logs.
 
-mod about;
 mod cgroup;
 mod cluster;
 mod components;
 mod config;
+mod descriptor;
 mod error;
 mod faults;
 pub mod image;
@@ -31,9 +31,9 @@ pub mod run;
 mod sysctl;
 
 pub use cluster::{Cluster, NodeStatus, Options, ProcessStatus, Status};
-pub use config::{BUSYBOX_IMAGE, COREDNS_IMAGE, PAUSE_IMAGE};
+pub use config::BUSYBOX_IMAGE;
 pub use error::{Error, Output, Result};
 pub use faults::{Container, Exec};
-pub use layout::{Inside, Kubernetes, Layout, Link, MAX_NODES, Node, find_root};
+pub use layout::{ClusterConfig, Kubernetes, Layout, Link, MAX_NODES, Node, find_root};
 pub use programs::{Programs, cache_dir};
 pub use progress::{Progress, Step};

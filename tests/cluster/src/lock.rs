@@ -6,7 +6,7 @@ use std::path::Path;
 
 use rustix::fs::{FlockOperation, flock};
 
-use crate::error::{At, Error, Result};
+use crate::error::{Error, IoContext, Result};
 
 /// An exclusive lock on a file, released when dropped. The file stays, because removing it would allow two
 /// processes to hold a lock with the same name.
@@ -65,12 +65,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_second_taker_is_told_who_holds_it() {
+    fn contended_lock_names_its_holder() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("lock");
         let held = Lock::take(&path, "cluster `demo`").unwrap();
-        let refused = Lock::take(&path, "cluster `demo`").err().unwrap().to_string();
-        assert!(refused.contains(&std::process::id().to_string()), "{refused}");
+        let rejected = Lock::take(&path, "cluster `demo`").err().unwrap().to_string();
+        assert!(rejected.contains(&std::process::id().to_string()), "{rejected}");
         drop(held);
         assert!(Lock::take(&path, "cluster `demo`").is_ok());
     }

@@ -169,14 +169,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn gos_versions_are_read() {
+    fn go_version_is_parsed() {
         assert_eq!(parse_go("go1.26.8\n"), Some((1, 26)));
         assert_eq!(parse_go("go1.27rc1"), Some((1, 27)));
         assert_eq!(parse_go("devel"), None);
     }
 
     #[test]
-    fn what_is_missing_comes_with_a_way_to_get_it() {
+    fn failed_checks_give_advice() {
         for check in doctor().iter().filter(|check| !check.ok) {
             assert!(check.note.len() > 20, "{check:?}");
         }

@@ -8,7 +8,7 @@ use serde::Serialize;
 use synod_cluster::image::Image;
 use synod_cluster::images::{self, Profile};
 use synod_cluster::{
-    Cluster, Error, Inside, Kubernetes, Link, Options, Programs, Progress, Result, find_root, machine,
+    Cluster, ClusterConfig, Error, Kubernetes, Link, Options, Programs, Progress, Result, find_root, machine,
 };
 
 /// A real Kubernetes on this machine, without Docker: a control plane and some nodes, each in
@@ -39,7 +39,7 @@ enum Format {
 }
 
 #[derive(Args)]
-struct Which {
+struct ClusterName {
     /// The cluster's name
     #[arg(long, default_value = "dev")]
     name: String,
@@ -54,10 +54,10 @@ struct Version {
 
 #[derive(Subcommand)]
 enum Action {
-    /// Bring a cluster up, or mend one
+    /// Start a cluster, or repair one
     Up {
         #[command(flatten)]
-        which: Which,
+        which: ClusterName,
         /// How many nodes
         #[arg(long, default_value_t = 3)]
         nodes: u8,
@@ -67,37 +67,37 @@ enum Action {
         /// from the checkout and the name]
         #[arg(long, env = "SYNOD_CLUSTER_LINK", value_name = "A.B.C.D/30")]
         link: Option<String>,
-        /// The domain of all names inside the cluster
-        #[arg(long, default_value_t = Inside::default().domain)]
+        /// The cluster domain
+        #[arg(long, default_value_t = ClusterConfig::default().domain)]
         domain: String,
         /// Give nodes, pods and Services IPv6 addresses and no others
         #[arg(long)]
         ipv6: bool,
     },
-    /// Take a cluster down and leave nothing of it but its logs
+    /// Remove a cluster, except for its logs
     Down {
         #[command(flatten)]
-        which: Which,
+        which: ClusterName,
         /// Print nothing but errors
         #[arg(long)]
         quiet: bool,
     },
-    /// Say how a cluster stands
-    Status(Which),
+    /// Show the status of a cluster
+    Status(ClusterName),
     /// Print the path of a cluster's kubeconfig
-    Kubeconfig(Which),
+    Kubeconfig(ClusterName),
     /// Run kubectl on a cluster
     Kubectl {
         #[command(flatten)]
-        which: Which,
-        /// What kubectl is told
+        which: ClusterName,
+        /// Arguments for kubectl
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         args: Vec<String>,
     },
     /// Load an image archive on every node
     Load {
         #[command(flatten)]
-        which: Which,
+        which: ClusterName,
         /// The archive, as `docker save` or `synod-cluster images` write it
         archive: PathBuf,
     },
@@ -109,13 +109,13 @@ enum Action {
         /// Optimised and static, as users get them; without it, development builds with their assertions
         #[arg(long)]
         release: bool,
-        /// Take those that were built last
+        /// Use the images that were built last
         #[arg(long, conflicts_with = "release")]
         no_build: bool,
     },
     /// Install the Kubernetes programs that are not in the cache
     Programs(Version),
-    /// Say what this machine lacks, and how to get it; changes nothing
+    /// List missing prerequisites and how to install them; changes nothing
     Doctor,
 }
 
@@ -135,7 +135,8 @@ fn run(cli: &Cli) -> Result<ExitCode> {
     match &cli.command {
         Action::Up { which, nodes, version, link, domain, ipv6 } => {
             let link = link.as_deref().map(Link::parse).transpose()?;
-            let inside = Inside { kubernetes: version.kubernetes, domain: domain.clone(), ipv6: *ipv6 };
+            let inside =
+                ClusterConfig { kubernetes: version.kubernetes, domain: domain.clone(), ipv6: *ipv6 };
             let name = which.name.clone();
             let cluster = Cluster::new(&Options { name, nodes: *nodes, root: root(cli)?, link, inside })?;
             cluster.up(&progress)?;
@@ -152,7 +153,7 @@ fn run(cli: &Cli) -> Result<ExitCode> {
         }
         Action::Down { which, quiet } => {
             let progress = if *quiet { Progress::silent() } else { progress };
-            let (name, root, inside) = (which.name.clone(), root(cli)?, Inside::default());
+            let (name, root, inside) = (which.name.clone(), root(cli)?, ClusterConfig::default());
             Cluster::new(&Options { name, nodes: 3, root, link: None, inside })?.down(&progress)?;
         }
         Action::Status(which) => return status(cli, &which.name),

@@ -10,7 +10,7 @@ use std::process::Command;
 use rustix::mount::{UnmountFlags, unmount};
 use serde_json::Value;
 
-use crate::error::{At, Error, Result};
+use crate::error::{Error, IoContext, Result};
 use crate::layout::{Layout, Link, Node};
 use crate::process::{names_in, network_namespace, pinned};
 use crate::run;
@@ -81,19 +81,19 @@ fn ensure_outer(layout: &Layout) -> Result<()> {
     ensure_namespace(&outer)?;
     if !has_link(None, &host) || !has_link(Some(&outer), "uplink") {
         let _ = run::succeeds(&mut ip(None, &["link", "del", &host]));
-        do_ip(None, &["link", "add", &host, "type", "veth", "peer", "name", "uplink", "netns", &outer])?;
+        run_ip(None, &["link", "add", &host, "type", "veth", "peer", "name", "uplink", "netns", &outer])?;
     }
-    do_ip(None, &["address", "replace", &format!("{}/30", layout.link.host()), "dev", &host])?;
-    do_ip(None, &["link", "set", &host, "up"])?;
+    run_ip(None, &["address", "replace", &format!("{}/30", layout.link.host()), "dev", &host])?;
+    run_ip(None, &["link", "set", &host, "up"])?;
     let at = Some(outer.as_str());
-    do_ip(at, &["link", "set", "lo", "up"])?;
-    do_ip(at, &["address", "replace", &format!("{}/30", layout.link.cluster()), "dev", "uplink"])?;
-    do_ip(at, &["link", "set", "uplink", "up"])?;
+    run_ip(at, &["link", "set", "lo", "up"])?;
+    run_ip(at, &["address", "replace", &format!("{}/30", layout.link.cluster()), "dev", "uplink"])?;
+    run_ip(at, &["link", "set", "uplink", "up"])?;
     if !has_link(at, "br0") {
-        do_ip(at, &["link", "add", "br0", "type", "bridge"])?;
+        run_ip(at, &["link", "add", "br0", "type", "bridge"])?;
     }
     set_address(at, layout, layout.addresses().api, "br0")?;
-    do_ip(at, &["link", "set", "br0", "up"])
+    run_ip(at, &["link", "set", "br0", "up"])
 }
 
 /// Gives a link an address in the nodes' network.
@@ -104,7 +104,7 @@ fn set_address(namespace: Option<&str>, layout: &Layout, address: IpAddr, link: 
         // Otherwise, the kernel looks for a second owner for a second, and programs cannot listen there yet.
         args.push("nodad");
     }
-    do_ip(namespace, &args)
+    run_ip(namespace, &args)
 }
 
 fn ensure_node(layout: &Layout, node: &Node) -> Result<()> {
@@ -113,13 +113,13 @@ fn ensure_node(layout: &Layout, node: &Node) -> Result<()> {
     if !has_link(Some(&outer), &node.port) || !has_link(Some(&node.netns), "eth0") {
         let _ = run::succeeds(&mut ip(Some(&outer), &["link", "del", &node.port]));
         let peer = ["peer", "name", "eth0", "netns", &node.netns];
-        do_ip(Some(&outer), &[&["link", "add", &node.port, "type", "veth"][..], &peer].concat())?;
+        run_ip(Some(&outer), &[&["link", "add", &node.port, "type", "veth"][..], &peer].concat())?;
     }
-    do_ip(Some(&outer), &["link", "set", &node.port, "master", "br0", "up"])?;
+    run_ip(Some(&outer), &["link", "set", &node.port, "master", "br0", "up"])?;
     let at = Some(node.netns.as_str());
-    do_ip(at, &["link", "set", "lo", "up"])?;
+    run_ip(at, &["link", "set", "lo", "up"])?;
     set_address(at, layout, node.address, "eth0")?;
-    do_ip(at, &["link", "set", "eth0", "up"])?;
+    run_ip(at, &["link", "set", "eth0", "up"])?;
     let forward = if layout.inside.ipv6 { "ipv6/conf/all/forwarding" } else { "ipv4/ip_forward" };
     let forward = format!("echo 1 > /proc/sys/net/{forward}");
     run::output(&mut in_namespace(&node.netns, "sh", &["-c", &forward]))?;
@@ -128,11 +128,11 @@ fn ensure_node(layout: &Layout, node: &Node) -> Result<()> {
 
 fn ensure_routes(layout: &Layout, node: &Node, nodes: &[Node]) -> Result<()> {
     // The API server calls webhooks at the addresses of their pods.
-    do_ip(Some(&layout.netns()), &["route", "replace", &node.pods, "via", &node.address.to_string()])?;
+    run_ip(Some(&layout.netns()), &["route", "replace", &node.pods, "via", &node.address.to_string()])?;
     let at = Some(node.netns.as_str());
-    do_ip(at, &["route", "replace", "default", "via", &layout.addresses().api.to_string()])?;
+    run_ip(at, &["route", "replace", "default", "via", &layout.addresses().api.to_string()])?;
     for other in nodes.iter().filter(|other| other.number != node.number) {
-        do_ip(at, &["route", "replace", &other.pods, "via", &other.address.to_string()])?;
+        run_ip(at, &["route", "replace", &other.pods, "via", &other.address.to_string()])?;
     }
     Ok(())
 }
@@ -142,16 +142,16 @@ fn ensure_namespace(name: &str) -> Result<()> {
         return Ok(());
     }
     // An interrupt between the creation of the file and its mount leaves a plain file,
-    // which `ip` would refuse.
+    // which `ip` would reject.
     let file = Path::new("/run/netns").join(name);
     if file.exists() {
         fs::remove_file(&file).at("remove", &file)?;
     }
-    do_ip(None, &["netns", "add", name])
+    run_ip(None, &["netns", "add", name])
 }
 
 /// The fixed paths to which kubelet and the CNI plugins write, and the node's own directory for each.
-const COVERED: &[(&str, &str)] =
+const NODE_PATHS: &[(&str, &str)] =
     &[("/var/lib/kubelet", "kubelet"), ("/var/lib/cni", "cni-cache"), ("/var/log", "var-log")];
 
 /// Creates a mount namespace for a node. The mounts of its kubelet and containers end with it, and the paths
@@ -169,12 +169,12 @@ pub(crate) fn ensure_mount_namespace(node: &Node) -> Result<()> {
     run::output(Command::new("mount").arg("--make-private").arg(folder))?;
     fs::write(&node.mountns, "").at("write", &node.mountns)?;
     let mut script = String::from("set -e; mount --make-rshared /");
-    for (place, own) in COVERED {
+    for (destination, own) in NODE_PATHS {
         let own = node.state.join(own);
         fs::create_dir_all(&own).at("create", &own)?;
-        fs::create_dir_all(place).at("create", Path::new(place))?;
+        fs::create_dir_all(destination).at("create", Path::new(destination))?;
         script.push_str(&format!(
-            "; mount --bind \"$1/{}\" {place}",
+            "; mount --bind \"$1/{}\" {destination}",
             own.file_name().unwrap_or_default().display()
         ));
     }
@@ -202,14 +202,14 @@ pub(crate) fn remove(layout: &Layout) -> Result<()> {
             .at("unmount", Path::new(&mount))?;
     }
     if has_link(None, &layout.host_link()) {
-        do_ip(None, &["link", "del", &layout.host_link()])?;
+        run_ip(None, &["link", "del", &layout.host_link()])?;
     }
     let own = layout.netns();
     for name in names_in(Path::new("/run/netns")) {
         if name == own || name.starts_with(&format!("{own}-n")) {
             let file = Path::new("/run/netns").join(&name);
             if network_namespace(&name).is_some() {
-                do_ip(None, &["netns", "del", &name])?;
+                run_ip(None, &["netns", "del", &name])?;
             } else {
                 fs::remove_file(&file).at("remove", &file)?;
             }
@@ -235,9 +235,9 @@ fn unpin(pin: &Path) -> Result<()> {
 
 /// Removes empty directories that were created for [`COVERED`]. This is done only when no cluster is left,
 /// because removing a directory also removes another namespace's mount on it.
-pub(crate) fn remove_covered() {
-    for (place, _) in COVERED.iter().filter(|(place, _)| *place != "/var/log") {
-        let _ = fs::remove_dir(place);
+pub(crate) fn remove_node_paths() {
+    for (destination, _) in NODE_PATHS.iter().filter(|(destination, _)| *destination != "/var/log") {
+        let _ = fs::remove_dir(destination);
     }
 }
 
@@ -298,7 +298,7 @@ pub(crate) fn ip(namespace: Option<&str>, args: &[&str]) -> Command {
 ///
 /// # Errors
 /// If it fails.
-pub(crate) fn do_ip(namespace: Option<&str>, args: &[&str]) -> Result<()> {
+pub(crate) fn run_ip(namespace: Option<&str>, args: &[&str]) -> Result<()> {
     run::output(&mut ip(namespace, args)).map(drop)
 }
 
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn the_clusters_own_link_and_wide_routes_are_no_users() {
+    fn own_link_and_wide_routes_are_not_conflicts() {
         let addresses =
             json!([{"ifname": "sy01234567", "addr_info": [{"local": "172.30.8.5", "prefixlen": 30}]}]);
         let routes = json!([

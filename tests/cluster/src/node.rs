@@ -9,7 +9,7 @@ use rustix::fs::statfs;
 
 use crate::components::Components;
 use crate::config;
-use crate::error::{At, Error, Result};
+use crate::error::{Error, IoContext, Result};
 use crate::image::Image;
 use crate::layout::Node;
 use crate::run;
@@ -43,7 +43,7 @@ pub(crate) fn write_files(components: &Components<'_>, node: &Node) -> Result<()
 /// Starts a node's processes and loads `images`. Returns before the node is Ready.
 ///
 /// # Errors
-/// If a process ends at once, or the runtime does not answer within 30 s.
+/// If a process ends at once, or the runtime does not respond within 30 s.
 pub(crate) fn start(components: &Components<'_>, node: &Node, images: &[Image]) -> Result<()> {
     let containerd = components.containerd(node);
     containerd.ensure(components.layout)?;
@@ -52,7 +52,7 @@ pub(crate) fn start(components: &Components<'_>, node: &Node, images: &[Image]) 
         containerd.check(components.layout)?;
         if Instant::now() > deadline {
             return Err(Error::Timeout {
-                what: format!("containerd of {} to answer", node.name),
+                what: format!("containerd of {} to respond", node.name),
                 seconds: 30,
                 state: format!("log: {}", components.layout.log(&containerd.name).display()),
             });
@@ -82,7 +82,7 @@ pub(crate) fn load(components: &Components<'_>, node: &Node, images: &[Image]) -
 /// Imports an archive into the node's store.
 ///
 /// # Errors
-/// If containerd refuses it.
+/// If containerd rejects it.
 pub(crate) fn import(components: &Components<'_>, node: &Node, archive: &Path) -> Result<()> {
     run::output(ctr(components, node).args(["images", "import"]).arg(archive)).map(drop)
 }

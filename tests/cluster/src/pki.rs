@@ -1,4 +1,4 @@
-//! The certificates of a cluster: one authority, and a pair for each component. They are created in a
+//! The certificates of a cluster: one CA, and a key pair for each component. They are created in a
 //! directory that is renamed when complete, so that an interrupted run leaves all of them or none.
 
 use std::fs;
@@ -14,10 +14,10 @@ use rcgen::{
 };
 use serde_json::json;
 
-use crate::error::{At, Error, Result};
+use crate::error::{Error, IoContext, Result};
 use crate::layout::{Layout, Node};
 
-/// The components that use separate pairs for the API server, and their user names and groups there.
+/// The components that use their own client certificates for the API server, and their user names and groups there.
 const CLIENTS: &[(&str, &str, Option<&str>)] = &[
     ("admin", "admin", Some("system:masters")),
     ("controller-manager", "system:kube-controller-manager", None),
@@ -37,20 +37,20 @@ pub(crate) fn ensure(layout: &Layout, nodes: &[Node]) -> Result<()> {
     let dir = layout.state.join("pki.partial");
     let _ = fs::remove_dir_all(&dir);
     fs::create_dir_all(&dir).at("create", &dir)?;
-    let authority = Authority::new()?;
-    write(&dir, "ca.crt", &authority.certificate)?;
-    write(&dir, "ca.key", &authority.key)?;
-    let accounts = KeyPair::generate().map_err(|source| wrong("service accounts", source))?;
+    let ca = Ca::new()?;
+    write(&dir, "ca.crt", &ca.certificate)?;
+    write(&dir, "ca.key", &ca.key)?;
+    let accounts = KeyPair::generate().map_err(|source| certificate_error("service accounts", source))?;
     write(&dir, "accounts.key", &accounts.serialize_pem())?;
     write(&dir, "accounts.pub", &accounts.public_key_pem())?;
-    authority.issue(&dir, "apiserver", "kube-apiserver", None, server_names(layout))?;
+    ca.issue(&dir, "apiserver", "kube-apiserver", None, server_names(layout))?;
     for (file, who, group) in CLIENTS {
-        authority.issue(&dir, file, who, *group, Vec::new())?;
+        ca.issue(&dir, file, who, *group, Vec::new())?;
     }
     for node in nodes {
         let names = vec![node.name.clone(), node.address.to_string()];
         let who = format!("system:node:{}", node.name);
-        authority.issue(&dir, &node.name, &who, Some("system:nodes"), names)?;
+        ca.issue(&dir, &node.name, &who, Some("system:nodes"), names)?;
     }
     let inside = format!("https://{}", SocketAddr::new(layout.addresses().api, 6443));
     let clients = CLIENTS.iter().map(|(file, _, _)| *file).chain(nodes.iter().map(|node| node.name.as_str()));
@@ -77,23 +77,23 @@ fn server_names(layout: &Layout) -> Vec<String> {
     names
 }
 
-struct Authority {
+struct Ca {
     certificate: String,
     key: String,
     issuer: Issuer<'static, KeyPair>,
 }
 
-impl Authority {
+impl Ca {
     fn new() -> Result<Self> {
-        let of = "the cluster's authority";
+        let of = "the cluster's CA";
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::DigitalSignature];
         params.distinguished_name.push(DnType::CommonName, "synod-local-kubernetes");
-        let pair = KeyPair::generate().map_err(|source| wrong(of, source))?;
-        let certificate = params.self_signed(&pair).map_err(|source| wrong(of, source))?;
+        let pair = KeyPair::generate().map_err(|source| certificate_error(of, source))?;
+        let certificate = params.self_signed(&pair).map_err(|source| certificate_error(of, source))?;
         let key = pair.serialize_pem();
-        Ok(Authority { certificate: certificate.pem(), key, issuer: Issuer::new(params, pair) })
+        Ok(Ca { certificate: certificate.pem(), key, issuer: Issuer::new(params, pair) })
     }
 
     fn issue(
@@ -104,7 +104,7 @@ impl Authority {
         group: Option<&str>,
         names: Vec<String>,
     ) -> Result<()> {
-        let mut params = CertificateParams::new(names).map_err(|source| wrong(file, source))?;
+        let mut params = CertificateParams::new(names).map_err(|source| certificate_error(file, source))?;
         params.distinguished_name = rcgen::DistinguishedName::new();
         params.distinguished_name.push(DnType::CommonName, who);
         if let Some(group) = group {
@@ -114,8 +114,9 @@ impl Authority {
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         params.use_authority_key_identifier_extension = true;
-        let pair = KeyPair::generate().map_err(|source| wrong(file, source))?;
-        let certificate = params.signed_by(&pair, &self.issuer).map_err(|source| wrong(file, source))?;
+        let pair = KeyPair::generate().map_err(|source| certificate_error(file, source))?;
+        let certificate =
+            params.signed_by(&pair, &self.issuer).map_err(|source| certificate_error(file, source))?;
         write(dir, &format!("{file}.crt"), &certificate.pem())?;
         write(dir, &format!("{file}.key"), &pair.serialize_pem())
     }
@@ -156,7 +157,7 @@ fn write(dir: &Path, name: &str, text: &str) -> Result<()> {
     file.write_all(text.as_bytes()).at("write", &path)
 }
 
-fn wrong(of: &str, source: rcgen::Error) -> Error {
+fn certificate_error(of: &str, source: rcgen::Error) -> Error {
     Error::Certificate { of: of.to_owned(), source }
 }
 
@@ -167,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_or_nothing_and_never_twice() {
+    fn creation_is_atomic_and_idempotent() {
         let folder = tempfile::tempdir().unwrap();
         let layout = Layout::new(folder.path(), "demo", None).unwrap();
         fs::create_dir_all(layout.state.join("pki.partial")).unwrap();
@@ -183,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_for_their_owner_and_the_kubeconfig_names_the_link() {
+    fn kubeconfig_is_private_and_uses_the_link_address() {
         let folder = tempfile::tempdir().unwrap();
         let layout = Layout::new(folder.path(), "demo", None).unwrap();
         ensure(&layout, &layout.nodes(1)).unwrap();

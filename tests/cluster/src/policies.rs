@@ -1,7 +1,7 @@
-//! Enforces NetworkPolicies, for tests of them. By itself a cluster ignores them, so that no other test pays for it.
+//! Enforces NetworkPolicies on request. By default they are ignored, to save CPU in other tests.
 //!
-//! On each node a program decides about the first packet of each connection of a pod, which iptables hands to it. Its
-//! decisions are those of sigs.k8s.io/kube-network-policies.
+//! On each node, iptables queues the first packet of every pod connection to an agent built on
+//! sigs.k8s.io/kube-network-policies.
 
 use std::fs;
 use std::process::Command;
@@ -23,7 +23,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If a program cannot be built or does not start, or a rule cannot be set.
-    pub fn policies_enforce(&self) -> Result<()> {
+    pub fn enforce_policies(&self) -> Result<()> {
         self.programs().ensure_all(&Progress::silent())?;
         for node in self.nodes() {
             let process = self.components().policies(node);
@@ -42,7 +42,7 @@ impl Cluster {
     ///
     /// # Errors
     /// If a rule cannot be removed, or a program cannot be ended.
-    pub fn policies_ignore(&self) -> Result<()> {
+    pub fn ignore_policies(&self) -> Result<()> {
         for node in self.nodes() {
             if run::succeeds(&mut rule(node, "-C")) {
                 run::output(&mut rule(node, "-D"))?;
@@ -59,13 +59,13 @@ fn has_queue(pid: u32) -> bool {
     table.lines().any(|line| line.split_whitespace().next() == Some(&QUEUE.to_string()))
 }
 
-/// The rule that hands over the first packet of each connection, except those of the node itself: kubelet's probes
+/// The rule that queues the first packet of each connection, except those of the node itself: kubelet's probes
 /// reach pods whatever the policies say.
 fn rule(node: &Node, verb: &str) -> Command {
     let program = if node.address.is_ipv6() { "ip6tables" } else { "iptables" };
     let mut command = in_namespace(&node.netns, program, &["-w", "-t", "mangle", verb, "POSTROUTING"]);
     command.args(["-m", "addrtype", "!", "--src-type", "LOCAL", "-m", "conntrack", "--ctstate", "NEW"]);
-    // Without the program, packets go on.
+    // Packets pass if the agent is not running.
     command.args(["-j", "NFQUEUE", "--queue-bypass", "--queue-num", &QUEUE.to_string()]);
     command
 }

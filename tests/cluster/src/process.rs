@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 
-use crate::error::{At, Error, Output, Result};
+use crate::error::{Error, IoContext, Output, Result};
 use crate::layout::Layout;
 use crate::run;
 
@@ -150,13 +150,13 @@ pub(crate) fn kill_if(pid: u32, ours: impl Fn() -> bool) -> bool {
 }
 
 /// The namespaces and the cgroup that make a process part of the cluster.
-pub(crate) struct Membership {
+pub(crate) struct ProcessGroup {
     net: BTreeSet<NamespaceId>,
     mount: BTreeSet<NamespaceId>,
     cgroup: String,
 }
 
-impl Membership {
+impl ProcessGroup {
     /// For the whole cluster.
     pub(crate) fn of_cluster(layout: &Layout) -> Self {
         let own = layout.netns();
@@ -168,12 +168,12 @@ impl Membership {
             .collect();
         let pins = layout.run.join("mnt");
         let mount = names_in(&pins).iter().filter_map(|name| pinned(&pins.join(name))).collect();
-        Membership { net, mount, cgroup: format!("{}/", layout.cgroup()) }
+        ProcessGroup { net, mount, cgroup: format!("{}/", layout.cgroup()) }
     }
 
     /// For one node.
     pub(crate) fn of_node(node: &crate::layout::Node) -> Self {
-        Membership {
+        ProcessGroup {
             net: network_namespace(&node.netns).into_iter().collect(),
             mount: pinned(&node.mountns).into_iter().collect(),
             cgroup: format!("{}/", node.cgroup),
@@ -296,10 +296,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn this_process_is_no_members() {
+    fn absent_cluster_has_no_processes() {
         let folder = tempfile::tempdir().unwrap();
         let layout = Layout::new(folder.path(), "absent", None).unwrap();
-        assert!(Membership::of_cluster(&layout).processes().is_empty());
+        assert!(ProcessGroup::of_cluster(&layout).processes().is_empty());
     }
 
     #[test]
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_turned_out_not_to_be_ours_is_spared() {
+    fn kill_if_spares_foreign_processes() {
         let mut child = Command::new("sleep").arg("60").spawn().unwrap();
         assert!(!kill_if(child.id(), || false));
         assert!(child.try_wait().unwrap().is_none());

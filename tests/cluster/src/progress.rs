@@ -7,21 +7,22 @@
 
 use std::io::IsTerminal;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+
 use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
+use parking_lot::Mutex;
 
 use crate::error::{Error, Result};
 
 /// Shortest time between two progress lines of a step if there is no terminal.
-const REPEAT: Duration = Duration::from_secs(30);
+const MIN_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The destination of progress messages. Clones are cheap, and share the clock.
 #[derive(Clone)]
 pub struct Progress {
     start: Instant,
-    shown: bool,
+    enabled: bool,
     terminal: bool,
 }
 
@@ -35,12 +36,12 @@ impl Progress {
     /// Prints to standard error, which leaves standard output for results.
     pub fn new() -> Self {
         let terminal = std::io::stderr().is_terminal();
-        Progress { start: Instant::now(), shown: true, terminal }
+        Progress { start: Instant::now(), enabled: true, terminal }
     }
 
     /// Prints nothing, for tests.
     pub fn silent() -> Self {
-        Progress { start: Instant::now(), shown: false, terminal: false }
+        Progress { start: Instant::now(), enabled: false, terminal: false }
     }
 
     /// Time since this progress began.
@@ -50,7 +51,7 @@ impl Progress {
 
     /// Prints one line with the time.
     pub fn note(&self, text: &str) {
-        if self.shown {
+        if self.enabled {
             eprintln!("[{:>6.1}s] {text}", self.elapsed().as_secs_f64());
         }
     }
@@ -85,12 +86,12 @@ pub struct Step {
     progress: Progress,
     name: String,
     bar: Option<ProgressBar>,
-    last: Arc<Mutex<Instant>>,
+    last: Mutex<Instant>,
 }
 
 impl Step {
     fn new(progress: &Progress, name: &str) -> Self {
-        let bar = (progress.shown && progress.terminal).then(|| {
+        let bar = (progress.enabled && progress.terminal).then(|| {
             let bar = ProgressBar::new_spinner();
             if let Ok(style) = ProgressStyle::with_template("{spinner} {wide_msg} {elapsed}") {
                 bar.set_style(style);
@@ -99,12 +100,7 @@ impl Step {
             bar.enable_steady_tick(Duration::from_millis(200));
             bar
         });
-        Step {
-            progress: progress.clone(),
-            name: name.to_owned(),
-            bar,
-            last: Arc::new(Mutex::new(Instant::now())),
-        }
+        Step { progress: progress.clone(), name: name.to_owned(), bar, last: Mutex::new(Instant::now()) }
     }
 
     /// Reports the progress of the step. Without a terminal, at most one line is printed every 30 s.
@@ -113,8 +109,8 @@ impl Step {
             bar.set_message(format!("{}: {text}", self.name));
             return;
         }
-        let mut last = self.last.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        if last.elapsed() >= REPEAT {
+        let mut last = self.last.lock();
+        if last.elapsed() >= MIN_INTERVAL {
             *last = Instant::now();
             self.progress.note(&format!("{}: {text}", self.name));
         }

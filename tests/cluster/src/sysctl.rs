@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use crate::error::{At, Result};
+use crate::error::{IoContext, Result};
 
 const FILE: &str = "/run/synod-sysctl.json";
 
@@ -22,14 +22,14 @@ const SETTINGS: &[&str] = &[
 ///
 /// # Errors
 /// If the file cannot be written.
-pub(crate) fn remember() -> Result<()> {
+pub(crate) fn save() -> Result<()> {
     let file = Path::new(FILE);
     if file.is_file() {
         return Ok(());
     }
     let values: BTreeMap<&str, String> = SETTINGS
         .iter()
-        .filter_map(|name| Some((*name, fs::read_to_string(place(name)).ok()?.trim().to_owned())))
+        .filter_map(|name| Some((*name, fs::read_to_string(path_of(name)).ok()?.trim().to_owned())))
         .collect();
     let partial = file.with_extension("partial");
     fs::write(&partial, serde_json::to_string_pretty(&values).unwrap_or_default()).at("write", &partial)?;
@@ -45,7 +45,7 @@ pub(crate) fn restore() -> Result<()> {
     let Ok(text) = fs::read(file) else { return Ok(()) };
     let values: BTreeMap<String, String> = serde_json::from_slice(&text).unwrap_or_default();
     for (name, value) in values {
-        let path = place(&name);
+        let path = path_of(&name);
         if fs::read_to_string(&path).is_ok_and(|now| now.trim() != value) {
             let _ = fs::write(&path, value);
         }
@@ -53,6 +53,6 @@ pub(crate) fn restore() -> Result<()> {
     fs::remove_file(file).at("remove", file)
 }
 
-fn place(name: &str) -> std::path::PathBuf {
+fn path_of(name: &str) -> std::path::PathBuf {
     Path::new("/proc/sys").join(name)
 }

@@ -7,15 +7,15 @@ use std::time::Duration;
 use synod_cluster::image::Image;
 use synod_cluster::{Error, Result, run};
 
-use crate::stage::{NAME, NAMESPACE, SYSTEM, Stage};
+use crate::context::{Context, NAME, NAMESPACE, SYSTEM};
 
 /// The example that the demo runs, and the image in it that is replaced by the one built here.
 const EXAMPLE: &str = "manifests/examples/demo.yaml";
 const EXAMPLE_IMAGE: &str = "synod/journal:";
 
 /// Installs the operator with the chart.
-pub(crate) fn operator(stage: &Stage, root: &Path, images: &[Image]) -> Result<()> {
-    let mut command = stage.cluster.helm();
+pub(crate) fn operator(context: &Context, root: &Path, images: &[Image]) -> Result<()> {
+    let mut command = context.cluster.helm();
     command.current_dir(root).args(["upgrade", "--install", "synod", "charts/synod"]);
     command.args(["--namespace", SYSTEM, "--create-namespace", "--wait", "--timeout", "120s"]);
     for (value, name) in [("image", "synod-operator"), ("sidecarImage", "synod-sidecar")] {
@@ -27,7 +27,7 @@ pub(crate) fn operator(stage: &Stage, root: &Path, images: &[Image]) -> Result<(
 }
 
 /// Applies the example with the application image that was built here, and returns the manifest.
-pub(crate) fn cluster(stage: &Stage, root: &Path, folder: &Path, images: &[Image]) -> Result<PathBuf> {
+pub(crate) fn cluster(context: &Context, root: &Path, folder: &Path, images: &[Image]) -> Result<PathBuf> {
     let source = root.join(EXAMPLE);
     let read = |path: &Path| {
         fs::read_to_string(path).map_err(|source| Error::Io { action: "read", path: path.into(), source })
@@ -39,13 +39,13 @@ pub(crate) fn cluster(stage: &Stage, root: &Path, folder: &Path, images: &[Image
         path: target.clone(),
         source,
     })?;
-    run::output(stage.cluster.kubectl().args(["apply", "-f"]).arg(&target))?;
+    run::output(context.cluster.kubectl().args(["apply", "-f"]).arg(&target))?;
     Ok(target)
 }
 
 /// Waits, as a user would, until the PaxosCluster is Ready.
-pub(crate) fn wait_ready(stage: &Stage) -> Result<()> {
-    let waited = run::output(stage.cluster.kubectl().args([
+pub(crate) fn wait_ready(context: &Context) -> Result<()> {
+    let waited = run::output(context.cluster.kubectl().args([
         "-n",
         NAMESPACE,
         "wait",
@@ -54,8 +54,8 @@ pub(crate) fn wait_ready(stage: &Stage) -> Result<()> {
         "--timeout=180s",
     ]));
     // kubectl reports only that the condition was not met; the object contains the reason.
-    let patience = if waited.is_ok() { 30 } else { 1 };
-    stage.wait_ready(3, Duration::from_secs(patience))
+    let timeout = if waited.is_ok() { 30 } else { 1 };
+    context.wait_ready(3, Duration::from_secs(timeout))
 }
 
 fn find<'a>(images: &'a [Image], name: &str) -> Result<&'a str> {
@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_example_takes_the_image_that_was_built() {
+    fn example_image_is_replaced() {
         let manifest = include_str!("../../../manifests/examples/demo.yaml");
         let made = with_image(manifest, "localhost/journal:0123").unwrap();
         assert!(made.contains("image: localhost/journal:0123\n"));
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn an_example_without_the_image_is_refused() {
+    fn example_without_the_image_is_rejected() {
         assert!(with_image("image: other/journal:1\n", "localhost/journal:0123").is_err());
     }
 }

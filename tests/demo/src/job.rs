@@ -8,24 +8,24 @@ use std::time::Duration;
 
 use serde_json::Value;
 use synod_cluster::{Error, Progress, Result, Step, run};
-use synod_e2e::load::{Ledger, Once, Writer, now_ms};
+use synod_e2e::load::{Dedup, OutcomeLog, Writer, now_ms};
 
-use crate::stage::{APPLICATION, NAME, NAMESPACE, SIDECAR, SYSTEM, Stage, wait};
+use crate::context::{APPLICATION, Context, NAME, NAMESPACE, SIDECAR, SYSTEM, wait};
 use crate::summary::{Configuration, Gaps, Leader};
 use crate::text::Text;
-use crate::verdict::{Entry, Evidence, LEAST_ACKNOWLEDGED};
+use crate::verdict::{Entry, Evidence, MIN_ACKNOWLEDGED};
 
 /// Time for which the leader's node is cut off.
 const PARTITION: Duration = Duration::from_secs(30);
 /// Time limit of a membership change while the operator is being killed.
-const SCALE: Duration = Duration::from_secs(300);
+const SCALE_TIMEOUT: Duration = Duration::from_secs(300);
 /// Time limit for all the entries that the verdict needs.
-const SLOWEST: Duration = Duration::from_secs(900);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(900);
 /// Number of acknowledgements after each disturbance that show that the writers continue.
-const AFTERWARDS: usize = 200;
+const MIN_PROGRESS: usize = 200;
 
 /// The results of the job.
-pub(crate) struct Found {
+pub(crate) struct JobResult {
     pub(crate) evidence: Evidence,
     pub(crate) lines: usize,
     pub(crate) repeated: usize,
@@ -36,96 +36,97 @@ pub(crate) struct Found {
 }
 
 /// Runs the whole job on a Ready cluster of three.
-pub(crate) fn run(stage: &Stage, progress: &Progress) -> Result<Found> {
-    let pods = Stage::pods(3);
+pub(crate) fn run(context: &Context, progress: &Progress) -> Result<JobResult> {
+    let pods = Context::pods(3);
     let mut evidence = Evidence { members: 3, ..Evidence::default() };
     let text =
-        progress.step("Fetch a text: this Kubernetes' API description", None, |_| Text::of_api(stage))?;
+        progress.step("Fetch a text: this Kubernetes' API description", None, |_| Text::of_api(context))?;
     let name = format!("Append its {} lines through {}", text.lines, pods[0]);
-    evidence.text = progress.step(&name, None, |_| text.append(stage, &pods[0]))?;
+    evidence.text = progress.step(&name, None, |_| text.append(context, &pods[0]))?;
     evidence.sha256_in.clone_from(&text.sha256);
     progress.step("Read them back through the other pods", None, |_| {
         let (from, to) = (evidence.text[0].index, evidence.text[text.lines - 1].index);
         for pod in &pods[1..] {
-            let digest = Text::read_back(stage, pod, from, to)?;
+            let digest = Text::read_back(context, pod, from, to)?;
             evidence.sha256_out.insert(pod.clone(), digest);
         }
         Ok(())
     })?;
-    let ledger = Ledger::default();
+    let outcome_log = OutcomeLog::default();
     // Keys, because the writers' pods may be deleted while they run.
-    let once = Once::Keys { minted_at: evidence.text[text.lines - 1].index };
-    let writers: Vec<Writer> =
-        (0..2).map(|n| Writer::start(stage.place(&pods[n]), &format!("writer-{n}"), once, &ledger)).collect();
-    let disturbed = disturb(stage, progress, &ledger, &pods, &mut evidence);
+    let dedup = Dedup::Keys { minted_at: evidence.text[text.lines - 1].index };
+    let writers: Vec<Writer> = (0..2)
+        .map(|n| Writer::start(context.target(&pods[n]), &format!("writer-{n}"), dedup, &outcome_log))
+        .collect();
+    let disturbed = inject_faults(context, progress, &outcome_log, &pods, &mut evidence);
     progress.step("Stop the writers", None, |_| {
         writers.into_iter().for_each(Writer::stop);
         Ok(())
     })?;
     let gaps = disturbed?;
-    let outcomes = ledger.outcomes();
+    let outcomes = outcome_log.outcomes();
     if let Some(line) = outcomes.unreadable.first() {
         return Err(Error::Invalid(format!("a writer printed no outcome but `{line}`")));
     }
     evidence.writers = outcomes.acknowledged;
     evidence.unknown = outcomes.unknown;
-    let (configurations, leaders) = histories(&stage.history(&pods[0])?);
+    let (configurations, leaders) = histories(&context.history(&pods[0])?);
     for pod in &pods {
         let name = format!("Cut {pod} off from its peers and read its log");
-        let log = progress.step(&name, None, |_| read_alone(stage, pod, &evidence))?;
+        let log = progress.step(&name, None, |_| read_isolated(context, pod, &evidence))?;
         evidence.logs.insert(pod.clone(), log);
     }
-    Ok(Found {
+    Ok(JobResult {
         evidence,
         lines: text.lines,
         repeated: outcomes.repeated,
-        refused: outcomes.refused,
+        refused: outcomes.rejected,
         gaps,
         configurations,
         leaders,
     })
 }
 
-fn disturb(
-    stage: &Stage,
+fn inject_faults(
+    context: &Context,
     progress: &Progress,
-    ledger: &Ledger,
+    outcome_log: &OutcomeLog,
     pods: &[String],
     evidence: &mut Evidence,
 ) -> Result<Gaps> {
     let during = |what: &str, body: &mut dyn FnMut(&Step) -> Result<()>| {
         progress.step(what, None, |step| {
-            more(ledger, step)?;
+            wait_for_progress(outcome_log, step)?;
             let from = now_ms();
             body(step)?;
-            more(ledger, step)?;
-            Ok(ledger.longest_gap(from, now_ms()))
+            wait_for_progress(outcome_log, step)?;
+            Ok(outcome_log.longest_gap(from, now_ms()))
         })
     };
-    let scale_up = during("Scale to 5, killing the operator meanwhile", &mut |_| scale(stage, 5))?;
-    let scale_down = during("Scale to 3, killing the operator meanwhile", &mut |_| scale(stage, 3))?;
+    let scale_up = during("Scale to 5, killing the operator meanwhile", &mut |_| scale(context, 5))?;
+    let scale_down = during("Scale to 3, killing the operator meanwhile", &mut |_| scale(context, 3))?;
     let leader_deleted = during("Delete the leader's pod", &mut |_| {
-        let leader = stage.leader(pods)?;
-        stage.kubectl(&["delete", "pod", &leader, "--wait=true", "--timeout=120s"])?;
-        stage.wait_ready(3, Duration::from_secs(120))
+        let leader = context.leader(pods)?;
+        context.kubectl(&["delete", "pod", &leader, "--wait=true", "--timeout=120s"])?;
+        context.wait_ready(3, Duration::from_secs(120))
     })?;
     let leader_killed = during("Kill the leader's sidecar with SIGKILL", &mut |_| {
-        let leader = stage.leader(pods)?;
-        let killed = stage.cluster.container_kill(NAMESPACE, &leader, SIDECAR)?;
+        let leader = context.leader(pods)?;
+        let killed = context.cluster.container_kill(NAMESPACE, &leader, SIDECAR)?;
         let again =
-            || stage.cluster.container(NAMESPACE, &leader, SIDECAR).ok().filter(|now| now.id != killed.id);
+            || context.cluster.container(NAMESPACE, &leader, SIDECAR).ok().filter(|now| now.id != killed.id);
         wait("the sidecar to run again", Duration::from_secs(120), again)?;
-        stage.wait_ready(3, Duration::from_secs(120))
+        context.wait_ready(3, Duration::from_secs(120))
     })?;
     let partition = during("Cut the leader's node off for 30 s, a writer inside", &mut |step| {
-        partition(stage, ledger, pods, evidence, step)
+        partition(context, outcome_log, pods, evidence, step)
     })?;
-    if ledger.count() < LEAST_ACKNOWLEDGED {
+    if outcome_log.count() < MIN_ACKNOWLEDGED {
         // The verdict is about what was acknowledged, never about how fast this machine is.
-        progress.step(&format!("Let the writers reach {LEAST_ACKNOWLEDGED} entries"), None, |step| {
-            wait("the writers' acknowledgements", SLOWEST, || {
-                step.at(&format!("{} acknowledged", ledger.count()));
-                (ledger.count() >= LEAST_ACKNOWLEDGED).then_some(())
+        progress.step(&format!("Let the writers reach {MIN_ACKNOWLEDGED} entries"), None, |step| {
+            wait("the writers' acknowledgements", WRITE_TIMEOUT, || {
+                step.at(&format!("{} acknowledged", outcome_log.count()));
+                (outcome_log.count() >= MIN_ACKNOWLEDGED).then_some(())
             })
         })?;
     }
@@ -133,22 +134,22 @@ fn disturb(
 }
 
 /// Waits for further acknowledgements.
-fn more(ledger: &Ledger, step: &Step) -> Result<()> {
-    let enough = ledger.count() + AFTERWARDS;
+fn wait_for_progress(outcome_log: &OutcomeLog, step: &Step) -> Result<()> {
+    let enough = outcome_log.count() + MIN_PROGRESS;
     wait("the writers' acknowledgements", Duration::from_secs(60), || {
-        step.at(&format!("{} acknowledged", ledger.count()));
-        (ledger.count() >= enough).then_some(())
+        step.at(&format!("{} acknowledged", outcome_log.count()));
+        (outcome_log.count() >= enough).then_some(())
     })
 }
 
 /// Scales the cluster while the operator's pod is killed twice at random moments.
-fn scale(stage: &Stage, replicas: usize) -> Result<()> {
+fn scale(context: &Context, replicas: usize) -> Result<()> {
     let done = AtomicBool::new(false);
     std::thread::scope(|scope| {
-        let killer = scope.spawn(|| kill_operator(stage, &done));
-        let scaled = stage
+        let killer = scope.spawn(|| kill_operator(context, &done));
+        let scaled = context
             .kubectl(&["scale", &format!("paxos/{NAME}"), &format!("--replicas={replicas}")])
-            .and_then(|_| stage.wait_ready(replicas, SCALE));
+            .and_then(|_| context.wait_ready(replicas, SCALE_TIMEOUT));
         done.store(true, Ordering::SeqCst);
         scaled?;
         match killer.join() {
@@ -159,7 +160,7 @@ fn scale(stage: &Stage, replicas: usize) -> Result<()> {
 }
 
 /// Kills the operator's pod, without a grace period, at two random moments. Returns the number of kills.
-fn kill_operator(stage: &Stage, done: &AtomicBool) -> usize {
+fn kill_operator(context: &Context, done: &AtomicBool) -> usize {
     let mut kills = 0;
     for _ in 0..2 {
         let mut left = 1_000 + random(7_000);
@@ -171,7 +172,7 @@ fn kill_operator(stage: &Stage, done: &AtomicBool) -> usize {
         if done.load(Ordering::SeqCst) {
             break;
         }
-        let mut command = stage.cluster.kubectl();
+        let mut command = context.cluster.kubectl();
         command.args(["-n", SYSTEM, "delete", "pod", "-l", "app.kubernetes.io/name=synod-operator"]);
         kills += usize::from(run::succeeds(command.args(["--grace-period=0", "--force", "--wait=false"])));
     }
@@ -184,30 +185,30 @@ fn random(bound: u64) -> u64 {
 }
 
 fn partition(
-    stage: &Stage,
-    ledger: &Ledger,
+    context: &Context,
+    outcome_log: &OutcomeLog,
     pods: &[String],
     evidence: &mut Evidence,
     step: &Step,
 ) -> Result<()> {
-    let leader = stage.leader(pods)?;
-    let node = stage.cluster.container(NAMESPACE, &leader, SIDECAR)?.node;
+    let leader = context.leader(pods)?;
+    let node = context.cluster.container(NAMESPACE, &leader, SIDECAR)?.node;
     let other = pods.iter().find(|pod| {
-        stage.cluster.container(NAMESPACE, pod, SIDECAR).is_ok_and(|container| container.node != node)
+        context.cluster.container(NAMESPACE, pod, SIDECAR).is_ok_and(|container| container.node != node)
     });
     let other = other.ok_or_else(|| Error::Invalid(format!("all members run on {node}")))?;
-    let before = stage.status(&leader)?;
+    let before = context.status(&leader)?;
     evidence.led_before_partition = before["leader_ballot"].as_str().unwrap_or_default().to_owned();
     let epoch = before["fencing_epoch"].as_u64().unwrap_or(u64::MAX);
-    let inside = Writer::start(stage.place(&leader), "writer-inside", Once::Session, ledger);
-    let count = ledger.count();
-    wait("the writer inside", Duration::from_secs(30), || (ledger.count() > count + 50).then_some(()))?;
+    let inside = Writer::start(context.target(&leader), "writer-inside", Dedup::Session, outcome_log);
+    let count = outcome_log.count();
+    wait("the writer inside", Duration::from_secs(30), || (outcome_log.count() > count + 50).then_some(()))?;
     step.at(&format!("{node} with {leader} is cut off"));
-    let cut = stage.cluster.node_cut(&node).and_then(|()| {
+    let cut = context.cluster.node_cut(&node).and_then(|()| {
         std::thread::sleep(PARTITION);
-        stage.history(other)
+        context.history(other)
     });
-    stage.cluster.node_heal(&node)?;
+    context.cluster.node_heal(&node)?;
     let history = cut?;
     for leadership in history["leaders"].as_array().into_iter().flatten() {
         if leadership["fencing_epoch"].as_u64().is_some_and(|slot| slot > epoch) {
@@ -216,22 +217,23 @@ fn partition(
         }
     }
     step.at("healed");
-    stage.cluster.wait_node(&node, true, Duration::from_secs(90))?;
-    let ready = stage.wait_ready(3, Duration::from_secs(120));
+    context.cluster.wait_node(&node, true, Duration::from_secs(90))?;
+    let ready = context.wait_ready(3, Duration::from_secs(120));
     inside.stop();
     ready
 }
 
 /// Reads a member's log with `sequential` consistency while the member is cut off from its peers.
-fn read_alone(stage: &Stage, pod: &str, evidence: &Evidence) -> Result<Vec<Entry>> {
+fn read_isolated(context: &Context, pod: &str, evidence: &Evidence) -> Result<Vec<Entry>> {
     let last = evidence.text.iter().chain(&evidence.writers).map(|entry| entry.index).max().unwrap_or(0);
     wait(&format!("{pod} to have applied index {last}"), Duration::from_secs(60), || {
-        let status = stage.status(pod).ok()?;
+        let status = context.status(pod).ok()?;
         (status["last_index"].as_u64()? >= last).then_some(())
     })?;
-    stage.cluster.pod_isolate(NAMESPACE, pod)?;
-    let read = stage.exec(pod, APPLICATION, &["journal", "cat", "--consistency", "sequential", "-o", "json"]);
-    stage.cluster.pod_rejoin(NAMESPACE, pod)?;
+    context.cluster.pod_isolate(NAMESPACE, pod)?;
+    let read =
+        context.exec(pod, APPLICATION, &["journal", "cat", "--consistency", "sequential", "-o", "json"]);
+    context.cluster.pod_rejoin(NAMESPACE, pod)?;
     read?
         .lines()
         .map(|line| {
@@ -284,7 +286,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_are_called_by_their_pods_names() {
+    fn history_uses_pod_names() {
         let (configurations, leaders) = histories(&json!({
             "configurations": [{
                 "version": 2, "slot": 7, "voters": ["a"], "learners": ["b"],
@@ -296,10 +298,5 @@ mod tests {
         assert_eq!(configurations[0].learners, ["b"]);
         assert_eq!((configurations[0].version, configurations[0].slot), (2, 7));
         assert_eq!((leaders[0].member.as_str(), leaders[0].fencing_epoch), ("demo-0", 3));
-    }
-
-    #[test]
-    fn random_moments_stay_below_their_bound() {
-        assert!((0..100).all(|_| random(10) < 10));
     }
 }

@@ -1,8 +1,8 @@
 //! The program behind `make demo`, from an empty machine to the verdict.
 
+mod context;
 mod install;
 mod job;
-mod stage;
 mod summary;
 mod text;
 mod verdict;
@@ -16,19 +16,18 @@ use clap::Parser;
 use synod_cluster::image::Image;
 use synod_cluster::images::{self, Profile};
 use synod_cluster::{
-    Cluster, Error, Inside, Kubernetes, Link, Options, Progress, Result, find_root, machine,
+    Cluster, ClusterConfig, Error, Kubernetes, Link, Options, Progress, Result, find_root, machine,
 };
 
-use crate::job::Found;
-use crate::stage::{NAME, NAMESPACE, Stage};
+use crate::context::{Context, NAME, NAMESPACE};
+use crate::job::JobResult;
 use crate::summary::{Seconds, Summary};
 
-/// Show Synod at work on a real Kubernetes of three nodes, made on this machine.
+/// Run Synod on a real three-node Kubernetes cluster on this machine.
 ///
-/// Builds what is missing, installs the operator, applies manifests/examples/demo.yaml, and does a job
-/// that can be followed: a text goes in and comes back, and writers go on while the cluster grows,
-/// shrinks, and loses its leader in three ways. Ends with a table and target/demo/summary.json, and
-/// leaves everything running. Fails if anything that was acknowledged is not found.
+/// Builds what is missing, installs the operator, applies manifests/examples/demo.yaml, appends a text and reads it
+/// back, then keeps writing while the cluster scales up, scales down, and loses its leader in three ways. Ends with a
+/// table and target/demo/summary.json, and leaves everything running. Fails if an acknowledged entry is missing.
 #[derive(Parser)]
 #[command(name = "synod-demo", version, max_term_width = 80)]
 struct Cli {
@@ -58,7 +57,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs the demo, and returns whether every promise was kept.
+/// Runs the demo, and returns whether all checks passed.
 fn run(cli: &Cli) -> Result<bool> {
     let io = |action: &'static str, path: &Path| {
         let path = path.to_path_buf();
@@ -69,36 +68,37 @@ fn run(cli: &Cli) -> Result<bool> {
     let folder = root.join("target/demo");
     fs::create_dir_all(&folder).map_err(io("create", &folder))?;
     let link = cli.link.as_deref().map(Link::parse).transpose()?;
-    let (name, inside) = (cli.name.clone(), Inside { kubernetes: cli.kubernetes, ..Inside::default() });
+    let (name, inside) =
+        (cli.name.clone(), ClusterConfig { kubernetes: cli.kubernetes, ..ClusterConfig::default() });
     let cluster = Cluster::new(&Options { name, nodes: 3, root: root.clone(), link, inside })?;
     let progress = Progress::new();
-    let stage = Stage { cluster };
+    let context = Context { cluster };
     let mut seconds = Seconds::default();
 
     let images = timed(&mut seconds.build, || {
         progress.step("Machine: root, Go, packages", None, |step| {
-            machine::ensure(stage.cluster.programs(), step)
+            machine::ensure(context.cluster.programs(), step)
         })?;
-        progress.step("Addresses", None, |_| stage.cluster.check_addresses())?;
-        stage.cluster.programs().ensure(&progress)?;
+        progress.step("Addresses", None, |_| context.cluster.check_addresses())?;
+        context.cluster.programs().ensure(&progress)?;
         if cli.no_build { images::listed(&root) } else { images::build_all(&root, Profile::Dev, &progress) }
     })?;
     timed(&mut seconds.cluster, || {
         // An earlier run may have been interrupted at any point: start from scratch.
-        stage.cluster.down(&progress)?;
-        stage.cluster.up(&progress)?;
-        progress.step("Load images on every node", None, |_| stage.cluster.load_images(&images))
+        context.cluster.down(&progress)?;
+        context.cluster.up(&progress)?;
+        progress.step("Load images on every node", None, |_| context.cluster.load_images(&images))
     })?;
-    let shown = show(&stage, &root, &folder, &images, &progress, &mut seconds);
+    let shown = show(&context, &root, &folder, &images, &progress, &mut seconds);
     let (manifest, found) = shown.inspect_err(|_| {
         let report = folder.join("failure.log");
-        if stage::write_report(&stage, &report).is_ok() {
-            eprintln!("How everything stood when it failed: {}", shorten(&root, &report));
+        if context::write_report(&context, &report).is_ok() {
+            eprintln!("Cluster state at the failure: {}", shorten(&root, &report));
         }
     })?;
 
-    let verdict = verdict::judge(&found.evidence);
-    let status = stage.cluster.status()?;
+    let verdict = verdict::verify(&found.evidence);
+    let status = context.cluster.status()?;
     let evidence = found.evidence;
     let summary = Summary {
         kubernetes_version: status.kubernetes_version,
@@ -116,35 +116,36 @@ fn run(cli: &Cli) -> Result<bool> {
         seconds,
         ..Summary::default()
     }
-    .judged(&verdict);
+    .with_verdict(&verdict);
     let file = folder.join("summary.json");
     let text = serde_json::to_string_pretty(&summary).unwrap_or_default();
     fs::write(&file, text + "\n").map_err(io("write", &file))?;
     println!("\n{}\nSummary: {}", summary.table(), shorten(&root, &file));
-    println!("{}", next(&stage, &root, &manifest));
+    println!("{}", next(&context, &root, &manifest));
     Ok(verdict.holds())
 }
 
 /// Installs Synod, applies the example, waits, and runs the job on a running cluster.
 fn show(
-    stage: &Stage,
+    context: &Context,
     root: &Path,
     folder: &Path,
     images: &[Image],
     progress: &Progress,
     seconds: &mut Seconds,
-) -> Result<(PathBuf, Found)> {
+) -> Result<(PathBuf, JobResult)> {
     let manifest = timed(&mut seconds.install, || {
-        stage.cluster.link_tool(images::PLUGIN, &images::built(root, images::PLUGIN, Profile::Dev))?;
-        progress.step("helm install synod charts/synod", None, |_| install::operator(stage, root, images))?;
+        context.cluster.link_tool(images::PLUGIN, &images::built(root, images::PLUGIN, Profile::Dev))?;
+        progress
+            .step("helm install synod charts/synod", None, |_| install::operator(context, root, images))?;
         progress.step("kubectl apply -f manifests/examples/demo.yaml", None, |_| {
-            install::cluster(stage, root, folder, images)
+            install::cluster(context, root, folder, images)
         })
     })?;
     timed(&mut seconds.ready, || {
-        progress.step("kubectl wait --for=condition=Ready", None, |_| install::wait_ready(stage))
+        progress.step("kubectl wait --for=condition=Ready", None, |_| install::wait_ready(context))
     })?;
-    let found = timed(&mut seconds.job, || job::run(stage, progress))?;
+    let found = timed(&mut seconds.job, || job::run(context, progress))?;
     Ok((manifest, found))
 }
 
@@ -157,8 +158,8 @@ fn timed<T>(seconds: &mut f64, body: impl FnOnce() -> Result<T>) -> Result<T> {
 }
 
 /// Suggestions for what to try while everything runs.
-fn next(stage: &Stage, root: &Path, manifest: &Path) -> String {
-    let tools: PathBuf = stage.cluster.tools();
+fn next(context: &Context, root: &Path, manifest: &Path) -> String {
+    let tools: PathBuf = context.cluster.tools();
     let show = |path: &Path| shorten(root, path);
     format!(
         "\nEverything is left running. Try:\n\
@@ -171,7 +172,7 @@ fn next(stage: &Stage, root: &Path, manifest: &Path) -> String {
          \x20 kubectl exec {NAME}-1 -c synod -- synod-sidecar tail -f\n\
          \x20 kubectl scale paxos/{NAME} --replicas=5\n\
          What was applied: {manifest}. To remove it all: make demo-down",
-        config = show(&stage.cluster.kubeconfig()),
+        config = show(&context.cluster.kubeconfig()),
         tools = show(&tools),
         manifest = show(manifest),
     )

@@ -27,7 +27,7 @@ pub(crate) struct Summary {
     pub(crate) unknown_outcome: usize,
     /// Acknowledgements of retries whose entry an earlier try had appended: each one avoided a duplicate.
     pub(crate) repeated: usize,
-    /// Calls that certainly appended nothing, according to the client.
+    /// Requests that certainly appended nothing, according to the client.
     pub(crate) refused: usize,
     pub(crate) longest_write_gap_ms: Gaps,
     pub(crate) configurations: Vec<Configuration>,
@@ -74,7 +74,7 @@ pub(crate) struct Seconds {
 
 impl Summary {
     /// Adds the verdict.
-    pub(crate) fn judged(mut self, verdict: &Verdict) -> Self {
+    pub(crate) fn with_verdict(mut self, verdict: &Verdict) -> Self {
         self.verdict = if verdict.holds() { "holds" } else { "FAILS" }.to_owned();
         self.failures.clone_from(&verdict.failures);
         self.found = verdict.found;
@@ -92,7 +92,7 @@ impl Summary {
         row("Kubernetes", format!("{}, {} nodes", self.kubernetes_version, self.nodes));
         row("text", format!("{} lines, SHA-256 {}", self.lines, short(&self.sha256_in)));
         for (pod, digest) in &self.sha256_out {
-            let same = if *digest == self.sha256_in { "the same" } else { "ANOTHER" };
+            let same = if *digest == self.sha256_in { "the same" } else { "DIFFERENT" };
             row(&format!("  read back through {pod}"), format!("{} ({same})", short(digest)));
         }
         row("appends acknowledged", self.appends_acknowledged.to_string());
@@ -100,8 +100,8 @@ impl Summary {
         row("  lost", self.lost.to_string());
         row("  duplicated", self.duplicated.to_string());
         row("  reordered", self.reordered.to_string());
-        row("  answered to a repeat", self.repeated.to_string());
-        row("outcomes unknown / refused", format!("{} / {}", self.unknown_outcome, self.refused));
+        row("  deduplicated retries", self.repeated.to_string());
+        row("outcomes unknown / rejected", format!("{} / {}", self.unknown_outcome, self.refused));
         let gaps = &self.longest_write_gap_ms;
         for (what, gap) in [
             ("write gap, 3 to 5 members", gaps.scale_up),
@@ -165,17 +165,17 @@ mod tests {
 
     #[test]
     fn the_table_fits_a_terminal() {
-        let table = summary().judged(&Verdict::default()).table();
+        let table = summary().with_verdict(&Verdict::default()).table();
         assert!(table.lines().all(|line| line.len() <= 80), "{table}");
         assert!(table.contains("Verdict: holds"));
     }
 
     #[test]
-    fn a_failure_and_another_digest_are_plain_to_see() {
+    fn table_shows_failures_and_digest_mismatches() {
         let verdict = Verdict { lost: 2, failures: vec!["2 entries are lost".into()], ..Verdict::default() };
-        let table = summary().judged(&verdict).table();
+        let table = summary().with_verdict(&verdict).table();
         assert!(table.contains("FAILS") && table.contains("  - 2 entries are lost"), "{table}");
-        assert!(table.contains("ANOTHER"), "{table}");
+        assert!(table.contains("DIFFERENT"), "{table}");
     }
 
     #[test]

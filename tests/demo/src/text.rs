@@ -4,11 +4,11 @@ use serde::Deserialize;
 use sha2::{Digest, Sha256};
 use synod_cluster::{Error, Result, run};
 
-use crate::stage::{APPLICATION, Stage, parse};
+use crate::context::{APPLICATION, Context, parse};
 use synod_e2e::load::{Acknowledged, now_ms};
 
-/// Smallest number of lines that is convincing.
-const LEAST_LINES: usize = 20_000;
+/// Minimum number of lines for a meaningful run.
+const MIN_LINES: usize = 20_000;
 
 /// A text with the number of its lines and its digest, which excludes the last newline
 /// as in `journal digest`.
@@ -26,21 +26,22 @@ struct Line {
 
 impl Text {
     /// The API description of the running Kubernetes.
-    pub(crate) fn of_api(stage: &Stage) -> Result<Self> {
-        let description = run::output(stage.cluster.kubectl().args(["get", "--raw", "/openapi/v2"]))?;
+    pub(crate) fn of_api(context: &Context) -> Result<Self> {
+        let description = run::output(context.cluster.kubectl().args(["get", "--raw", "/openapi/v2"]))?;
         let content = format!("{:#}", parse(&description)?);
-        let text = Text { lines: content.lines().count(), sha256: digest(content.as_bytes()), content };
-        if text.lines < LEAST_LINES {
+        let text =
+            Text { lines: content.lines().count(), sha256: hex::encode(Sha256::digest(&content)), content };
+        if text.lines < MIN_LINES {
             return Err(Error::Invalid(format!("the API description has {} lines only", text.lines)));
         }
         Ok(text)
     }
 
     /// Appends every line through one pod's socket.
-    pub(crate) fn append(&self, stage: &Stage, pod: &str) -> Result<Vec<Acknowledged>> {
+    pub(crate) fn append(&self, context: &Context, pod: &str) -> Result<Vec<Acknowledged>> {
         let input = format!("{}\n", self.content);
-        let told = stage.exec_with_input(pod, APPLICATION, &["journal", "append"], input.as_bytes())?;
-        let acknowledged: Vec<Acknowledged> = told
+        let reported = context.exec_with_input(pod, APPLICATION, &["journal", "append"], input.as_bytes())?;
+        let acknowledged: Vec<Acknowledged> = reported
             .lines()
             .map(|line| {
                 let line: Line = serde_json::from_str(line)
@@ -49,20 +50,16 @@ impl Text {
             })
             .collect::<Result<_>>()?;
         if acknowledged.len() != self.lines {
-            let (told, lines) = (acknowledged.len(), self.lines);
-            return Err(Error::Invalid(format!("{told} of {lines} lines were acknowledged")));
+            let (reported, lines) = (acknowledged.len(), self.lines);
+            return Err(Error::Invalid(format!("{reported} of {lines} lines were acknowledged")));
         }
         Ok(acknowledged)
     }
 
     /// The digest that a pod's member calculates from its log between two indexes.
-    pub(crate) fn read_back(stage: &Stage, pod: &str, from: u64, to: u64) -> Result<String> {
+    pub(crate) fn read_back(context: &Context, pod: &str, from: u64, to: u64) -> Result<String> {
         let (from, to) = (from.to_string(), to.to_string());
         let args = ["journal", "digest", "--from", &from, "--to", &to];
-        stage.exec(pod, APPLICATION, &args).map(|digest| digest.trim().to_owned())
+        context.exec(pod, APPLICATION, &args).map(|digest| digest.trim().to_owned())
     }
-}
-
-fn digest(bytes: &[u8]) -> String {
-    Sha256::digest(bytes).iter().map(|byte| format!("{byte:02x}")).collect()
 }

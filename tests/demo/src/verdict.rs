@@ -1,14 +1,14 @@
-//! Checks whether the log kept its promises. Pure: evidence in, verdict out.
+//! Checks the collected evidence, without I/O.
 //!
-//! The promise: the log of every member contains each acknowledged entry exactly once, at the returned index
+//! The guarantee: the log of every member contains each acknowledged entry exactly once, at the returned index
 //! and with its digest.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use synod_e2e::load::Acknowledged;
 
-/// Smallest number of acknowledgements by the writers that is convincing.
-pub(crate) const LEAST_ACKNOWLEDGED: usize = 10_000;
+/// Minimum number of acknowledged appends for a meaningful run.
+pub(crate) const MIN_ACKNOWLEDGED: usize = 10_000;
 
 /// One entry of a member's log: its index and its digest.
 #[derive(Debug, Clone, PartialEq, Eq, serde::Deserialize)]
@@ -62,30 +62,30 @@ pub(crate) struct Verdict {
 }
 
 impl Verdict {
-    /// Whether every promise was kept.
+    /// Whether all checks passed.
     pub(crate) fn holds(&self) -> bool {
         self.failures.is_empty()
     }
 }
 
 /// Evaluates a run.
-pub(crate) fn judge(evidence: &Evidence) -> Verdict {
+pub(crate) fn verify(evidence: &Evidence) -> Verdict {
     let mut verdict = Verdict::default();
-    let mut marks = Marks::default();
+    let mut violations = Violations::default();
     for (pod, log) in &evidence.logs {
         check_density(pod, log, &mut verdict.failures);
-        let places = Places::of(log);
+        let index = LogIndex::of(log);
         for entry in evidence.text.iter().chain(&evidence.writers) {
-            marks.note(entry, places.fate(entry));
+            violations.note(entry, index.presence(entry));
         }
     }
     let text: HashSet<u64> = evidence.text.iter().map(|entry| entry.index).collect();
-    let once = |log: &Vec<Entry>| -> BTreeSet<String> { twice(log, &text) };
-    let doubled: BTreeSet<String> = evidence.logs.values().flat_map(once).collect();
+    let duplicates_in = |log: &Vec<Entry>| -> BTreeSet<String> { duplicates(log, &text) };
+    let doubled: BTreeSet<String> = evidence.logs.values().flat_map(duplicates_in).collect();
     verdict.duplicated = doubled.len();
-    verdict.lost = marks.lost.len();
-    verdict.reordered = marks.reordered.difference(&marks.lost).count();
-    let wrong: HashSet<&(u64, String)> = marks.lost.iter().chain(&marks.reordered).collect();
+    verdict.lost = violations.lost.len();
+    verdict.reordered = violations.reordered.difference(&violations.lost).count();
+    let wrong: HashSet<&(u64, String)> = violations.lost.iter().chain(&violations.reordered).collect();
     let right = |entry: &&Acknowledged| {
         !wrong.contains(&(entry.index, entry.sha256.clone())) && !doubled.contains(&entry.sha256)
     };
@@ -110,15 +110,15 @@ fn reasons(evidence: &Evidence, verdict: &Verdict) -> Vec<String> {
     let (read, wanted) = (evidence.logs.len(), evidence.members);
     say(read != wanted || wanted == 0, format!("the logs of {read} members were read, not of {wanted}"));
     say(verdict.lost > 0, format!("{} acknowledged entries are lost", verdict.lost));
-    say(verdict.duplicated > 0, format!("{} entries stand more than once", verdict.duplicated));
-    say(verdict.reordered > 0, format!("{} entries stand at another index", verdict.reordered));
+    say(verdict.duplicated > 0, format!("{} entries occur more than once", verdict.duplicated));
+    say(verdict.reordered > 0, format!("{} entries are at the wrong index", verdict.reordered));
     say(returned_twice(evidence) > 0, format!("{} indexes were returned twice", returned_twice(evidence)));
     let logs: Vec<&Vec<Entry>> = evidence.logs.values().collect();
     say(!agree(&logs), "the members' logs differ where they overlap".into());
     let writers = evidence.writers.len();
     say(
-        writers < LEAST_ACKNOWLEDGED,
-        format!("the writers had {writers} acknowledgements, fewer than {LEAST_ACKNOWLEDGED}"),
+        writers < MIN_ACKNOWLEDGED,
+        format!("the writers had {writers} acknowledgements, fewer than {MIN_ACKNOWLEDGED}"),
     );
     say(verdict.unknown_outcome > 0, format!("{} outcomes stayed unknown", verdict.unknown_outcome));
     let other = evidence.led_during_partition.iter().any(|ballot| *ballot != evidence.led_before_partition);
@@ -130,50 +130,50 @@ fn reasons(evidence: &Evidence, verdict: &Verdict) -> Vec<String> {
 }
 
 /// The positions of the digests in a log.
-struct Places<'a> {
+struct LogIndex<'a> {
     at: HashMap<u64, &'a str>,
     of: HashMap<&'a str, u64>,
 }
 
-enum Fate {
+enum Presence {
     Right,
     Elsewhere,
     Missing,
 }
 
-impl<'a> Places<'a> {
+impl<'a> LogIndex<'a> {
     fn of(log: &'a [Entry]) -> Self {
-        Places {
+        LogIndex {
             at: log.iter().map(|entry| (entry.index, entry.sha256.as_str())).collect(),
             of: log.iter().map(|entry| (entry.sha256.as_str(), entry.index)).collect(),
         }
     }
 
-    fn fate(&self, entry: &Acknowledged) -> Fate {
+    fn presence(&self, entry: &Acknowledged) -> Presence {
         if self.at.get(&entry.index) == Some(&entry.sha256.as_str()) {
-            Fate::Right
+            Presence::Right
         } else if self.of.contains_key(entry.sha256.as_str()) {
-            Fate::Elsewhere
+            Presence::Elsewhere
         } else {
-            Fate::Missing
+            Presence::Missing
         }
     }
 }
 
 #[derive(Default)]
-struct Marks {
+struct Violations {
     lost: HashSet<(u64, String)>,
     reordered: HashSet<(u64, String)>,
 }
 
-impl Marks {
-    fn note(&mut self, entry: &Acknowledged, fate: Fate) {
-        let marks = match fate {
-            Fate::Right => return,
-            Fate::Elsewhere => &mut self.reordered,
-            Fate::Missing => &mut self.lost,
+impl Violations {
+    fn note(&mut self, entry: &Acknowledged, presence: Presence) {
+        let violations = match presence {
+            Presence::Right => return,
+            Presence::Elsewhere => &mut self.reordered,
+            Presence::Missing => &mut self.lost,
         };
-        marks.insert((entry.index, entry.sha256.clone()));
+        violations.insert((entry.index, entry.sha256.clone()));
     }
 }
 
@@ -185,7 +185,7 @@ fn check_density(pod: &str, log: &[Entry], failures: &mut Vec<String>) {
 }
 
 /// The digests that occur more than once, except for those of the text.
-fn twice(log: &[Entry], text: &HashSet<u64>) -> BTreeSet<String> {
+fn duplicates(log: &[Entry], text: &HashSet<u64>) -> BTreeSet<String> {
     let mut seen = HashSet::new();
     log.iter()
         .filter(|entry| !text.contains(&entry.index))
@@ -197,10 +197,10 @@ fn twice(log: &[Entry], text: &HashSet<u64>) -> BTreeSet<String> {
 /// Entries with an unknown outcome: those that were reported as such, and those in a log without any report,
 /// because the writer was killed first.
 fn unknown(evidence: &Evidence, text: &HashSet<u64>) -> usize {
-    let told: HashSet<&str> = evidence.writers.iter().map(|entry| entry.sha256.as_str()).collect();
+    let reported: HashSet<&str> = evidence.writers.iter().map(|entry| entry.sha256.as_str()).collect();
     let mut unknown: HashSet<&str> = evidence.unknown.iter().map(String::as_str).collect();
     for entry in evidence.logs.values().flatten() {
-        if !text.contains(&entry.index) && !told.contains(entry.sha256.as_str()) {
+        if !text.contains(&entry.index) && !reported.contains(entry.sha256.as_str()) {
             unknown.insert(&entry.sha256);
         }
     }
@@ -261,7 +261,7 @@ mod tests {
 
     #[test]
     fn a_good_run_holds() {
-        let verdict = judge(&good());
+        let verdict = verify(&good());
         assert!(verdict.holds(), "{:?}", verdict.failures);
         assert_eq!(verdict.found, (TEXT + WRITERS) as usize);
         assert_eq!(
@@ -272,13 +272,13 @@ mod tests {
 
     #[test]
     fn one_entry_dropped_in_one_copy_fails() {
-        for place in [0, 50, TEXT as usize, 5_000] {
+        for target in [0, 50, TEXT as usize, 5_000] {
             let mut evidence = good();
-            log(&mut evidence).remove(place);
-            assert!(!judge(&evidence).holds(), "a hole at {place}");
+            log(&mut evidence).remove(target);
+            assert!(!verify(&evidence).holds(), "a hole at {target}");
             renumber(log(&mut evidence));
-            let verdict = judge(&evidence);
-            assert!(!verdict.holds(), "closed up at {place}");
+            let verdict = verify(&evidence);
+            assert!(!verdict.holds(), "closed up at {target}");
             assert!(verdict.lost + verdict.reordered > 0);
             assert!(verdict.found < (TEXT + WRITERS) as usize);
         }
@@ -288,7 +288,7 @@ mod tests {
     fn the_last_entry_dropped_is_lost() {
         let mut evidence = good();
         log(&mut evidence).pop();
-        let verdict = judge(&evidence);
+        let verdict = verify(&evidence);
         assert_eq!((verdict.lost, verdict.reordered), (1, 0));
         assert!(!verdict.holds());
     }
@@ -301,7 +301,7 @@ mod tests {
             let again = log(&mut evidence)[from].clone();
             log(&mut evidence).insert(to, again);
             renumber(log(&mut evidence));
-            let verdict = judge(&evidence);
+            let verdict = verify(&evidence);
             assert_eq!(verdict.duplicated, 1, "{from} again at {to}");
             assert!(!verdict.holds());
         }
@@ -313,7 +313,7 @@ mod tests {
         let again = log(&mut evidence)[3].clone();
         log(&mut evidence).insert(4, again);
         renumber(log(&mut evidence));
-        assert!(!judge(&evidence).holds());
+        assert!(!verify(&evidence).holds());
     }
 
     #[test]
@@ -322,7 +322,7 @@ mod tests {
             let mut evidence = good();
             log(&mut evidence).swap(one, other);
             renumber(log(&mut evidence));
-            let verdict = judge(&evidence);
+            let verdict = verify(&evidence);
             assert_eq!(verdict.reordered, 2, "{one} and {other}");
             assert!(!verdict.holds());
         }
@@ -332,7 +332,7 @@ mod tests {
     fn an_entry_with_another_content_fails() {
         let mut evidence = good();
         log(&mut evidence)[5_000].sha256 = "other".into();
-        let verdict = judge(&evidence);
+        let verdict = verify(&evidence);
         assert_eq!(verdict.lost, 1);
         assert!(!verdict.holds());
     }
@@ -345,7 +345,7 @@ mod tests {
             let log = evidence.logs.get_mut(pod).unwrap();
             log.push(Entry { index: TEXT + WRITERS + 1, sha256: tail.into() });
         }
-        let verdict = judge(&evidence);
+        let verdict = verify(&evidence);
         assert_eq!(verdict.unknown_outcome, 2);
         assert!(verdict.failures.iter().any(|reason| reason.contains("differ")), "{:?}", verdict.failures);
     }
@@ -354,9 +354,9 @@ mod tests {
     fn a_member_whose_log_was_not_read_fails() {
         let mut evidence = good();
         evidence.logs.remove("demo-2");
-        assert!(!judge(&evidence).holds());
+        assert!(!verify(&evidence).holds());
         evidence.logs.clear();
-        let verdict = judge(&evidence);
+        let verdict = verify(&evidence);
         assert_eq!(verdict.found, 0);
         assert!(!verdict.holds());
     }
@@ -364,8 +364,8 @@ mod tests {
     #[test]
     fn too_few_acknowledgements_fail() {
         let mut evidence = good();
-        evidence.writers.truncate(LEAST_ACKNOWLEDGED - 1);
-        assert!(!judge(&evidence).holds());
+        evidence.writers.truncate(MIN_ACKNOWLEDGED - 1);
+        assert!(!verify(&evidence).holds());
     }
 
     #[test]
@@ -377,36 +377,36 @@ mod tests {
             log.push(Entry { index: TEXT + WRITERS + 1, sha256: "reported".into() });
             log.push(Entry { index: TEXT + WRITERS + 2, sha256: "killed".into() });
         }
-        let verdict = judge(&evidence);
+        let verdict = verify(&evidence);
         assert_eq!(verdict.unknown_outcome, 2);
         assert_eq!(verdict.failures, ["2 outcomes stayed unknown"]);
         let mut evidence = good();
         evidence.unknown = ["in no log".to_owned()].into();
-        assert!(!judge(&evidence).holds());
+        assert!(!verify(&evidence).holds());
     }
 
     #[test]
     fn an_index_returned_to_two_writers_fails() {
         let mut evidence = good();
         evidence.writers[10].index = evidence.writers[11].index;
-        assert!(!judge(&evidence).holds());
+        assert!(!verify(&evidence).holds());
     }
 
     #[test]
     fn a_partition_without_another_leader_fails() {
         let mut evidence = good();
         evidence.led_during_partition = vec![evidence.led_before_partition.clone()];
-        assert!(!judge(&evidence).holds());
+        assert!(!verify(&evidence).holds());
         evidence.led_during_partition.clear();
-        assert!(!judge(&evidence).holds());
+        assert!(!verify(&evidence).holds());
     }
 
     #[test]
     fn a_text_that_came_back_changed_fails() {
         let mut evidence = good();
         evidence.sha256_out.insert("demo-2".into(), "other".into());
-        assert!(!judge(&evidence).holds());
+        assert!(!verify(&evidence).holds());
         evidence.sha256_out.clear();
-        assert!(!judge(&evidence).holds());
+        assert!(!verify(&evidence).holds());
     }
 }

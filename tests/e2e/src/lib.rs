@@ -7,30 +7,30 @@
 //! cargo run -p synod-cluster -- images --load test
 //! cargo test --workspace --test e2e -- --ignored NAME
 //! ```
-//! `SYNOD_TEST_CLUSTER` names another cluster, so that several runs can go on at the same time.
+//! `SYNOD_TEST_CLUSTER` names another cluster, so that several runs can run concurrently.
 //! If there is no cluster, a test fails and is not skipped. The name of a test that disturbs a node starts
-//! with `node_fault`, and of one that disturbs the operator or needs the whole machine with `alone`: nextest
+//! with `node_fault`, and of one that disturbs the operator or needs the whole machine with `exclusive`: nextest
 //! then runs no other test at the same time.
 
+pub mod bench;
 pub mod chaos;
-pub mod figures;
-pub mod lent;
+pub mod examples;
+pub mod external;
 pub mod load;
 pub mod nodes;
 pub mod previous;
-pub mod recipes;
 pub mod report;
 pub mod requests;
 pub mod synod;
 pub mod volumes;
 
+use parking_lot::Mutex;
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use report::Row;
 use serde_json::Value;
-use synod_cluster::images::{Product, Profile};
+use synod_cluster::images::{Profile, ProjectImage};
 use synod_cluster::{Cluster, images, run};
 
 /// A test's namespace in the cluster. It is removed at the end; if the test fails, its content is printed.
@@ -51,24 +51,13 @@ impl Test {
     /// # Panics
     /// If the cluster does not run; the message says how to start it.
     pub fn new(name: &str) -> Self {
-        Test::on(usual(), name)
+        Test::on(cluster().or_panic(), name)
     }
 
-    /// As [`Test::new`], in a namespace of exactly this name.
-    ///
-    /// # Panics
-    /// As [`Test::new`].
-    pub fn named(namespace: &str) -> Self {
-        Test::in_namespace(usual(), namespace.to_owned())
-    }
-
-    /// As [`Test::new`], on another cluster than that of all tests.
+    /// As [`Test::new`], on a cluster other than the shared one.
     pub fn on(cluster: Cluster, name: &str) -> Self {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-        Test::in_namespace(cluster, format!("e2e-{name}-{:x}", now & 0xff_ffff))
-    }
-
-    fn in_namespace(cluster: Cluster, namespace: String) -> Self {
+        let namespace = format!("e2e-{name}-{:x}", now & 0xff_ffff);
         let test = Test { cluster, namespace, began: Instant::now(), row: Mutex::default() };
         test.apply(&format!(
             "{{apiVersion: v1, kind: Namespace, metadata: {{name: {}, labels: \
@@ -79,11 +68,11 @@ impl Test {
     }
 
     /// Adds the results of a load to the test's row in the report.
-    fn note(&self, judged: &load::Judged) {
-        let mut row = self.row.lock().unwrap_or_else(PoisonError::into_inner);
-        row.longest_gap_ms = row.longest_gap_ms.max(Some(judged.longest_gap_ms));
-        *row.acknowledged.get_or_insert(0) += judged.acknowledged;
-        *row.lost.get_or_insert(0) += judged.lost + judged.duplicated;
+    fn note(&self, result: &load::LoadResult) {
+        let mut row = self.row.lock();
+        row.longest_gap_ms = row.longest_gap_ms.max(Some(result.longest_gap_ms));
+        *row.acknowledged.get_or_insert(0) += result.acknowledged;
+        *row.lost.get_or_insert(0) += result.lost + result.duplicated;
     }
 
     /// Runs kubectl in the test's namespace, and returns its output.
@@ -91,10 +80,7 @@ impl Test {
     /// # Panics
     /// If kubectl fails.
     pub fn kubectl(&self, args: &[&str]) -> String {
-        match self.try_kubectl(args) {
-            Ok(text) => text,
-            Err(error) => panic!("{error}"),
-        }
+        self.try_kubectl(args).or_panic()
     }
 
     /// Runs kubectl in the test's namespace, which may fail.
@@ -116,14 +102,12 @@ impl Test {
     /// Applies a manifest in the test's namespace.
     ///
     /// # Panics
-    /// If the API server refuses it.
+    /// If the API server rejects it.
     pub fn apply(&self, manifest: &str) {
-        if let Err(error) = self.try_apply(manifest) {
-            panic!("{error}");
-        }
+        self.try_apply(manifest).or_panic();
     }
 
-    /// Applies a manifest, which the API server may refuse.
+    /// Applies a manifest, which the API server may reject.
     ///
     /// # Errors
     /// The API server's error.
@@ -132,12 +116,12 @@ impl Test {
         self.try_kubectl_with(&apply, manifest.as_bytes())
     }
 
-    /// An object as JSON. An API server that does not answer is asked again, for half a minute.
+    /// An object as JSON. Retries for 30 s if the API server does not respond.
     ///
     /// # Panics
     /// If the object does not exist.
     pub fn get(&self, kind: &str, name: &str) -> Value {
-        let text = self.wait(&format!("an answer about {kind} {name}"), 30, || {
+        let text = self.wait(&format!("a response for {kind} {name}"), 30, || {
             match self.try_kubectl(&["get", kind, name, "-o", "json"]) {
                 Ok(text) => Some(text),
                 Err(error) if error.to_string().contains("(NotFound)") => panic!("{error}"),
@@ -150,7 +134,7 @@ impl Test {
         serde_json::from_str(&text).expect("kubectl prints JSON")
     }
 
-    /// An object as JSON, if it exists and the API server answers: for waits.
+    /// An object as JSON, if it exists and the API server responds. For use in [`Test::wait`].
     pub fn find(&self, kind: &str, name: &str) -> Option<Value> {
         serde_json::from_str(&self.try_kubectl(&["get", kind, name, "-o", "json"]).ok()?).ok()
     }
@@ -163,16 +147,16 @@ impl Test {
         self.kubectl(&[&["exec", pod, "-c", container, "--"][..], args].concat())
     }
 
-    /// Waits until `look` returns a value. A look usually runs kubectl, which costs a tenth of a second of a
-    /// processor. So the pauses are three times as long as the looks: what is awaited needs the processors more.
+    /// Calls `poll` until it returns a value. A poll usually runs kubectl, which costs 0.1 s of CPU, so this sleeps
+    /// three times as long as each poll took, to leave the CPU to the cluster.
     ///
     /// # Panics
     /// After `seconds`, with `what` and the content of the namespace.
-    pub fn wait<T>(&self, what: &str, seconds: u64, mut look: impl FnMut() -> Option<T>) -> T {
+    pub fn wait<T>(&self, what: &str, seconds: u64, mut poll: impl FnMut() -> Option<T>) -> T {
         let deadline = Instant::now() + Duration::from_secs(seconds);
         loop {
             let began = Instant::now();
-            if let Some(found) = look() {
+            if let Some(found) = poll() {
                 return found;
             }
             assert!(Instant::now() < deadline, "waited {seconds} s for {what}");
@@ -186,10 +170,7 @@ impl Test {
     /// # Panics
     /// If the images are not built.
     pub fn image(&self, name: &str) -> String {
-        let list = match images::listed(&root()) {
-            Ok(list) => list,
-            Err(error) => panic!("{error}"),
-        };
+        let list = images::listed(&root()).or_panic();
         let prefix = format!("localhost/{name}:");
         let found = list.into_iter().find(|image| image.reference.starts_with(&prefix));
         found.unwrap_or_else(|| panic!("no image is named {name}")).reference
@@ -199,16 +180,13 @@ impl Test {
     /// version, and returns its reference.
     ///
     /// # Panics
-    /// If the program is not built, or a node refuses the image.
+    /// If the program is not built, or a node rejects the image.
     pub fn next_version(&self, program: &'static str, image: &'static str) -> String {
-        let product = Product { package: program, bin: program, image };
+        let product = ProjectImage { bin: program, image };
         let folder = root().join("target/e2e/images");
-        let loaded = images::pack(&root(), &[product], Profile::Dev, &folder)
-            .and_then(|list| self.cluster.load_images(&list).map(|()| list));
-        match loaded {
-            Ok(list) => list.into_iter().map(|image| image.reference).collect(),
-            Err(error) => panic!("{error}"),
-        }
+        let list = images::pack(&root(), &[product], Profile::Dev, &folder).or_panic();
+        self.cluster.load_images(&list).or_panic();
+        list.into_iter().map(|image| image.reference).collect()
     }
 
     /// The node on which a pod runs.
@@ -219,7 +197,7 @@ impl Test {
 
 impl Drop for Test {
     fn drop(&mut self) {
-        let mut row = self.row.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut row = self.row.lock().clone();
         // The test runner gives the thread the name of the test.
         row.name = std::thread::current()
             .name()
@@ -228,8 +206,8 @@ impl Drop for Test {
             .to_owned();
         row.seconds = self.began.elapsed().as_secs_f64();
         row.verdict = if std::thread::panicking() { "failed" } else { "passed" }.to_owned();
-        if let Err(error) = report::keep(&root(), &row) {
-            eprintln!("the report will not tell of {}: {error}", row.name);
+        if let Err(error) = report::save(&root(), &row) {
+            eprintln!("cannot save the report row of {}: {error}", row.name);
         }
         if std::thread::panicking() {
             for args in [
@@ -246,7 +224,7 @@ impl Drop for Test {
     }
 }
 
-/// The cluster of all tests.
+/// The cluster that all tests share.
 ///
 /// # Errors
 /// If it does not run; the message says how to start it.
@@ -257,20 +235,25 @@ pub fn cluster() -> synod_cluster::Result<Cluster> {
     Cluster::attach(&root(), &name, hint)
 }
 
-/// As [`cluster`], for tests, which need it.
-fn usual() -> Cluster {
-    match cluster() {
-        Ok(cluster) => cluster,
-        Err(error) => panic!("{error}"),
+/// Panics with an error's `Display` text, which is more readable than the `Debug` text of `unwrap`.
+pub trait OrPanic<T> {
+    /// Returns the value, or panics.
+    fn or_panic(self) -> T;
+}
+
+impl<T, E: std::fmt::Display> OrPanic<T> for Result<T, E> {
+    #[track_caller]
+    fn or_panic(self) -> T {
+        match self {
+            Ok(value) => value,
+            Err(error) => panic!("{error}"),
+        }
     }
 }
 
-/// The checkout.
-fn root() -> std::path::PathBuf {
-    match synod_cluster::find_root(Path::new(env!("CARGO_MANIFEST_DIR"))) {
-        Ok(root) => root,
-        Err(error) => panic!("{error}"),
-    }
+/// The root of the checkout.
+pub fn root() -> std::path::PathBuf {
+    synod_cluster::find_root(Path::new(env!("CARGO_MANIFEST_DIR"))).or_panic()
 }
 
 #[cfg(test)]
@@ -286,7 +269,7 @@ mod tests {
         (tests, fs::read_to_string(root.join(page)).unwrap())
     }
 
-    /// docs/capabilities.md answers with tests that exist.
+    /// Every test that docs/capabilities.md names exists.
     #[test]
     fn each_capability_has_a_test() {
         let (tests, page) = tests_and("docs/capabilities.md");
@@ -298,16 +281,16 @@ mod tests {
         }
     }
 
-    /// O28: each failure mode in docs/operator-rules.md has a test here, whose name begins with it.
+    /// Each failure mode in docs/operator-rules.md has a test whose name begins with its number.
     #[test]
-    fn o28_each_failure_mode_has_a_test() {
+    fn each_failure_mode_has_a_test() {
         let (tests, rules) = tests_and("docs/operator-rules.md");
         let modes = rules.lines().filter_map(|line| line.strip_prefix("| F")?.split_once(" | "));
         let modes: Vec<&str> = modes.map(|(number, _)| number).collect();
         assert_eq!(modes.len(), 23, "{modes:?}");
         for mode in modes {
             let named = |prefix: &str| tests.contains(&format!("fn {prefix}f{mode}_"));
-            assert!(named("") || named("node_fault_") || named("alone_"), "F{mode} has no test");
+            assert!(named("") || named("node_fault_") || named("exclusive_"), "F{mode} has no test");
         }
     }
 }

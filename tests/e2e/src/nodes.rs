@@ -7,7 +7,7 @@ use synod_cluster::{Cluster, Result};
 use crate::Test;
 
 /// Starts a failed node again however the test ends, because other tests need it.
-pub struct Gone<'a> {
+pub struct NodeGuard<'a> {
     /// The test that stops the node.
     pub test: &'a Test,
     /// The node's name.
@@ -16,18 +16,18 @@ pub struct Gone<'a> {
     pub start: fn(&Cluster, &str) -> Result<()>,
 }
 
-impl Gone<'_> {
+impl NodeGuard<'_> {
     /// Starts the node, and waits until it is Ready.
     ///
     /// # Panics
     /// If it is not Ready within two minutes.
-    pub fn comes_back(self) {
+    pub fn restore(self) {
         // `Drop` does it.
         drop(self);
     }
 }
 
-impl Drop for Gone<'_> {
+impl Drop for NodeGuard<'_> {
     fn drop(&mut self) {
         let cluster = &self.test.cluster;
         let back = (self.start)(cluster, &self.node)

@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use synod_cluster::images::{self, PRODUCTS, Profile};
+use synod_cluster::images::{self, PROJECT_IMAGES, Profile};
 use synod_cluster::run;
 
-use crate::{Test, root};
+use crate::{OrPanic, Test, root};
 
 /// The folder of the previous version, which `make test-e2e` builds.
 ///
@@ -14,10 +14,7 @@ use crate::{Test, root};
 /// If it cannot be built.
 fn folder() -> PathBuf {
     let mut script = Command::new(root().join("sidecar/cli/tests/upgrade/previous"));
-    match run::output(script.stdin(Stdio::null())) {
-        Ok(said) => said.trim().into(),
-        Err(error) => panic!("{error}"),
-    }
+    run::output(script.stdin(Stdio::null())).or_panic().trim().into()
 }
 
 /// A path in the previous version's sources.
@@ -30,20 +27,15 @@ impl Test {
     /// tag differs from that of this version.
     ///
     /// # Panics
-    /// If its program cannot be built, or a node refuses the image.
+    /// If its program cannot be built, or a node rejects the image.
     pub fn previous_image(&self, name: &str) -> String {
         let product =
-            PRODUCTS.iter().find(|product| product.image == name).expect("the image is one of ours");
+            PROJECT_IMAGES.iter().find(|product| product.image == name).expect("the image is one of ours");
         let program = folder().join("target/debug").join(product.bin);
         let packed =
             images::pack_program(&program, product, Profile::Dev, &root().join("target/e2e/previous"));
-        let loaded = packed.and_then(|image| {
-            let images = [image];
-            self.cluster.load_images(&images).map(|()| images)
-        });
-        match loaded {
-            Ok([image]) => image.reference,
-            Err(error) => panic!("{error}"),
-        }
+        let image = packed.or_panic();
+        self.cluster.load_images(std::slice::from_ref(&image)).or_panic();
+        image.reference
     }
 }

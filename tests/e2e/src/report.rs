@@ -32,7 +32,7 @@ fn folder(root: &Path) -> PathBuf {
 ///
 /// # Errors
 /// The error of the file system.
-pub fn keep(root: &Path, row: &Row) -> io::Result<()> {
+pub fn save(root: &Path, row: &Row) -> io::Result<()> {
     fs::create_dir_all(folder(root))?;
     fs::write(folder(root).join(format!("{}.json", row.name)), serde_json::to_string(row)?)
 }
@@ -63,7 +63,7 @@ pub fn write(root: &Path) -> io::Result<Vec<Row>> {
 }
 
 /// Formats a number; a dash for `None`.
-fn shown(number: Option<u64>) -> String {
+fn format_count(number: Option<u64>) -> String {
     number.map_or_else(|| "-".to_owned(), |number| number.to_string())
 }
 
@@ -76,9 +76,9 @@ pub fn table(rows: &[Row]) -> String {
         let (acknowledged, lost) = (acknowledged.map(|n| n as u64), lost.map(|n| n as u64));
         text += &format!(
             "{name:<44}{seconds:>6.0}{:>8}{:>8}{:>5}  {verdict}\n",
-            shown(*longest_gap_ms),
-            shown(acknowledged),
-            shown(lost)
+            format_count(*longest_gap_ms),
+            format_count(acknowledged),
+            format_count(lost)
         );
     }
     text
@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rows_are_kept_and_shown_in_a_narrow_terminal() {
+    fn rows_are_saved_and_fit_80_columns() {
         let root = std::env::temp_dir().join(format!("synod-e2e-report-{}", std::process::id()));
         let row = |name: &str, lost: Option<usize>| Row {
             name: name.into(),
@@ -100,8 +100,8 @@ mod tests {
             verdict: "passed".into(),
         };
         clear(&root).unwrap();
-        keep(&root, &row("o9_a_drain_beside_a_voter_that_is_cut_off_is_refused", None)).unwrap();
-        keep(&root, &row("f3", Some(0))).unwrap();
+        save(&root, &row("eviction_is_denied_while_a_voter_is_partitioned", None)).unwrap();
+        save(&root, &row("f3", Some(0))).unwrap();
         let rows = write(&root).unwrap();
         assert_eq!(rows.iter().map(|row| row.name.as_str()).next(), Some("f3"));
         let text = table(&rows);

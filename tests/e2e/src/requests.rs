@@ -3,12 +3,12 @@
 use serde_json::json;
 
 use crate::Test;
-use crate::lent::Lent;
+use crate::external::ExternalObjects;
 
 /// A count of the operator's requests about one namespace, or about everything. It is kept by the API server.
 pub struct Requests<'a> {
     test: &'a Test,
-    _flow: Lent<'a>,
+    _flow: ExternalObjects<'a>,
 }
 
 impl<'a> Requests<'a> {
@@ -35,11 +35,11 @@ impl<'a> Requests<'a> {
             "apiVersion": "flowcontrol.apiserver.k8s.io/v1", "kind": "FlowSchema", "metadata": {"name": test.namespace},
             "spec": {"matchingPrecedence": 100, "priorityLevelConfiguration": {"name": "workload-low"}, "rules": [rules]},
         });
-        Requests { test, _flow: Lent::new(test, flow.to_string()) }
+        Requests { test, _flow: ExternalObjects::new(test, flow.to_string()) }
     }
 
     /// Number of requests until now.
-    pub fn so_far(&self) -> f64 {
+    pub fn total(&self) -> f64 {
         let text = self.test.kubectl(&["get", "--raw", "/metrics"]);
         let schema = format!("flow_schema=\"{}\"", self.test.namespace);
         let counts = text.lines().filter(|line| {

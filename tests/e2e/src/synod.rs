@@ -1,5 +1,6 @@
 //! Synod on the tests' Kubernetes: one operator for all tests, and logs for each.
 
+use crate::OrPanic;
 use crate::{Test, root};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -31,26 +32,24 @@ impl Test {
     /// Applies an install manifest with these flags of `kubectl apply`, and waits for its operator.
     ///
     /// # Panics
-    /// If the API server refuses it, or the operator does not become available within three minutes.
+    /// If the API server rejects it, or the operator does not become available within three minutes.
     pub fn install(&self, manifest: &str, flags: &[&str]) {
         let mut apply = self.cluster.kubectl();
         apply.args(["apply", "--server-side", "-f", "-"]).args(flags);
-        if let Err(error) = run::output_with_input(&mut apply, manifest.as_bytes()) {
-            panic!("{error}");
-        }
+        run::output_with_input(&mut apply, manifest.as_bytes()).or_panic();
         self.kubectl(&["-n", SYSTEM, "rollout", "status", "deployment/synod-operator", "--timeout=180s"]);
     }
 
-    /// Waits up to `seconds` for each of the pods to run this sidecar and be ready. No two of them restarted at a time.
+    /// Waits up to `seconds` for each of the pods to run this sidecar and be ready. Asserts that they restarted one at a time.
     ///
     /// # Panics
     /// If one takes longer, or two restarted at a time.
     pub fn wait_restarted(&self, pods: &[&str], sidecar: &str, seconds: u64) {
-        // When each new pod was made, and when it was ready.
+        // The creation and readiness times of each new pod.
         let times = pods.iter().map(|name| {
             self.wait(&format!("{name} with {sidecar}"), seconds, || {
                 let pod = self.find("pod", name)?;
-                let ready = condition(&pod, "Ready").filter(|told| told["status"] == "True")?;
+                let ready = condition(&pod, "Ready").filter(|reported| reported["status"] == "True")?;
                 let times = [&pod["metadata"]["creationTimestamp"], &ready["lastTransitionTime"]];
                 // Beside an application it is the first init container, else the only container.
                 let first = pod["spec"]["initContainers"].get(0).unwrap_or(&pod["spec"]["containers"][0]);
@@ -63,7 +62,7 @@ impl Test {
     }
 
     /// Removes the operator and the resource definitions, as on a Kubernetes that has never seen Synod. Every log of
-    /// other tests ends: the name of a test that does this begins with `alone`.
+    /// other tests ends: the name of a test that does this begins with `exclusive`.
     pub fn uninstall_operator(&self) {
         // Also one that a test has left in a namespace of its own.
         let (label, each) = (
@@ -92,11 +91,11 @@ impl Test {
     ///
     /// # Panics
     /// If that takes longer than two minutes.
-    pub fn wait_told(&self, kind: &str, reason: &str, text: &str) -> Value {
-        self.wait(&format!("{kind} {reason} that tells of {text:?}"), 120, || {
+    pub fn wait_condition(&self, kind: &str, reason: &str, text: &str) -> Value {
+        self.wait(&format!("{kind} {reason} that mentions {text:?}"), 120, || {
             let log = self.get("paxos", "log");
-            let told = condition(&log, kind)?;
-            (told["reason"] == reason && told["message"].as_str()?.contains(text)).then_some(log)
+            let reported = condition(&log, kind)?;
+            (reported["reason"] == reason && reported["message"].as_str()?.contains(text)).then_some(log)
         })
     }
 
@@ -112,10 +111,7 @@ impl Test {
             // The definition is there for all tests.
             "crd": { "install": false },
         });
-        match self.try_helm(arguments, &values) {
-            Ok(said) => said,
-            Err(error) => panic!("{error}"),
-        }
+        self.try_helm(arguments, &values).or_panic()
     }
 
     /// Runs Helm on this test's namespace, with these values as its input.
@@ -133,6 +129,42 @@ impl Test {
         json!({ "image": image_value(operator), "sidecarImage": image_value(sidecar) })
     }
 
+    /// Creates a test with the log `log` of three members.
+    pub fn with_log(name: &str) -> Test {
+        let test = Test::new(name);
+        test.install_operator();
+        test.apply_log("log", 3, "");
+        test.wait_log("log", 3);
+        test
+    }
+
+    /// As [`Test::with_log`], with `journal` as the application.
+    pub fn with_journal(name: &str) -> Test {
+        let test = Test::new(name);
+        test.install_operator();
+        test.apply_journal("log", 3, "", "");
+        test.wait_log("log", 3);
+        test
+    }
+
+    /// Scales the log `log`, and waits until it is Ready with that many voters.
+    pub fn scale(&self, voters: u64) {
+        self.kubectl(&["scale", "paxos/log", &format!("--replicas={voters}")]);
+        self.wait_log("log", voters);
+    }
+
+    /// Waits until any condition of the log `log` mentions `text`.
+    pub fn wait_any_condition(&self, text: &str, seconds: u64) {
+        self.wait(&format!("a condition that mentions {text:?}"), seconds, || {
+            self.get("paxos", "log")["status"]["conditions"].to_string().contains(text).then_some(())
+        });
+    }
+
+    /// The output of `synod-sidecar history` in a pod.
+    pub fn history(&self, pod: &str) -> Value {
+        serde_json::from_str(&self.exec(pod, "synod", &["synod-sidecar", "history", "-o", "json"])).or_panic()
+    }
+
     /// Applies a PaxosCluster without a template, with `more` added to its spec.
     pub fn apply_log(&self, name: &str, replicas: u32, more: &str) {
         self.apply(&log_manifest(name, replicas, more));
@@ -142,17 +174,14 @@ impl Test {
     /// the other, so that many take longer.
     pub fn wait_log(&self, name: &str, voters: u64) {
         self.wait(&format!("{name} with {voters} voters"), (45 * voters).max(480), || {
-            let log = self.get("paxos", name);
-            let current = log["status"]["observedGeneration"] == log["metadata"]["generation"];
-            let ready = condition(&log, "Ready").is_some_and(|c| c["status"] == "True");
-            (current && ready && log["status"]["voters"] == voters).then_some(())
+            is_ready(&self.get("paxos", name), voters).then_some(())
         });
     }
 
     /// Appends entries through a pod's socket, and returns their indexes.
     pub fn append(&self, pod: &str, entries: &[&str]) -> Vec<u64> {
-        let said = self.exec(pod, "synod", &[&["synod-sidecar", "append"][..], entries].concat());
-        said.lines().map(|line| line.trim().parse().expect("an index a line")).collect()
+        let output = self.exec(pod, "synod", &[&["synod-sidecar", "append"][..], entries].concat());
+        output.lines().map(|line| line.trim().parse().expect("an index a line")).collect()
     }
 
     /// The whole log from a linearizable read at a pod's own member, with index, tab and entry in each line.
@@ -161,7 +190,7 @@ impl Test {
     }
 
     /// The entries of a pod's log in their order, without those of a load's writers.
-    pub fn own_entries(&self, pod: &str) -> Vec<String> {
+    pub fn test_entries(&self, pod: &str) -> Vec<String> {
         let log = self.log(pod);
         let entries = log.lines().map(|line| line.split_once('\t').map_or(line, |(_, entry)| entry));
         entries.filter(|entry| !entry.starts_with("writer=")).map(str::to_owned).collect()
@@ -174,10 +203,7 @@ impl Test {
     pub fn plugin(&self, args: &[&str]) -> String {
         let mut command = self.with_plugin(&root().join("target/debug/kubectl-synod"));
         command.args(args).args(["-n", &self.namespace]);
-        match run::output(&mut command) {
-            Ok(text) => text,
-            Err(error) => panic!("{error}"),
-        }
+        run::output(&mut command).or_panic()
     }
 
     /// Prints the conditions of the log `log` and the output of `kubectl synod why`, and returns that output.
@@ -195,16 +221,16 @@ impl Test {
     pub fn follow_advice(&self, start: &str) {
         let why = self.why();
         let command = why.split('`').find(|part| part.starts_with(start)).expect("why advises the command");
-        let (succeeded, output) = self.typed(&format!("{command} -n {}", self.namespace));
+        let (succeeded, output) = self.shell(&format!("{command} -n {}", self.namespace));
         assert!(succeeded, "{command}: {output}");
     }
 
-    /// Runs a line in a shell, as a person types it, with `kubectl synod` and the tests' cluster. Returns whether it
-    /// succeeded, and everything that the person sees.
+    /// Runs a line in a shell, with `kubectl synod` and the tests' cluster. Returns whether it succeeded, and its
+    /// combined output.
     ///
     /// # Panics
     /// If there is no shell.
-    pub fn typed(&self, line: &str) -> (bool, String) {
+    pub fn shell(&self, line: &str) -> (bool, String) {
         let mut shell = self.with_plugin(Path::new("bash"));
         let ended = shell.args(["-c", &format!("exec 2>&1; {line}")]).output().expect("bash can be run");
         (ended.status.success(), String::from_utf8_lossy(&ended.stdout).into_owned())
@@ -253,6 +279,13 @@ pub fn log_manifest(name: &str, replicas: u32, more: &str) -> String {
     )
 }
 
+/// Whether a PaxosCluster is Ready at its current generation, with this many voters.
+pub fn is_ready(log: &Value, voters: u64) -> bool {
+    log["status"]["observedGeneration"] == log["metadata"]["generation"]
+        && condition(log, "Ready").is_some_and(|ready| ready["status"] == "True")
+        && log["status"]["voters"] == voters
+}
+
 /// A condition of an object's status.
 pub fn condition<'a>(object: &'a Value, kind: &str) -> Option<&'a Value> {
     object["status"]["conditions"].as_array()?.iter().find(|c| c["type"] == kind)
@@ -281,7 +314,7 @@ impl Test {
     /// Requests the eviction of a pod, as a drain does.
     ///
     /// # Errors
-    /// The API server's refusal.
+    /// The API server's rejection.
     pub fn evict(&self, pod: &str) -> synod_cluster::Result<String> {
         let path = format!("/api/v1/namespaces/{}/pods/{pod}/eviction", self.namespace);
         let eviction =
@@ -299,7 +332,7 @@ impl Test {
     }
 
     /// How many pods of the log of three are still those with these UIDs.
-    pub fn kept(&self, before: &[String]) -> usize {
+    pub fn count_unreplaced(&self, before: &[String]) -> usize {
         self.pod_uids(&PODS).iter().filter(|uid| before.contains(uid)).count()
     }
 
@@ -308,7 +341,7 @@ impl Test {
     /// # Panics
     /// If that takes longer than eight minutes.
     pub fn wait_replaced(&self, pods: &[&str], before: &[String]) {
-        self.wait("every pod to be another", 480, || {
+        self.wait("every pod to be replaced", 480, || {
             let now = self.pod_uids(pods);
             (now.len() == pods.len() && now.iter().all(|uid| !before.contains(uid))).then_some(())
         });
@@ -331,7 +364,7 @@ impl Test {
     /// Applies a merge patch to an object.
     ///
     /// # Panics
-    /// If the API server refuses it.
+    /// If the API server rejects it.
     pub fn patch(&self, kind: &str, name: &str, change: &Value) {
         self.kubectl(&["patch", kind, name, "--type=merge", "-p", &change.to_string()]);
     }
@@ -349,7 +382,7 @@ impl Test {
     /// If that takes longer than two minutes.
     pub fn hibernate(&self) {
         self.kubectl(&["scale", "paxos/log", "--replicas=0"]);
-        self.wait_told("Ready", "Hibernated", "");
+        self.wait_condition("Ready", "Hibernated", "");
     }
 
     /// Waits up to four minutes until the log has this many voters, whether or not it is Ready.
@@ -378,7 +411,7 @@ impl Test {
     ///
     /// # Panics
     /// If that takes longer than 90 s.
-    pub fn delete_for_another(&self, kind: &str, name: &str) {
+    pub fn delete_and_wait_recreated(&self, kind: &str, name: &str) {
         let uid = self.get(kind, name)["metadata"]["uid"].clone();
         self.kubectl(&["delete", kind, name, "--wait=false"]);
         self.wait(&format!("another {kind} {name}"), 90, || {
@@ -412,28 +445,31 @@ impl Test {
     ///
     /// # Panics
     /// If that takes longer than `seconds`.
-    pub fn wait_another_member(&self, pod: &str, old: &str, seconds: u64) {
+    pub fn wait_member_replaced(&self, pod: &str, old: &str, seconds: u64) {
         self.wait(&format!("another member at {pod}"), seconds, || {
             self.members("log").get(pod).filter(|id| !id.is_empty() && *id != old).map(|_| ())
         });
     }
 
-    /// Applies an invalid manifest of a PaxosCluster. The API server must refuse it, or the status must
+    /// Applies an invalid manifest of a PaxosCluster. The API server must reject it, or the status must
     /// report the error within 30 s; nothing may be created from it.
     ///
     /// # Panics
     /// If neither message contains `advice`, or there is a StatefulSet.
-    pub fn refuses(&self, name: &str, manifest: &str, advice: &str) {
+    pub fn assert_rejected(&self, name: &str, manifest: &str, advice: &str) {
         match self.try_apply(manifest) {
             Err(error) => assert!(error.to_string().contains(advice), "{manifest}\n{error}"),
             // The operator reports in the status what the schema cannot check.
-            Ok(_) => self.wait(&format!("a word about {advice}"), 120, || {
+            Ok(_) => self.wait(&format!("a condition that mentions {advice}"), 120, || {
                 let found = self.get("paxos", name);
                 let stalled = condition(&found, "Stalled")?;
                 (stalled["status"] == "True" && stalled["message"].as_str()?.contains(advice)).then_some(())
             }),
         }
-        assert!(self.try_kubectl(&["get", "statefulset", name]).is_err(), "a set was made of {manifest}");
+        assert!(
+            self.try_kubectl(&["get", "statefulset", name]).is_err(),
+            "a StatefulSet was created from {manifest}"
+        );
     }
 
     /// The pods of the operator.
@@ -459,29 +495,11 @@ impl Test {
 ///
 /// # Panics
 /// If its volume is not local.
-pub fn volume(test: &Test, claim: &str) -> std::path::PathBuf {
-    let claim = test.get("pvc", claim);
-    let volume = claim["spec"]["volumeName"].as_str().unwrap_or_default();
+pub fn volume(test: &Test, pvc: &str) -> std::path::PathBuf {
+    let pvc = test.get("pvc", pvc);
+    let volume = pvc["spec"]["volumeName"].as_str().unwrap_or_default();
     let volume = test.get("pv", volume);
     volume["spec"]["local"]["path"].as_str().expect("the tests' volumes are local").into()
-}
-
-/// A test with the log `log` of three members.
-pub fn log(name: &str) -> Test {
-    let test = Test::new(name);
-    test.install_operator();
-    test.apply_log("log", 3, "");
-    test.wait_log("log", 3);
-    test
-}
-
-/// The same with the journal as its application.
-pub fn journal(name: &str) -> Test {
-    let test = Test::new(name);
-    test.install_operator();
-    test.apply_journal("log", 3, "", "");
-    test.wait_log("log", 3);
-    test
 }
 
 /// Waits for an Event that contains `text`.
@@ -489,15 +507,15 @@ pub fn journal(name: &str) -> Test {
 /// # Panics
 /// If there is none within a minute.
 pub fn wait_event(test: &Test, text: &str) {
-    test.wait(&format!("an Event that tells of {text:?}"), 60, || {
+    test.wait(&format!("an Event that mentions {text:?}"), 60, || {
         test.kubectl(&["get", "events", "-o", "json"]).contains(text).then_some(())
     });
 }
 
-/// Deletes the claim and the pod of a member, and waits until it was replaced.
-pub fn lose_the_disk_of(test: &Test, pod: &str) {
+/// Deletes the PVC and the pod of a member, and waits until it was replaced.
+pub fn lose_disk(test: &Test, pod: &str) {
     let old = test.members("log")[pod].clone();
     test.kubectl(&["delete", "pvc", &format!("data-{pod}"), "--wait=false"]);
     test.kubectl(&["delete", "pod", pod, "--wait=false"]);
-    test.wait_another_member(pod, &old, 240);
+    test.wait_member_replaced(pod, &old, 240);
 }

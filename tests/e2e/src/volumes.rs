@@ -8,20 +8,20 @@ use std::process::{Child, Command, Stdio};
 use serde_json::{Value, json};
 use synod_cluster::{Node, run};
 
-use crate::lent::Lent;
+use crate::external::ExternalObjects;
 use crate::{Test, root};
 
-/// Size that the tests' logs claim, in MiB.
-const CLAIMED: u64 = 64;
+/// Size that the tests' PVCs request, in MiB.
+const PVC_MIB: u64 = 64;
 
-/// A volume that is bound to the claim of a pod of the log `log`. It is deleted at the end of the test.
-pub struct OwnVolume<'a> {
+/// A volume that is bound to the PVC of a pod of the log `log`. It is deleted at the end of the test.
+pub struct StaticVolume<'a> {
     /// Its name, also that of its disk.
     pub name: String,
-    _volume: Lent<'a>,
+    _volume: ExternalObjects<'a>,
 }
 
-impl<'a> OwnVolume<'a> {
+impl<'a> StaticVolume<'a> {
     /// A volume on one node, with a small file system of its own that can really become full.
     ///
     /// # Panics
@@ -30,21 +30,21 @@ impl<'a> OwnVolume<'a> {
         Self::of_class(test, pod, node, "standard", mebibytes)
     }
 
-    /// The same for claims of another storage class.
+    /// The same for PVCs of another storage class.
     ///
     /// # Panics
     /// If the node does not run.
     pub fn of_class(test: &'a Test, pod: &str, node: &str, class: &str, mebibytes: u64) -> Self {
         let name = format!("{}-{pod}", test.namespace);
         let path = test.cluster.small_disk(node, &name, mebibytes).expect("the node runs");
-        let mut place = local(&path, "kubernetes.io/hostname", node);
-        place["storageClassName"] = class.into();
-        // Kubernetes binds no claim to a volume that says it is smaller.
-        place["capacity"] = json!({"storage": format!("{}Mi", mebibytes.max(CLAIMED))});
-        Self::make(test, pod, &place)
+        let mut target = local(&path, "kubernetes.io/hostname", node);
+        target["storageClassName"] = class.into();
+        // Kubernetes does not bind a PVC to a PV with a smaller declared capacity.
+        target["capacity"] = json!({"storage": format!("{}Mi", mebibytes.max(PVC_MIB))});
+        Self::make(test, pod, &target)
     }
 
-    /// A volume on one node, with an ext4 file system of its own that [`Slowness`] can hold up. It needs loop devices.
+    /// A volume on one node, with an ext4 file system of its own that [`FrozenDisk`] can freeze. It needs loop devices.
     ///
     /// # Panics
     /// If the node does not run, or the file system cannot be made.
@@ -63,9 +63,9 @@ impl<'a> OwnVolume<'a> {
         for command in commands {
             run::output(command).expect("this machine has ext4 and loop devices");
         }
-        let mut place = local(&at, "kubernetes.io/hostname", node);
-        place["capacity"] = json!({"storage": format!("{}Mi", mebibytes.max(CLAIMED))});
-        Self::make(test, pod, &place)
+        let mut target = local(&at, "kubernetes.io/hostname", node);
+        target["capacity"] = json!({"storage": format!("{}Mi", mebibytes.max(PVC_MIB))});
+        Self::make(test, pod, &target)
     }
 
     /// A volume that is bound to the node with this label. Until there is one, no node can run the pod.
@@ -78,20 +78,20 @@ impl<'a> OwnVolume<'a> {
         Self::make(test, pod, &json!({"hostPath": {"path": folder(test, pod)}}))
     }
 
-    fn make(test: &'a Test, pod: &str, place: &Value) -> Self {
+    fn make(test: &'a Test, pod: &str, target: &Value) -> Self {
         let name = format!("{}-{pod}", test.namespace);
         let mut volume = json!({
             "apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": name},
             "spec": {
-                "capacity": {"storage": format!("{CLAIMED}Mi")}, "accessModes": ["ReadWriteOnce"],
+                "capacity": {"storage": format!("{PVC_MIB}Mi")}, "accessModes": ["ReadWriteOnce"],
                 "storageClassName": "standard", "persistentVolumeReclaimPolicy": "Retain",
                 "claimRef": {"namespace": test.namespace, "name": format!("data-{pod}")},
             },
         });
-        for (key, value) in place.as_object().into_iter().flatten() {
+        for (key, value) in target.as_object().into_iter().flatten() {
             volume["spec"][key] = value.clone();
         }
-        OwnVolume { name, _volume: Lent::new(test, volume.to_string()) }
+        StaticVolume { name, _volume: ExternalObjects::new(test, volume.to_string()) }
     }
 }
 
@@ -102,47 +102,26 @@ fn on_node(node: &Node, program: &str) -> Command {
     command
 }
 
-/// Freezes a file system for 400 ms again and again, and ends when its input does. So a file system is never left
-/// frozen, even if this process is killed.
-const FREEZE: &str = r#"while fsfreeze -f "$0"; do
-  sleep 0.4
-  fsfreeze -u "$0"
-  read -rt 0.03
-  [ $? -gt 128 ] || exit 0
-done"#;
-
-/// Freezes a file system until its input ends.
+/// Freezes a file system until its input ends, so that it is thawed even if this process is killed.
 const HANG: &str = r#"fsfreeze -f "$0" && { read -r; fsfreeze -u "$0"; }"#;
 
-/// Holds up the writes to a pod's [`OwnVolume::disk`], until it is dropped.
-pub struct Slowness(Child);
+/// Blocks all writes to a pod's [`StaticVolume::disk`], until it is dropped.
+pub struct FrozenDisk(Child);
 
-impl Slowness {
-    /// Each write waits for up to 400 ms.
+impl FrozenDisk {
+    /// Freezes the volume of `pod`.
     ///
     /// # Panics
     /// If the pod has no such volume.
-    pub fn of(test: &Test, pod: &str) -> Slowness {
-        Slowness::by(FREEZE, test, pod)
-    }
-
-    /// No write completes.
-    ///
-    /// # Panics
-    /// If the pod has no such volume.
-    pub fn total(test: &Test, pod: &str) -> Slowness {
-        Slowness::by(HANG, test, pod)
-    }
-
-    fn by(script: &str, test: &Test, pod: &str) -> Slowness {
+    pub fn new(test: &Test, pod: &str) -> FrozenDisk {
         let at = crate::synod::volume(test, &format!("data-{pod}"));
         let node = test.cluster.node(&test.node_of(pod)).expect("the pod's node exists");
-        let freezing = on_node(node, "bash").args(["-c", script]).arg(&at).stdin(Stdio::piped()).spawn();
-        Slowness(freezing.expect("bash can be run"))
+        let freezing = on_node(node, "bash").args(["-c", HANG]).arg(&at).stdin(Stdio::piped()).spawn();
+        FrozenDisk(freezing.expect("bash can be run"))
     }
 }
 
-impl Drop for Slowness {
+impl Drop for FrozenDisk {
     fn drop(&mut self) {
         // This closes its input. It has thawed the file system, or never froze it.
         let _ = self.0.wait();

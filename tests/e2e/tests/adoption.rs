@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use synod_e2e::Test;
 use synod_e2e::load::Load;
-use synod_e2e::synod::{PODS, log};
+use synod_e2e::synod::PODS;
 
 use crate::restore::{back_up, identities, restore};
 
@@ -19,27 +19,27 @@ fn assert_all_owned(test: &Test) {
 #[test]
 #[ignore = "suite: e2e"]
 fn orphans_are_adopted_without_a_restart() {
-    let test = log("orphans");
-    let load = Load::at_sockets(&test, &PODS[..2]);
+    let test = Test::with_log("orphans");
+    let load = Load::on_host(&test, &PODS[..2]);
     let before = identities(&test);
     test.kubectl(&["delete", "paxos", "log", "--cascade=orphan"]);
     // As the previous version may have left them.
     test.kubectl(&["annotate", "secrets,pdb", "-l", "synod.dev/cluster=log", "synod.dev/namespace-"]);
     test.apply_log("log", 3, "");
-    test.wait_told("Ready", "AsDesired", "");
+    test.wait_condition("Ready", "AsDesired", "");
     test.why();
     assert_all_owned(&test);
     // A new member's certificate must be one that the running members accept.
     test.patch("paxos", "log", &json!({ "spec": { "replicas": 4 } }));
     test.wait_log("log", 4);
     assert_eq!(identities(&test), before);
-    load.ends(&test, &PODS);
+    load.finish(&test, &PODS);
 }
 
 #[test]
 #[ignore = "suite: e2e"]
-fn a_restore_into_the_same_namespace_is_adopted() {
-    let test = log("in-place");
+fn restore_into_the_same_namespace_is_adopted() {
+    let test = Test::with_log("in-place");
     test.append("log-0", &["one"]);
     let template =
         |selector: Value| json!({ "spec": { "template": { "spec": { "nodeSelector": selector } } } });
@@ -55,7 +55,7 @@ fn a_restore_into_the_same_namespace_is_adopted() {
     test.why();
     assert_all_owned(&test);
     assert_eq!(
-        (&test.get("paxos", "log")["status"]["clusterId"], test.own_entries("log-2")),
+        (&test.get("paxos", "log")["status"]["clusterId"], test.test_entries("log-2")),
         (&id, vec!["one".into()])
     );
     // The tool that restored the StatefulSet must not keep its fields alive.

@@ -13,25 +13,25 @@ use time::{Duration, OffsetDateTime};
 
 const DAY: Duration = Duration::days(1);
 
-/// An authority of the user.
-struct Authority {
+/// A user-provided CA.
+struct Ca {
     pem: String,
     issuer: Issuer<'static, KeyPair>,
 }
 
-impl Authority {
-    fn new(name: &str) -> Authority {
+impl Ca {
+    fn new(name: &str) -> Ca {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::default();
         params.distinguished_name.push(DnType::CommonName, name);
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.not_after = OffsetDateTime::now_utc() + DAY;
         let pem = params.self_signed(&key).unwrap().pem();
-        Authority { pem, issuer: Issuer::new(params, key) }
+        Ca { pem, issuer: Issuer::new(params, key) }
     }
 
     /// A certificate and its key. `role` is the end of its URI: `member/POD` or `operator`.
-    fn pair(&self, test: &Test, role: &str, life: Duration) -> [String; 2] {
+    fn issue(&self, test: &Test, role: &str, life: Duration) -> [String; 2] {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::default();
         let uri = format!("spiffe://cluster.local/ns/{}/cluster/log/{role}", test.namespace);
@@ -49,13 +49,13 @@ impl Authority {
     }
 }
 
-/// Writes the Secret `own`: the trusted authorities, and a pair for each of `pods` and the operator.
-fn provide(test: &Test, trusted: &[&Authority], issuer: &Authority, lives: &[(&str, Duration)]) {
+/// Writes the Secret `own`: the trusted CAs, and a key pair for each of `pods` and the operator.
+fn provide(test: &Test, trusted: &[&Ca], issuer: &Ca, lives: &[(&str, Duration)]) {
     let mut data = Map::new();
     data.insert("ca.crt".into(), trusted.iter().map(|a| a.pem.as_str()).collect::<String>().into());
     let members = lives.iter().map(|(pod, life)| (*pod, format!("member/{pod}"), *life));
     for (name, role, life) in members.chain([("operator", "operator".to_owned(), DAY)]) {
-        let [certificate, key] = issuer.pair(test, &role, life);
+        let [certificate, key] = issuer.issue(test, &role, life);
         data.insert(format!("{name}.crt"), certificate.into());
         data.insert(format!("{name}.key"), key.into());
     }
@@ -80,10 +80,10 @@ fn reloads(test: &Test, pod: &str) -> f64 {
 }
 
 /// Writes the Secret again, and waits until every member has loaded it.
-fn provide_and_wait(test: &Test, trusted: &[&Authority], issuer: &Authority) {
+fn provide_and_wait(test: &Test, trusted: &[&Ca], issuer: &Ca) {
     let before = PODS.map(|pod| reloads(test, pod));
     provide(test, trusted, issuer, &PODS.map(|pod| (pod, DAY)));
-    test.wait("every member to take the Secret over", 240, || {
+    test.wait("every member to reload the Secret", 240, || {
         PODS.iter().zip(before).all(|(pod, before)| reloads(test, pod) > before).then_some(())
     });
 }
@@ -94,52 +94,51 @@ fn apply_provided(test: &Test) -> Load {
     Load::start(test, &PODS[..2])
 }
 
-/// Provided pairs are replaced by those of another authority, in the usual three steps: trust both, replace
-/// the pairs, remove the old authority. No call fails, and a member that starts afterwards can join.
+/// The usual three steps: trust both CAs, replace the certificates, remove the old CA. No request fails, and a
+/// restarted member can rejoin.
 #[test]
 #[ignore = "suite: e2e"]
-fn tls_provided_authorities_change_under_load() {
+fn tls_provided_ca_is_rotated_under_load() {
     let test = Test::new("provided");
     test.install_operator();
-    let (old, new) = (Authority::new("old"), Authority::new("new"));
+    let (old, new) = (Ca::new("old"), Ca::new("new"));
     provide(&test, &[&old], &old, &PODS.map(|pod| (pod, DAY)));
     let load = apply_provided(&test);
     provide_and_wait(&test, &[&old, &new], &old);
     provide_and_wait(&test, &[&old, &new], &new);
     provide_and_wait(&test, &[&new], &new);
     test.replace_pod("log-2");
-    load.ends(&test, &PODS);
+    load.finish(&test, &PODS);
 }
 
-/// A member starts with an expired pair: its peers refuse it, and the log continues. This is reported, and
-/// with a new pair the member can connect without a restart.
+/// Its peers reject it and the status reports it. Renewal needs no restart.
 #[test]
 #[ignore = "suite: e2e"]
-fn tls_a_member_whose_pair_has_expired_gets_in_again() {
+fn tls_member_with_an_expired_certificate_rejoins_after_renewal() {
     let test = Test::new("expired");
     test.install_operator();
-    let authority = Authority::new("own");
-    provide(&test, &[&authority], &authority, &PODS.map(|pod| (pod, DAY)));
+    let ca = Ca::new("own");
+    provide(&test, &[&ca], &ca, &PODS.map(|pod| (pod, DAY)));
     let load = apply_provided(&test);
     let before = reloads(&test, "log-2");
     let lives = [("log-0", DAY), ("log-1", DAY), ("log-2", -Duration::minutes(1))];
-    provide(&test, &[&authority], &authority, &lives);
-    test.wait("the member to read an expired pair", 240, || {
+    provide(&test, &[&ca], &ca, &lives);
+    test.wait("the member to read an expired certificate", 240, || {
         let stale = metric(&test, "log-2", "synod_certificate_stale") > 0.0;
         (reloads(&test, "log-2") > before || stale).then_some(())
     });
     let uids = test.pod_uids(&PODS[2..]);
     test.kubectl(&["delete", "pod", "log-2", "--wait=false"]);
     test.wait_replaced(&PODS[2..], &uids);
-    test.wait("a status that tells of the member", 180, || {
+    test.wait("a status that reports the member", 180, || {
         let log = test.get("paxos", "log");
         let conditions = log["status"]["conditions"].to_string();
         (conditions.contains("VoterDown") && conditions.contains("log-2")).then_some(())
     });
-    load.goes_on(&test);
+    load.wait_for_progress(&test);
     let uids = test.pod_uids(&PODS[2..]);
-    provide(&test, &[&authority], &authority, &PODS.map(|pod| (pod, DAY)));
+    provide(&test, &[&ca], &ca, &PODS.map(|pod| (pod, DAY)));
     test.wait_log("log", 3);
     assert_eq!(test.pod_uids(&PODS[2..]), uids, "the pod was replaced");
-    load.ends(&test, &PODS);
+    load.finish(&test, &PODS);
 }

@@ -1,15 +1,16 @@
-//! The chart as Helm renders it: each value has an effect, wrong ones are refused, and typical installations are
-//! as the files in `chart/` say. `SYNOD_WRITE=1` writes these. tests/install.rs compares the defaults with the
-//! manifest and runs the chart.
+//! The chart as Helm renders it: each value has an effect, invalid ones are rejected, and typical installations match
+//! the golden files in `chart/`. `SYNOD_WRITE=1` writes these. tests/install.rs compares the defaults with the manifest
+//! and runs the chart.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use serde_json::{Value, json};
-use synod_cluster::{Programs, find_root, run};
+use synod_cluster::{Programs, run};
+use synod_e2e::root;
 
-/// Another value for each one of values.yaml. Those of `monitoring` are set beside all that it can make.
+/// A non-default value for each key of values.yaml, to be applied with all of `monitoring` enabled.
 fn others() -> BTreeMap<&'static str, Value> {
     BTreeMap::from([
         ("image.repository", json!("registry.example/operator")),
@@ -44,10 +45,6 @@ fn others() -> BTreeMap<&'static str, Value> {
     ])
 }
 
-fn root() -> PathBuf {
-    find_root(Path::new(env!("CARGO_MANIFEST_DIR"))).unwrap()
-}
-
 /// What Helm makes of the chart with these values.
 fn render(values: &Value) -> synod_cluster::Result<String> {
     let mut helm = std::process::Command::new(Programs::cached()?.path("helm"));
@@ -73,7 +70,7 @@ fn merged(mut into: Value, from: &Value) -> Value {
     }
 }
 
-/// The paths of all values in the schema: an object with listed properties has values, another one is one.
+/// The paths of all values in the schema: an object without listed properties counts as one value.
 fn leaves(schema: &Value, at: &str, found: &mut BTreeSet<String>) {
     match schema["properties"].as_object() {
         Some(properties) => {
@@ -106,7 +103,7 @@ fn each_value_of_the_schema_has_an_effect() {
 
 #[test]
 #[ignore = "suite: kubernetes"]
-fn wrong_values_are_refused_by_name() {
+fn invalid_values_are_rejected_by_name() {
     let wrong = [
         ("replica", json!(1)),
         ("replicas", json!(0)),
@@ -121,8 +118,8 @@ fn wrong_values_are_refused_by_name() {
         ("monitoring.scrapes", json!(true)),
     ];
     for (path, value) in wrong {
-        let refused = render(&nested(path, &value)).expect_err(path).to_string();
-        assert!(refused.contains(path.rsplit('.').next().unwrap()), "{path}: {refused}");
+        let rejected = render(&nested(path, &value)).expect_err(path).to_string();
+        assert!(rejected.contains(path.rsplit('.').next().unwrap()), "{path}: {rejected}");
     }
 }
 
@@ -143,7 +140,7 @@ fn an_image_may_be_named_by_its_digest() {
 /// Each `chart/NAME.values.yaml` renders to `chart/NAME.yaml`, without what is compared elsewhere.
 #[test]
 #[ignore = "suite: kubernetes"]
-fn typical_installations_are_as_written_down() {
+fn typical_installations_match_golden_files() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/chart");
     let mut count = 0;
     for file in fs::read_dir(&folder).unwrap().map(|file| file.unwrap().path()) {
@@ -170,7 +167,7 @@ fn typical_installations_are_as_written_down() {
 /// The alerts and the dashboard in the chart are the files that are tested with Prometheus.
 #[test]
 #[ignore = "suite: kubernetes"]
-fn the_chart_brings_the_tested_alerts_and_dashboard() {
+fn chart_ships_the_tested_alerts_and_dashboard() {
     let values = json!({ "monitoring": { "alerts": true, "dashboard": true, "runbooks": "https://wiki" } });
     let documents = render(&values).unwrap();
     let documents = serde_yaml::Deserializer::from_str(&documents);

@@ -38,13 +38,12 @@ kubectl() {
 }
 "#;
 
-/// O27: there is a page for each thing that a person has to do, and its commands work.
 #[test]
 #[ignore = "suite: e2e"]
-fn o27_the_guides_hold_on_a_kubernetes() {
+fn guides_work_on_kubernetes() {
     let test = Test::new("guides");
     test.install_operator();
-    let root = synod_cluster::find_root(Path::new(env!("CARGO_MANIFEST_DIR"))).unwrap();
+    let root = synod_e2e::root();
     let (kubectl, helm) = (test.cluster.kubectl(), test.cluster.helm());
     let folder_of = |program: &std::ffi::OsStr| Path::new(program).parent().unwrap().display().to_string();
     let path = [
@@ -58,8 +57,8 @@ fn o27_the_guides_hold_on_a_kubernetes() {
         [("PATH", path.join(":")), ("KUBECONFIG", config), ("NAMESPACE", test.namespace.clone())];
     let journal = test.image("journal");
     // The program that docs/guides/go.md builds.
-    let kv = test.recipe_image("kv-go");
-    let shop = test.recipe_image("kv-rust");
+    let kv = test.example_image("kv-go");
+    let shop = test.example_image("kv-rust");
     let pods = format!("/namespaces/{}/pods/", test.namespace);
     let known = |text: &str| {
         text.replace("REGISTRY/journal:0.1.0", &journal)
@@ -74,8 +73,8 @@ fn o27_the_guides_hold_on_a_kubernetes() {
         let _ = fs::remove_dir_all(&folder);
         fs::create_dir_all(&folder).unwrap();
         let mut shell = Shell::start(&root, &folder, &environment);
-        let (said, code) = shell.run(&folder, SETUP, true);
-        assert_eq!(code, "0", "{said}");
+        let (output, code) = shell.run(&folder, SETUP, true);
+        assert_eq!(code, "0", "{output}");
         follow(&root, &page, On::Cluster, &folder, &mut shell, known);
         // Including the files for Prometheus.
         for file in fs::read_dir(&folder).unwrap().map(|file| file.unwrap().path()) {

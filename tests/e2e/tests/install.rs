@@ -1,20 +1,19 @@
-//! The installation: the operator's effective rights, and the two ways to install it.
+//! The installation: the operator's effective permissions, and the two ways to install it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::process::Command;
 
 use serde_json::{Value, json};
-use synod_cluster::{find_root, run};
+use synod_cluster::run;
 use synod_e2e::Test;
 use synod_e2e::load::Load;
 use synod_e2e::previous;
 use synod_e2e::synod::{PODS, SYSTEM, condition};
 
 /// Verb, API group, resource and name (empty: any).
-type Right = (String, String, String, String);
+type Permission = (String, String, String, String);
 
-fn rights<'a>(rules: impl Iterator<Item = &'a Value>) -> BTreeSet<Right> {
+fn permissions<'a>(rules: impl Iterator<Item = &'a Value>) -> BTreeSet<Permission> {
     let list = |rule: &Value, key: &str| -> Vec<String> {
         let items = rule[key].as_array().cloned().unwrap_or_default();
         items.iter().map(|item| item.as_str().unwrap_or_default().to_owned()).collect()
@@ -60,11 +59,10 @@ fn manifest() -> Vec<Value> {
     documents(include_str!("../../../manifests/install.yaml"))
 }
 
-/// Property: the operator's rights in its own namespace are exactly those of its roles, apart from what
-/// everyone may query about themselves (docs: operator-rules.md, "Rights").
+/// Excepts the self-review APIs, which everyone may use (docs: operator-rules.md, "Rights").
 #[test]
 #[ignore = "suite: kubernetes"]
-fn the_api_server_gives_the_operator_what_its_roles_say() {
+fn operator_permissions_match_its_roles() {
     let test = Test::new("roles");
     test.install_operator();
     let review = "{apiVersion: authorization.k8s.io/v1, kind: SelfSubjectRulesReview, \
@@ -73,19 +71,19 @@ fn the_api_server_gives_the_operator_what_its_roles_say() {
     command
         .args(["create", "--validate=false", "-o", "json", "-f", "-"])
         .arg("--as=system:serviceaccount:synod-system:synod-operator");
-    let said = run::output_with_input(&mut command, review.as_bytes()).unwrap();
-    let said: Value = serde_json::from_str(&said).unwrap();
-    assert_ne!(said["status"]["incomplete"], true);
+    let output = run::output_with_input(&mut command, review.as_bytes()).unwrap();
+    let output: Value = serde_json::from_str(&output).unwrap();
+    assert_ne!(output["status"]["incomplete"], true);
     let about_oneself = |rule: &&Value| {
         let groups = rule["apiGroups"].to_string();
         groups.contains("authorization.k8s.io") || groups.contains("authentication.k8s.io")
     };
-    let given = said["status"]["resourceRules"].as_array().unwrap();
-    let given = rights(given.iter().filter(|rule| !about_oneself(rule)));
+    let given = output["status"]["resourceRules"].as_array().unwrap();
+    let given = permissions(given.iter().filter(|rule| !about_oneself(rule)));
 
     let manifest = manifest();
     let roles = manifest.iter().filter(|object| object["kind"] == "ClusterRole" || object["kind"] == "Role");
-    let written = rights(roles.flat_map(|role| role["rules"].as_array().unwrap()));
+    let written = permissions(roles.flat_map(|role| role["rules"].as_array().unwrap()));
     assert!(written.len() > 40 && written.iter().all(|(verb, ..)| verb != "*"));
     assert_eq!(given, written);
 }
@@ -95,7 +93,7 @@ fn the_api_server_gives_the_operator_what_its_roles_say() {
 #[ignore = "suite: kubernetes"]
 fn the_chart_and_the_manifest_are_the_same() {
     let test = Test::new("chart");
-    let root = synod_cluster::find_root(Path::new(env!("CARGO_MANIFEST_DIR"))).unwrap();
+    let root = synod_e2e::root();
     let mut helm = test.cluster.helm();
     helm.current_dir(root).args(["template", "synod", "charts/synod", "--namespace", "synod-system"]);
     helm.arg("--skip-tests");
@@ -126,43 +124,41 @@ fn the_chart_installs_and_passes_its_test() {
     let test = Test::new("helm");
     test.install_operator();
     test.helm(&["install", "log", "charts/synod", "--values", "-", "--wait", "--timeout", "120s"]);
-    let told = test.helm(&["test", "log", "--timeout", "120s"]);
-    assert!(told.contains("Succeeded"), "{told}");
+    let reported = test.helm(&["test", "log", "--timeout", "120s"]);
+    assert!(reported.contains("Succeeded"), "{reported}");
     test.helm(&["uninstall", "log", "--wait"]);
     assert_eq!(test.kubectl(&["get", "deployments,roles", "-o", "name"]), "");
 }
 
-/// O32: a second operator is installed for the log's namespace. It changes nothing and says so, and the first one still runs
-/// the log.
+/// It reports the conflict, and the first operator still manages the log.
 #[test]
 #[ignore = "suite: e2e"]
-fn o32_a_second_operator_for_a_namespace_changes_nothing() {
+fn second_operator_for_a_namespace_changes_nothing() {
     let test = Test::new("contested");
-    let load = Load::on_three(&test, "");
+    let load = Load::with_new_log(&test, "");
     let generation = || test.get("statefulset", "log")["metadata"]["generation"].clone();
     let before = generation();
     test.helm(&["install", "other", "charts/synod", "--values", "-", "--wait", "--timeout", "120s"]);
-    let told = test.wait("the second operator to say so", 120, || {
+    let reported = test.wait("the second operator to say so", 120, || {
         let log = test.get("paxos", "log");
         condition(&log, "Contested").filter(|c| c["status"] == "True").cloned()
     });
-    assert!(told["message"].as_str().is_some_and(|message| message.contains(SYSTEM)), "{told}");
+    assert!(reported["message"].as_str().is_some_and(|message| message.contains(SYSTEM)), "{reported}");
     assert_eq!(generation(), before, "no operator has written the set again");
-    // One for all namespaces is refused at once if the chart may see the first.
+    // One for all namespaces is rejected at once if the chart may see the first.
     let all = ["install", "all", "charts/synod", "--set", "crd.install=false"];
-    let refused = test.try_helm(&all, &Value::Null).unwrap_err().to_string();
+    let rejected = test.try_helm(&all, &Value::Null).unwrap_err().to_string();
     // The chart names the first that it finds, which may be that of the chart's own test.
-    let names = |namespace| refused.contains(&format!("An operator is installed in namespace {namespace}"));
-    assert!(names(SYSTEM) || names("e2e-helm-"), "{refused}");
-    test.kubectl(&["scale", "paxos/log", "--replicas=5"]);
-    test.wait_log("log", 5);
+    let names = |namespace| rejected.contains(&format!("An operator is installed in namespace {namespace}"));
+    assert!(names(SYSTEM) || names("e2e-helm-"), "{rejected}");
+    test.scale(5);
     test.helm(&["uninstall", "other", "--wait"]);
-    load.ends(&test, &PODS);
+    load.finish(&test, &PODS);
 }
 
 /// Runs one of the repository's scripts that build something once, and returns what it prints.
 fn script(path: &str, arguments: &[&str]) -> String {
-    let root = find_root(Path::new(env!("CARGO_MANIFEST_DIR"))).unwrap();
+    let root = synod_e2e::root();
     run::output(Command::new(root.join(path)).args(arguments)).unwrap().trim().to_owned()
 }
 
@@ -170,7 +166,7 @@ fn script(path: &str, arguments: &[&str]) -> String {
 /// name. The log runs on, and no pod restarts.
 #[test]
 #[ignore = "suite: e2e"]
-fn alone_a_log_outlives_its_chart() {
+fn exclusive_log_survives_reinstalling_the_chart() {
     let test = Test::new("upgrade");
     test.uninstall_operator();
     let values = Test::images(&test.image("synod-operator"), &test.image("synod-sidecar"));
@@ -186,12 +182,12 @@ fn alone_a_log_outlives_its_chart() {
 
     test.try_helm(&["uninstall", "synod", "--wait"], &Value::Null).unwrap();
     assert_eq!(test.append("log-1", &["two"]), [2]);
-    let refused =
+    let rejected =
         helm(&["install", "other", "charts/synod"]).expect_err("synod has the definitions").to_string();
-    assert!(refused.contains("crd.install=false"), "{refused}");
-    let advice = refused.lines().filter(|line| line.trim_start().starts_with("kubectl "));
-    let (done, said) = test.typed(&advice.collect::<Vec<_>>().join(" && "));
-    assert!(done && said.contains("annotated"), "{said}\n{refused}");
+    assert!(rejected.contains("crd.install=false"), "{rejected}");
+    let advice = rejected.lines().filter(|line| line.trim_start().starts_with("kubectl "));
+    let (done, output) = test.shell(&advice.collect::<Vec<_>>().join(" && "));
+    assert!(done && output.contains("annotated"), "{output}\n{rejected}");
     helm(&["install", "other", "charts/synod"]).unwrap();
     test.patch("paxos", "log", &json!({ "spec": { "retention": { "maxEntries": 1_000 } } }));
     test.wait_log("log", 3);
@@ -200,18 +196,17 @@ fn alone_a_log_outlives_its_chart() {
     test.try_helm(&["uninstall", "other", "--wait"], &Value::Null).unwrap();
 }
 
-/// The bundle for the Operator Lifecycle Manager has no field that this does not know, and passes the check that catalogs
-/// run.
+/// The bundle has no unknown field, and passes the check that catalogs run.
 #[test]
 #[ignore = "suite: e2e"]
-fn the_bundle_is_valid() {
+fn olm_bundle_is_valid() {
     let test = Test::new("bundle");
     test.install_operator();
     let tools = script("tests/e2e/tools/olm", &[]);
-    let root = find_root(Path::new(env!("CARGO_MANIFEST_DIR"))).unwrap();
+    let root = synod_e2e::root();
     let bundle = root.join("manifests/olm/manifests");
-    let (done, said) = test.typed(&format!("{tools}/operator-verify manifests {}", bundle.display()));
-    assert!(done && !said.contains("Error"), "{said}");
+    let (done, output) = test.shell(&format!("{tools}/operator-verify manifests {}", bundle.display()));
+    assert!(done && !output.contains("Error"), "{output}");
     let definition = format!("{tools}/clusterserviceversions.yaml");
     test.kubectl(&["apply", "--server-side", "-f", &definition]);
     test.wait("the new kind", 60, || test.try_kubectl(&["get", "clusterserviceversions"]).ok());

@@ -81,21 +81,21 @@ fn volumes_belong_to_the_group_and_names_resolve() {
 
 #[test]
 #[ignore = "suite: e2e"]
-fn a_pod_that_is_not_restricted_is_refused() {
+fn unrestricted_pod_is_rejected() {
     let test = Test::new("restricted");
-    let refused = test
+    let rejected = test
         .try_apply(&format!(
             "{{apiVersion: v1, kind: Pod, metadata: {{name: a}}, \
              spec: {{containers: [{{name: a, image: \"{BUSYBOX_IMAGE}\"}}]}}}}"
         ))
         .unwrap_err()
         .to_string();
-    assert!(refused.contains("violates PodSecurity"), "{refused}");
+    assert!(rejected.contains("violates PodSecurity"), "{rejected}");
 }
 
 #[test]
 #[ignore = "suite: e2e"]
-fn an_isolated_pod_is_alone_and_comes_back() {
+fn isolated_pod_reaches_no_peer_until_healed() {
     let test = Test::new("isolate");
     members(&test);
     test.wait("names", 60, || reaches(&test, "web-0", "web-1").then_some(()));
@@ -126,7 +126,7 @@ fn an_isolated_pod_is_alone_and_comes_back() {
 
 #[test]
 #[ignore = "suite: e2e"]
-fn a_killed_container_comes_back_as_another_process() {
+fn killed_container_is_restarted() {
     let test = Test::new("kill");
     members(&test);
     let killed = test.cluster.container_kill(&test.namespace, "web-1", "sidecar").unwrap();
@@ -142,7 +142,7 @@ fn a_killed_container_comes_back_as_another_process() {
 
 #[test]
 #[ignore = "suite: e2e"]
-fn node_fault_a_cut_node_goes_on_inside_and_can_be_watched() {
+fn node_fault_partitioned_node_runs_and_is_observable() {
     let test = Test::new("cut");
     members(&test);
     let node = test.node_of("web-0");
@@ -183,7 +183,7 @@ fn node_fault_a_cut_node_goes_on_inside_and_can_be_watched() {
 
 #[test]
 #[ignore = "suite: e2e"]
-fn node_fault_a_stopped_node_comes_back_with_its_volumes() {
+fn node_fault_stopped_node_restarts_with_its_volumes() {
     let test = Test::new("stop");
     members(&test);
     let node = test.node_of("web-2");
@@ -193,7 +193,8 @@ fn node_fault_a_stopped_node_comes_back_with_its_volumes() {
     test.cluster.node_start(&node).unwrap();
     test.cluster.wait_node(&node, true, Duration::from_secs(60)).unwrap();
     test.wait("the pod to run again", 120, || {
-        let told = test.try_kubectl(&["exec", "web-2", "-c", "sidecar", "--", "cat", "/data/kept"]).ok()?;
-        (told.trim() == "kept").then_some(())
+        let reported =
+            test.try_kubectl(&["exec", "web-2", "-c", "sidecar", "--", "cat", "/data/kept"]).ok()?;
+        (reported.trim() == "kept").then_some(())
     });
 }

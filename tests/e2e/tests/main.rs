@@ -2,26 +2,26 @@
 #![allow(clippy::unwrap_used)]
 
 mod adoption;
-mod another;
-mod cases;
-mod causes;
+mod basics;
 mod certificates;
 mod chart;
+mod data_safety;
 mod day_two;
-mod edits;
-mod elsewhere;
+mod diagnosis;
+mod examples;
 mod failure_modes;
 mod guides;
 mod install;
+mod ipv6;
 mod kubernetes;
-mod logs;
-mod losses;
 mod objects;
 mod placement;
+mod platforms;
 mod plugin;
 mod quorum;
-mod recipes;
 mod recovery;
+mod regressions;
 mod restore;
+mod spec_changes;
+mod stalls;
 mod upgrades;
-mod waiting;

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 use synod_e2e::Test;
-use synod_e2e::lent::Lent;
+use synod_e2e::external::ExternalObjects;
 use synod_e2e::synod::{PODS, log_manifest, volume};
 
 fn pvcs(test: &Test) -> String {
@@ -22,8 +22,7 @@ fn unlabelled_pvcs_are_labelled_and_leftovers_are_listed() {
     }
     test.apply(&log_manifest("log", 4, "").replace("size: 64Mi", "size: 64Mi, whenDeleted: Delete"));
     test.wait_log("log", 4);
-    test.kubectl(&["scale", "paxos/log", "--replicas=3"]);
-    test.wait_log("log", 3);
+    test.scale(3);
     test.wait("the PVC of the removed member to go", 60, || {
         (!pvcs(&test).contains("data-log-3")).then_some(())
     });
@@ -40,8 +39,7 @@ fn a_retained_pvc_keeps_two_former_logs() {
     test.apply(&log_manifest("log", 2, "").replace("size: 64Mi", "size: 64Mi, whenScaled: Retain"));
     test.wait_log("log", 2);
     for replicas in [1, 2, 1, 2, 1, 2, 1] {
-        test.kubectl(&["scale", "paxos/log", &format!("--replicas={replicas}")]);
-        test.wait_log("log", replicas);
+        test.scale(replicas);
     }
     assert!(test.why().contains("data-log-1 (Retained)"));
     let files =
@@ -62,7 +60,7 @@ fn pvcs_get_the_label_that_an_admission_policy_requires() {
     let before = test.pod_uids(&PODS);
 
     let (name, version) = (&test.namespace, "admissionregistration.k8s.io/v1");
-    let _policy = Lent::new(
+    let _policy = ExternalObjects::new(
         &test,
         format!(
             "{{apiVersion: {version}, kind: ValidatingAdmissionPolicy, metadata: {{name: {name}}}, spec: {{matchConstraints: \
@@ -81,8 +79,8 @@ fn pvcs_get_the_label_that_an_admission_policy_requires() {
     });
     let storage = json!({ "metadata": { "labels": { "backup": "daily" } } });
     test.patch("paxos", "log", &json!({ "spec": { "replicas": 4, "storage": storage } }));
-    // The claim template of the existing StatefulSet is immutable.
-    test.wait_told("Ready", "FailedCreate", "the label backup is required");
+    // The PVC template of the existing StatefulSet is immutable.
+    test.wait_condition("Ready", "FailedCreate", "the label backup is required");
     test.follow_advice("kubectl delete statefulset");
     test.wait_log("log", 4);
     assert_eq!(names("backup=daily").lines().count(), 4);

@@ -1,10 +1,10 @@
-//! Every command of `kubectl synod` on one log, in the order in which a person would meet them.
+//! Every command of `kubectl synod` on one log, in the order in which a user would need them.
 
 use std::path::Path;
 use std::process::Command;
 
 use serde_json::Value;
-use synod_cluster::{find_root, run};
+use synod_cluster::run;
 use synod_e2e::Test;
 use synod_e2e::synod::{PODS, SYSTEM};
 
@@ -14,11 +14,8 @@ fn json(text: &str) -> Value {
 
 #[test]
 #[ignore = "suite: e2e"]
-fn the_plugin_looks_after_a_log() {
-    let test = Test::new("plugin");
-    test.install_operator();
-    test.apply_log("log", 3, "");
-    test.wait_log("log", 3);
+fn plugin_commands_work_on_one_log() {
+    let test = Test::with_log("plugin");
     assert!(test.plugin(&["why", "log"]).contains("waits for nothing"));
     assert_eq!(json(&test.plugin(&["why", "log", "-o", "json"]))["troubles"], Value::Array(Vec::new()));
 
@@ -46,7 +43,7 @@ fn the_plugin_looks_after_a_log() {
     test.wait_log("log", 3);
     let member = test.members("log")["log-2"].clone();
     test.plugin(&["replace", "log", "log-2"]);
-    test.wait_another_member("log-2", &member, 240);
+    test.wait_member_replaced("log-2", &member, 240);
     test.wait_log("log", 3);
     assert!(test.log("log-2").contains("one"));
 
@@ -71,7 +68,7 @@ fn krew_installs_the_plugin() {
     test.install_operator();
     test.apply_log("log", 1, "");
     test.wait_log("log", 1);
-    let root = find_root(Path::new(env!("CARGO_MANIFEST_DIR"))).unwrap();
+    let root = synod_e2e::root();
     let run = |program: &str, arguments: &[&str]| {
         let mut command = Command::new(root.join(program));
         run::output(command.current_dir(&root).args(arguments)).unwrap().trim().to_owned()
@@ -80,19 +77,19 @@ fn krew_installs_the_plugin() {
     let package = run("operator/krew", &["https://example.com/synod", "target/debug/kubectl-synod"]);
     let (manifest, archive) = package.split_once(' ').unwrap();
     let home = tempfile::tempdir().unwrap();
-    let typed = |line: &str| {
+    let shell = |line: &str| {
         let home = home.path().display();
         let environment =
             format!("export KREW_ROOT={home} PATH={home}/bin:{krew}:$PATH; cd {}", root.display());
-        let (done, text) = test.typed(&format!("{environment}; {line}"));
+        let (done, text) = test.shell(&format!("{environment}; {line}"));
         assert!(done, "{line}\n{text}");
         text
     };
-    let told = typed(&format!("kubectl krew install --manifest={manifest} --archive={archive}"));
-    assert!(told.contains("Installed plugin: synod"), "{told}");
-    let found = typed("command -v kubectl-synod");
+    let reported = shell(&format!("kubectl krew install --manifest={manifest} --archive={archive}"));
+    assert!(reported.contains("Installed plugin: synod"), "{reported}");
+    let found = shell("command -v kubectl-synod");
     assert!(Path::new(found.trim()).starts_with(home.path()), "{found}");
-    let status = typed(&format!("kubectl synod status log -n {}", test.namespace));
+    let status = shell(&format!("kubectl synod status log -n {}", test.namespace));
     assert!(status.contains("1 wanted, 1 vote"), "{status}");
 }
 
@@ -116,7 +113,7 @@ fn a_deployment_becomes_a_log_with_the_same_pods() {
     }
     test.kubectl(&["create", "pdb", "web", "--selector=app=other", "--min-available=1"]);
     let warnings = |to: &str| {
-        test.typed(&format!("kubectl synod convert web --to {to} -n {} >/dev/null", test.namespace)).1
+        test.shell(&format!("kubectl synod convert web --to {to} -n {} >/dev/null", test.namespace)).1
     };
     assert_eq!(warnings("log"), "");
     let collision = warnings("web");

@@ -1,4 +1,4 @@
-//! The way on from a quorum that is lost for good, on a real Kubernetes (docs: operator-rules.md,
+//! Disaster recovery after a permanent loss of quorum (docs: operator-rules.md,
 //! "PaxosRecovery").
 
 use std::fs;
@@ -34,22 +34,18 @@ fn lose_two(test: &Test) {
     // The quorum is also lost while the pods start.
     for pod in ["log-0", "log-1", "log-2"] {
         let status = ["exec", pod, "-c", "synod", "--", "synod-sidecar", "status"];
-        test.wait("a member to answer", 180, || test.try_kubectl(&status).ok());
+        test.wait("a member to respond", 180, || test.try_kubectl(&status).ok());
     }
 }
 
-/// O21: two of three volumes are destroyed. The third one's log goes on with every entry, three members vote again,
-/// and a member that comes back with its old disk gets no vote.
+/// The log has three voters again afterwards, and a member that returns with its old disk gets no vote.
 #[test]
 #[ignore = "suite: kubernetes"]
-fn o21_two_of_three_volumes_are_destroyed_and_every_entry_is_there() {
-    let test = Test::new("recovery");
-    test.install_operator();
-    test.apply_log("log", 3, "");
-    test.wait_log("log", 3);
+fn recovery_from_one_of_three_volumes_keeps_every_entry() {
+    let test = Test::with_log("recovery");
     assert_eq!(test.append("log-0", &["one", "two", "three"]), [1, 2, 3]);
     // The writers end before the loss: an entry that only the two lost members have is lost with them.
-    Load::at_sockets(&test, &PODS).ends(&test, &PODS);
+    Load::on_host(&test, &PODS).finish(&test, &PODS);
     let kept = test.log("log-0");
     let last = kept.lines().count() as u64;
     let (members, old) = (test.members("log"), test.get("paxos", "log")["status"]["clusterId"].clone());
@@ -68,8 +64,8 @@ fn o21_two_of_three_volumes_are_destroyed_and_every_entry_is_there() {
     };
     let other = json!("00000000-0000-0000-0000-000000000001");
     test.apply(&recovery(&other).to_string());
-    let refused = reaches(&test, "Refused");
-    assert!(refused["message"].as_str().unwrap().contains(old.as_str().unwrap()), "{refused}");
+    let rejected = reaches(&test, "Refused");
+    assert!(rejected["message"].as_str().unwrap().contains(old.as_str().unwrap()), "{rejected}");
     test.kubectl(&["delete", "paxosrecovery", "log"]);
 
     test.apply(&recovery(&old).to_string());
@@ -80,7 +76,7 @@ fn o21_two_of_three_volumes_are_destroyed_and_every_entry_is_there() {
     assert_eq!(report["mustBeDestroyed"], json!(lost));
     let approve = |digest: &Value| json!({ "spec": { "approve": digest, "acknowledgedLoss": lost } });
     test.patch("paxosrecovery", "log", &approve(&json!("0000000000000001")));
-    test.wait("the approval of another plan to be refused", 60, || {
+    test.wait("the approval of another plan to be rejected", 60, || {
         let status = test.get("paxosrecovery", "log")["status"].clone();
         status["message"].as_str()?.contains("0000000000000001").then_some(())
     });
@@ -96,7 +92,7 @@ fn o21_two_of_three_volumes_are_destroyed_and_every_entry_is_there() {
         assert_eq!(test.log(pod), kept, "{pod}");
     }
     assert_eq!(test.append("log-1", &["four"]), [last + 1]);
-    let load = Load::at_sockets(&test, &PODS[..1]);
+    let load = Load::on_host(&test, &PODS[..1]);
 
     // The member that was said to be destroyed comes back with its disk.
     test.empty_volume("log-2");
@@ -107,25 +103,21 @@ fn o21_two_of_three_volumes_are_destroyed_and_every_entry_is_there() {
         (now != members["log-2"] && now != voters["log-2"]).then_some(())
     });
     test.wait_log("log", 3);
-    assert_eq!(test.own_entries("log-2"), ["one", "two", "three", "four"]);
-    load.ends(&test, &PODS);
+    assert_eq!(test.test_entries("log-2"), ["one", "two", "three", "four"]);
+    load.finish(&test, &PODS);
 }
 
-/// The same with `kubectl synod recover`, as a person types it, wrong things first. Each answer says what to do, and
-/// nothing changes before the command that the report ends with.
+/// Tries wrong commands first. Each error says what to do, and nothing changes before the command that the report prints.
 #[test]
 #[ignore = "suite: e2e"]
-fn a_person_recovers_a_log_with_the_plugin() {
-    let test = Test::new("recover");
-    test.install_operator();
-    test.apply_log("log", 3, "");
-    test.wait_log("log", 3);
+fn plugin_recovers_a_log() {
+    let test = Test::with_log("recover");
     assert_eq!(test.append("log-0", &["one", "two", "three"]), [1, 2, 3]);
     let log = || test.get("paxos", "log")["status"]["clusterId"].clone();
     let (members, old) = (test.members("log"), log());
     let fails = |arguments: &str, advice: &str| {
         let line = format!("kubectl synod recover {arguments} -n {}", test.namespace);
-        let (done, text) = test.typed(&line);
+        let (done, text) = test.shell(&line);
         println!("$ {line}\n{text}");
         assert!(!done && text.starts_with("error: ") && text.contains(advice), "{line}\n{text}");
     };
@@ -136,7 +128,7 @@ fn a_person_recovers_a_log_with_the_plugin() {
     lose_two(&test);
     let why = test.plugin(&["why", "log"]);
     assert!(why.contains("kubectl synod recover"), "{why}");
-    let (done, report) = test.typed(&format!("kubectl synod recover log -n {}", test.namespace));
+    let (done, report) = test.shell(&format!("kubectl synod recover log -n {}", test.namespace));
     println!("{report}");
     assert!(done && report.contains("every entry up to index 3, from log-0"), "{report}");
     for pod in ["log-1", "log-2"] {
@@ -154,7 +146,7 @@ fn a_person_recovers_a_log_with_the_plugin() {
 
     for _ in 0..2 {
         // The second time it says that it is done.
-        let (done, text) = test.typed(command);
+        let (done, text) = test.shell(command);
         println!("$ {command}\n{text}");
         assert!(done && text.contains("Recovered: the log goes on in log-0"), "{text}");
     }

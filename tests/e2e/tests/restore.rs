@@ -9,8 +9,8 @@ use std::process::Command;
 use serde_json::{Value, json};
 use synod_e2e::Test;
 use synod_e2e::load::Load;
-use synod_e2e::synod::{self, PODS, condition, volume};
-use synod_e2e::volumes::OwnVolume;
+use synod_e2e::synod::{PODS, condition, volume};
+use synod_e2e::volumes::StaticVolume;
 
 /// The processes that have this volume mounted at `/data`.
 fn users_of(volume: &Path) -> Vec<String> {
@@ -40,7 +40,7 @@ fn snapshot(test: &Test, pod: &str, to: &Path) {
     assert!(copied.unwrap().success());
 }
 
-/// The objects of one kind, without what a restore leaves out: uid, owners, status, and what binds them to a place.
+/// The objects of one kind, without what a restore leaves out: uid, owners, status, and node and volume bindings.
 pub(crate) fn back_up(test: &Test, kind: &str) -> Vec<Value> {
     let selector = if kind == "paxos" { "" } else { "synod.dev/cluster=log" };
     let list: Value =
@@ -68,7 +68,7 @@ pub(crate) fn restore(test: &Test, objects: &[Value]) {
 }
 
 fn member_status(test: &Test, pod: &str) -> Value {
-    test.wait("a member to answer", 180, || {
+    test.wait("a member to respond", 180, || {
         let status = ["exec", pod, "-c", "synod", "--", "synod-sidecar", "status", "-o", "json"];
         serde_json::from_str(&test.try_kubectl(&status).ok()?).ok()
     })
@@ -85,18 +85,18 @@ pub(crate) fn identities(test: &Test) -> (Vec<String>, [Value; 3]) {
 
 #[test]
 #[ignore = "suite: e2e"]
-fn restore_into_another_namespace_leaves_production_alone() {
-    let production = synod::log("production");
+fn restore_into_another_namespace_does_not_affect_production() {
+    let production = Test::with_log("production");
     production.append("log-0", &["one", "two", "three"]);
-    let load = Load::at_sockets(&production, &PODS[..2]);
+    let load = Load::on_host(&production, &PODS[..2]);
     let before = identities(&production);
 
     let drill = Test::new("drill");
     let _volumes = PODS.map(|pod| {
-        let own = OwnVolume::anywhere(&drill, pod);
+        let own = StaticVolume::anywhere(&drill, pod);
         let path = drill.get("pv", &own.name)["spec"]["hostPath"]["path"].clone();
         snapshot(&production, pod, Path::new(path.as_str().unwrap()));
-        load.goes_on(&production);
+        load.wait_for_progress(&production);
         own
     });
     production.append("log-0", &["after the backup"]);
@@ -120,16 +120,16 @@ fn restore_into_another_namespace_leaves_production_alone() {
     for kind in ["paxos", "pdb", "statefulsets"] {
         restore(&drill, &back_up(&production, kind));
     }
-    let copy = drill.wait_told("Available", "RestoredCopy", "kubectl synod fork log");
+    let copy = drill.wait_condition("Available", "RestoredCopy", "kubectl synod fork log");
     assert_eq!(condition(&copy, "Stalled").unwrap()["status"], "True");
     let why = drill.plugin(&["why", "log"]);
     println!("{why}");
     assert!(why.contains("kubectl synod fork log") && !why.contains("takes seconds"), "{why}");
-    load.goes_on(&production);
+    load.wait_for_progress(&production);
 
-    let (done, text) = production.typed(&format!("kubectl synod fork log -n {}", production.namespace));
+    let (done, text) = production.shell(&format!("kubectl synod fork log -n {}", production.namespace));
     assert!(!done && text.contains("Nothing is changed"), "{text}");
-    let (done, text) = drill.typed(&format!("kubectl synod fork log -n {}", drill.namespace));
+    let (done, text) = drill.shell(&format!("kubectl synod fork log -n {}", drill.namespace));
     println!("{text}");
     assert!(done, "{text}");
     drill.wait_log("log", 3);
@@ -139,11 +139,11 @@ fn restore_into_another_namespace_leaves_production_alone() {
     assert!(production.log("log-0").starts_with(&drill.log("log-0")), "the copy is a prefix of production");
     drill.append("log-1", &["in the copy"]);
     for pod in PODS {
-        assert_eq!(drill.own_entries(pod), ["one", "two", "three", "in the copy"]);
+        assert_eq!(drill.test_entries(pod), ["one", "two", "three", "in the copy"]);
     }
 
     assert_eq!(identities(&production), before);
     production.wait_log("log", 3);
-    assert_eq!(production.own_entries("log-2"), ["one", "two", "three", "after the backup"]);
-    load.ends(&production, &PODS);
+    assert_eq!(production.test_entries("log-2"), ["one", "two", "three", "after the backup"]);
+    load.finish(&production, &PODS);
 }

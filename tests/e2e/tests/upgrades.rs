@@ -4,6 +4,7 @@
 use std::fs;
 
 use serde_json::Value;
+use synod_e2e::OrPanic;
 use synod_e2e::load::Load;
 use synod_e2e::synod::{PODS, with_images};
 use synod_e2e::{Test, previous};
@@ -20,23 +21,23 @@ impl Images {
     }
 }
 
-/// Waits until the log's three members run this sidecar and the log is Ready. No two of them restarted at a time.
+/// Waits until the log's three members run this sidecar and the log is Ready. Asserts that they restarted one at a time.
 fn wait_rolled(test: &Test, sidecar: &str) {
     test.wait_restarted(&PODS, sidecar, 240);
     test.wait_log("log", 3);
 }
 
-/// The chart's release is upgraded, rolled back and upgraded again while writers append. Each time the members follow one
-/// after the other, and no call fails. The log's own manifest can then be applied as before, with more members.
+/// Upgrade, roll back, upgrade again. Members restart one at a time, and no request fails. The log's original manifest
+/// still applies afterwards.
 #[test]
 #[ignore = "suite: e2e"]
-fn alone_a_release_goes_up_and_back_down_under_load() {
+fn exclusive_chart_upgrade_and_rollback_under_load() {
     let test = Test::new("release");
     test.uninstall_operator();
     let (old, new) = (Images::of(|name| test.previous_image(name)), Images::of(|name| test.image(name)));
     let helm = |command: &[&str], values: &Value| {
-        let patience = ["--wait", "--timeout", "180s"];
-        test.try_helm(&[command, &patience].concat(), values).unwrap_or_else(|error| panic!("{error}"));
+        let timeout = ["--wait", "--timeout", "180s"];
+        test.try_helm(&[command, &timeout].concat(), values).or_panic();
     };
     let chart = previous::source("charts/synod");
     helm(&["install", "synod", &chart, "--values", "-"], &Test::images(&old.operator, &old.sidecar));
@@ -50,10 +51,10 @@ fn alone_a_release_goes_up_and_back_down_under_load() {
         ["upgrade", "synod", "charts/synod", "--reuse-values", "--set", &tags[0], "--set", &tags[1]];
     helm(&upgrade, &Value::Null);
     wait_rolled(&test, &new.sidecar);
-    load.goes_on(&test);
+    load.wait_for_progress(&test);
     helm(&["rollback", "synod"], &Value::Null);
     wait_rolled(&test, &old.sidecar);
-    load.goes_on(&test);
+    load.wait_for_progress(&test);
     helm(&upgrade, &Value::Null);
     wait_rolled(&test, &new.sidecar);
 
@@ -66,7 +67,7 @@ fn alone_a_release_goes_up_and_back_down_under_load() {
     );
     let operator = format!("{}/synod-operator", test.namespace);
     assert_eq!(test.get("paxos", "log")["status"]["operator"], operator.as_str());
-    load.ends(&test, &["log-0", "log-1", "log-2", "log-3", "log-4"]);
+    load.finish(&test, &["log-0", "log-1", "log-2", "log-3", "log-4"]);
     helm(&["uninstall", "synod"], &Value::Null);
 }
 
@@ -79,11 +80,11 @@ fn apply_pinned(test: &Test, journal: &str, sidecar: &str) {
     ));
 }
 
-/// This version's manifest is applied over the previous one's. A log that names its image keeps its sidecars, and a new log
-/// of that image is formed. One edit then upgrades the log's sidecars and its application together.
+/// The new operator keeps the pinned sidecars, and can bootstrap a log with that image. One edit then upgrades sidecar
+/// and application together.
 #[test]
 #[ignore = "suite: e2e"]
-fn alone_a_log_with_an_image_of_its_own_waits_for_its_user() {
+fn exclusive_pinned_image_is_not_upgraded_with_the_operator() {
     let test = Test::new("own-image");
     test.uninstall_operator();
     let old = Images::of(|name| test.previous_image(name));
@@ -98,7 +99,7 @@ fn alone_a_log_with_an_image_of_its_own_waits_for_its_user() {
     test.install(&test.operator_manifest(), &[]);
     test.wait_replaced(&PODS, &before);
     wait_rolled(&test, &old.sidecar);
-    load.goes_on(&test);
+    load.wait_for_progress(&test);
     test.apply_log("new", 3, &format!(", image: \"{}\"", old.sidecar));
     test.wait_log("new", 3);
     assert_eq!(test.append("new-0", &["one"]), [1]);
@@ -106,5 +107,5 @@ fn alone_a_log_with_an_image_of_its_own_waits_for_its_user() {
     let sidecar = test.image("synod-sidecar");
     apply_pinned(&test, &test.image("journal"), &sidecar);
     wait_rolled(&test, &sidecar);
-    load.ends(&test, &PODS);
+    load.finish(&test, &PODS);
 }

@@ -3,19 +3,19 @@
 use super::svg::{Axis, Line, chart};
 use super::{FOLDER, replace};
 use crate::report::Report;
-use crate::scale::{Endured, Point, What, name};
+use crate::scale::{Dimension, Point, SoakSample, name};
 use std::fmt::Write;
 use std::fs;
 use std::path::Path;
 
-/// What grows, the unit of its sizes, and its colour in the plots.
-const COURSES: [(What, &str, &str); 6] = [
-    (What::Clients, "clients", "#b3123f"),
-    (What::Sizes, "bytes an entry", "#3273a8"),
-    (What::Members, "members", "#777777"),
-    (What::Entries, "entries in the log", "#4a8f3c"),
-    (What::Subscribers, "subscribers", "#d98200"),
-    (What::Keys, "keys remembered", "#7a4fa3"),
+/// Each dimension, its unit, and its colour in the plots.
+const SWEEPS: [(Dimension, &str, &str); 6] = [
+    (Dimension::Clients, "clients", "#b3123f"),
+    (Dimension::Sizes, "bytes an entry", "#3273a8"),
+    (Dimension::Members, "members", "#777777"),
+    (Dimension::Entries, "entries in the log", "#4a8f3c"),
+    (Dimension::Subscribers, "subscribers", "#d98200"),
+    (Dimension::Keys, "keys remembered", "#7a4fa3"),
 ];
 
 /// A machine of the model. Each member has one of its own, and the application runs beside the leader.
@@ -34,7 +34,7 @@ const SERIAL: f64 = 0.2;
 /// Bytes that go over the network with each entry, beside its own.
 const FRAME: f64 = 40.0;
 
-fn points(report: &Report, what: What) -> Vec<Point> {
+fn points(report: &Report, what: Dimension) -> Vec<Point> {
     let found = report.others.get(&name(what));
     found.and_then(|value| serde_json::from_value(value.clone()).ok()).unwrap_or_default()
 }
@@ -48,7 +48,7 @@ fn table(unit: &str, points: &[Point]) -> Result<String, std::fmt::Error> {
     let given = points.iter().any(|point| point.given_per_second.is_some());
     let last = match (starts, given) {
         (true, _) => " s to read after a kill |",
-        (_, true) => " entries given a second |",
+        (_, true) => " entries delivered a second |",
         _ => "",
     };
     let mut text = format!(
@@ -103,8 +103,13 @@ fn model(sizes: &[Point]) -> Result<String, std::fmt::Error> {
     Ok(text)
 }
 
-fn plot(report: &Report, title: &str, up: &'static str, value: fn(&Point) -> f64) -> anyhow::Result<String> {
-    let lines: Vec<Line> = COURSES
+fn plot(
+    report: &Report,
+    title: &str,
+    y_axis: &'static str,
+    value: fn(&Point) -> f64,
+) -> anyhow::Result<String> {
+    let lines: Vec<Line> = SWEEPS
         .iter()
         .map(|(what, unit, colour)| {
             let all = points(report, *what);
@@ -115,13 +120,13 @@ fn plot(report: &Report, title: &str, up: &'static str, value: fn(&Point) -> f64
         .filter(|line| !line.points.is_empty())
         .collect();
     let of = || lines.iter().flat_map(|line| &line.points);
-    let across = Axis::powers("number of what grows", of().map(|point| point.0));
-    let up = Axis::powers(up, of().map(|point| point.1));
-    Ok(chart(title, &across, &up, &lines)?)
+    let x_axis = Axis::powers("number of what grows", of().map(|point| point.0));
+    let y_axis = Axis::powers(y_axis, of().map(|point| point.1));
+    Ok(chart(title, &x_axis, &y_axis, &lines)?)
 }
 
-fn hour(all: &[Endured]) -> anyhow::Result<String> {
-    let line = |name: &str, colour, value: fn(&Endured) -> f64| Line {
+fn hour(all: &[SoakSample]) -> anyhow::Result<String> {
+    let line = |name: &str, colour, value: fn(&SoakSample) -> f64| Line {
         name: name.to_owned(),
         colour,
         dashed: false,
@@ -133,21 +138,21 @@ fn hour(all: &[Endured]) -> anyhow::Result<String> {
         line("MiB of memory", "#4a8f3c", |one| one.resident_mib),
         line("open files", "#777777", |one| one.open_files as f64),
     ];
-    let marks = (0..=6).map(|ten| (f64::from(ten * 10), (ten * 10).to_string())).collect();
-    let across = Axis { title: "minutes", scale: super::Scale::Linear, marks };
-    let up = Axis::powers("", lines.iter().flat_map(|line| &line.points).map(|point| point.1));
-    Ok(chart("An hour of full load", &across, &up, &lines)?)
+    let ticks = (0..=6).map(|ten| (f64::from(ten * 10), (ten * 10).to_string())).collect();
+    let x_axis = Axis { title: "minutes", scale: super::Scale::Linear, ticks };
+    let y_axis = Axis::powers("", lines.iter().flat_map(|line| &line.points).map(|point| point.1));
+    Ok(chart("An hour of full load", &x_axis, &y_axis, &lines)?)
 }
 
 /// The medians of every ten minutes.
-fn hour_table(all: &[Endured]) -> Result<String, std::fmt::Error> {
+fn hour_table(all: &[SoakSample]) -> Result<String, std::fmt::Error> {
     let mut text = String::from(
         "| minutes | appended a second | p99 ms | MiB of memory | MiB on disk | open files | failed |\n\
          |---|---|---|---|---|---|---|\n",
     );
     for tens in all.chunks(10) {
         let middle =
-            |value: fn(&Endured) -> f64| crate::beside::table::median(tens.iter().map(value).collect());
+            |value: fn(&SoakSample) -> f64| crate::compare::table::median(tens.iter().map(value).collect());
         let (first, last) = (tens[0].minute, tens[tens.len() - 1].minute);
         writeln!(
             text,
@@ -163,15 +168,15 @@ fn hour_table(all: &[Endured]) -> Result<String, std::fmt::Error> {
     Ok(text)
 }
 
-/// Writes the page's figures and plots, if the report has all of them.
+/// Writes the page's results and plots, if the report has all of them.
 pub(super) fn run(report: &Report) -> anyhow::Result<()> {
-    let endured: Vec<Endured> = match report.others.get("endured") {
+    let endured: Vec<SoakSample> = match report.others.get("endured") {
         Some(value) => serde_json::from_value(value.clone())?,
         None => Vec::new(),
     };
-    if endured.is_empty() || COURSES.iter().any(|(what, ..)| points(report, *what).is_empty()) {
+    if endured.is_empty() || SWEEPS.iter().any(|(what, ..)| points(report, *what).is_empty()) {
         println!(
-            "scale.md stays as it is: it needs all figures of `synod-bench scale` and `synod-bench endure`"
+            "scale.md stays as it is: it needs all figures of `synod-bench scale` and `synod-bench soak`"
         );
         return Ok(());
     }
@@ -184,7 +189,7 @@ pub(super) fn run(report: &Report) -> anyhow::Result<()> {
     fs::write(folder.join("scale-latency.svg"), latency)?;
     fs::write(folder.join("hour.svg"), hour(&endured)?)?;
     let mut text = String::new();
-    for (what, unit, _) in COURSES {
+    for (what, unit, _) in SWEEPS {
         write!(text, "\n## {}\n\n{}", title(what), table(unit, &points(report, what))?)?;
     }
     write!(
@@ -192,21 +197,21 @@ pub(super) fn run(report: &Report) -> anyhow::Result<()> {
         "\n## An hour of full load\n\n![An hour of full load](hour.svg)\n\n{}",
         hour_table(&endured)?
     )?;
-    write!(text, "\n## Three machines, on paper\n\n{}\n", model(&points(report, What::Sizes))?)?;
-    let run = report.runs.get(&name(What::Clients));
+    write!(text, "\n## Three machines, on paper\n\n{}\n", model(&points(report, Dimension::Sizes))?)?;
+    let run = report.runs.get(&name(Dimension::Clients));
     if let Some(run) = run {
         write!(text, "Measured on {} at commit {}: {}.\n\n", run.date, run.commit, run.machine)?;
     }
     replace("scale.md", |_| text)
 }
 
-fn title(what: What) -> &'static str {
+fn title(what: Dimension) -> &'static str {
     match what {
-        What::Clients => "Clients",
-        What::Sizes => "Size of an entry",
-        What::Members => "Members",
-        What::Entries => "Length of the log",
-        What::Subscribers => "Subscribers",
-        What::Keys => "Keys remembered",
+        Dimension::Clients => "Clients",
+        Dimension::Sizes => "Size of an entry",
+        Dimension::Members => "Members",
+        Dimension::Entries => "Length of the log",
+        Dimension::Subscribers => "Subscribers",
+        Dimension::Keys => "Keys remembered",
     }
 }

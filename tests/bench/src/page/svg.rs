@@ -20,7 +20,7 @@ pub(super) struct Axis {
     pub(super) title: &'static str,
     pub(super) scale: Scale,
     /// Values with a label and a line across the chart, ascending; the first and the last one bound the chart.
-    pub(super) marks: Vec<(f64, String)>,
+    pub(super) ticks: Vec<(f64, String)>,
 }
 
 #[derive(Clone, Debug)]
@@ -37,11 +37,11 @@ impl Axis {
         let powers: Vec<f64> = values.filter(|value| *value > 0.0).map(f64::log10).collect();
         let least = powers.iter().copied().fold(f64::INFINITY, f64::min).floor().clamp(-9.0, 12.0) as i32;
         let most = powers.iter().copied().fold(f64::NEG_INFINITY, f64::max).ceil().clamp(-9.0, 12.0) as i32;
-        let marks = (least..=most.max(least + 1)).map(|power| {
-            let mark = 10_f64.powi(power);
-            (mark, format!("{mark}"))
+        let ticks = (least..=most.max(least + 1)).map(|power| {
+            let tick = 10_f64.powi(power);
+            (tick, format!("{tick}"))
         });
-        Axis { title, scale: Scale::Logarithmic, marks: marks.collect() }
+        Axis { title, scale: Scale::Logarithmic, ticks: ticks.collect() }
     }
 
     /// The place of a value between both ends, from 0 to 1.
@@ -50,7 +50,7 @@ impl Axis {
             Scale::Linear => value,
             Scale::Logarithmic => value.log10(),
         };
-        let ends = [self.marks.first(), self.marks.last()].map(|mark| mark.map_or(0.0, |mark| on(mark.0)));
+        let ends = [self.ticks.first(), self.ticks.last()].map(|tick| tick.map_or(0.0, |tick| on(tick.0)));
         ((on(value) - ends[0]) / (ends[1] - ends[0])).clamp(0.0, 1.0)
     }
 }
@@ -58,25 +58,25 @@ impl Axis {
 /// Draws the lines, with a legend beside them.
 pub(super) fn chart(
     title: &str,
-    across: &Axis,
-    up: &Axis,
+    x_axis: &Axis,
+    y_axis: &Axis,
     lines: &[Line],
 ) -> Result<String, std::fmt::Error> {
     let (left, right, top, bottom) = MARGIN;
-    let x = |value: f64| left + across.place(value) * (WIDTH - left - right);
-    let y = |value: f64| HEIGHT - bottom - up.place(value) * (HEIGHT - top - bottom);
+    let x = |value: f64| left + x_axis.place(value) * (WIDTH - left - right);
+    let y = |value: f64| HEIGHT - bottom - y_axis.place(value) * (HEIGHT - top - bottom);
     let (end, floor) = (WIDTH - right, HEIGHT - bottom);
     let mut svg = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {HEIGHT}\" font-family=\"sans-serif\" \
          font-size=\"12\">\n<rect width=\"100%\" height=\"100%\" fill=\"white\"/>\n\
          <text x=\"{left}\" y=\"22\" font-size=\"15\">{title}</text>\n"
     );
-    for (value, label) in &across.marks {
+    for (value, label) in &x_axis.ticks {
         let x = x(*value);
         writeln!(svg, "<path d=\"M{x:.1} {top}V{floor}\" stroke=\"#ddd\"/>")?;
         writeln!(svg, "<text x=\"{x:.1}\" y=\"{}\" text-anchor=\"middle\">{label}</text>", floor + 17.0)?;
     }
-    for (value, label) in &up.marks {
+    for (value, label) in &y_axis.ticks {
         let y = y(*value);
         writeln!(svg, "<path d=\"M{left} {y:.1}H{end}\" stroke=\"#ddd\"/>")?;
         writeln!(svg, "<text x=\"{}\" y=\"{:.1}\" text-anchor=\"end\">{label}</text>", left - 6.0, y + 4.0)?;
@@ -87,12 +87,12 @@ pub(super) fn chart(
         "<text x=\"{}\" y=\"{}\" text-anchor=\"middle\">{}</text>",
         middle.0,
         HEIGHT - 12.0,
-        across.title
+        x_axis.title
     )?;
     writeln!(
         svg,
         "<text transform=\"translate(16 {}) rotate(-90)\" text-anchor=\"middle\">{}</text>",
-        middle.1, up.title
+        middle.1, y_axis.title
     )?;
     for (number, line) in lines.iter().enumerate() {
         let points: Vec<String> =
@@ -113,14 +113,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_is_drawn_where_its_scale_has_it() -> Result<(), std::fmt::Error> {
-        let across = Axis::powers("a second", [20.0, 900.0].into_iter());
-        let marks: Vec<f64> = across.marks.iter().map(|mark| mark.0).collect();
-        assert_eq!(marks, [10.0, 100.0, 1_000.0]);
-        let up = Axis {
+    fn points_follow_the_axis_scale() -> Result<(), std::fmt::Error> {
+        let x_axis = Axis::powers("a second", [20.0, 900.0].into_iter());
+        let ticks: Vec<f64> = x_axis.ticks.iter().map(|tick| tick.0).collect();
+        assert_eq!(ticks, [10.0, 100.0, 1_000.0]);
+        let y_axis = Axis {
             title: "ms",
             scale: Scale::Linear,
-            marks: vec![(0.0, "0".to_owned()), (10.0, "10".to_owned())],
+            ticks: vec![(0.0, "0".to_owned()), (10.0, "10".to_owned())],
         };
         let line = Line {
             name: "one".to_owned(),
@@ -128,7 +128,7 @@ mod tests {
             dashed: false,
             points: vec![(100.0, 5.0), (1_000.0, 10.0)],
         };
-        let svg = chart("title", &across, &up, &[line])?;
+        let svg = chart("title", &x_axis, &y_axis, &[line])?;
         // The middle of the chart, then its upper right corner.
         assert!(svg.contains("points=\"370.0,215.0 670.0,40.0\""), "{svg}");
         Ok(())

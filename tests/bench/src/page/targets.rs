@@ -1,12 +1,12 @@
-//! What Synod aims at, and how far it is from there.
+//! The performance targets, compared with the results.
 
-use crate::beside::table::{median, ratios, spread};
-use crate::report::{Figure, Report, System, Way};
+use crate::compare::table::{median, ratios, spread};
+use crate::report::{ClientMode, Measurement, Report, System};
 use serde_json::Value;
 
-/// What is aimed at.
+/// A target's bound.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Aim {
+enum Bound {
     AtLeast(f64),
     AtMost(f64),
 }
@@ -15,35 +15,35 @@ enum Aim {
 struct Target {
     work: &'static str,
     what: &'static str,
-    aim: Aim,
+    target_bound: Bound,
     /// One value for each round; none where it was not measured.
     values: Vec<f64>,
 }
 
-type By = (System, Way);
+type By = (System, ClientMode);
 
-const ETCD: By = (System::Etcd, Way::Calls);
-const NATS: By = (System::Nats, Way::Calls);
-const CALLS: By = (System::Synod, Way::Calls);
-const SDK: By = (System::Synod, Way::Shared);
-const LEASES: By = (System::Synod, Way::Leases);
+const ETCD: By = (System::Etcd, ClientMode::Calls);
+const NATS: By = (System::Nats, ClientMode::Calls);
+const CALLS: By = (System::Synod, ClientMode::Calls);
+const SDK: By = (System::Synod, ClientMode::Shared);
+const LEASES: By = (System::Synod, ClientMode::Leases);
 
-fn rate(figure: &Figure) -> f64 {
-    figure.per_second
+fn rate(measurement: &Measurement) -> f64 {
+    measurement.per_second
 }
 
-fn p99(figure: &Figure) -> f64 {
-    figure.latency(0.99)
+fn p99(measurement: &Measurement) -> f64 {
+    measurement.latency(0.99)
 }
 
 struct Measured<'a>(&'a Report);
 
 impl Measured<'_> {
-    fn times(&self, work: &str, ours: By, theirs: By, value: fn(&Figure) -> f64) -> Vec<f64> {
+    fn times(&self, work: &str, ours: By, theirs: By, value: fn(&Measurement) -> f64) -> Vec<f64> {
         ratios(&self.0.of(work, ours.0, ours.1), &self.0.of(work, theirs.0, theirs.1), value)
     }
 
-    fn each(&self, work: &str, by: By, value: impl Fn(&Figure) -> f64) -> Vec<f64> {
+    fn each(&self, work: &str, by: By, value: impl Fn(&Measurement) -> f64) -> Vec<f64> {
         self.0.of(work, by.0, by.1).into_iter().map(value).collect()
     }
 
@@ -55,8 +55,9 @@ impl Measured<'_> {
 
     /// Entries a second of the batched appends, for each one of etcd's fastest work.
     fn batched(&self, work: &str) -> Vec<f64> {
-        let etcd = self.0.figures.iter().filter(|figure| figure.system == System::Etcd);
-        let appends = etcd.filter(|figure| figure.work.starts_with("append") && figure.rate.is_none());
+        let etcd = self.0.figures.iter().filter(|measurement| measurement.system == System::Etcd);
+        let appends =
+            etcd.filter(|measurement| measurement.work.starts_with("append") && measurement.rate.is_none());
         let best = appends.map(rate).fold(0.0, f64::max);
         self.each(work, SDK, rate).into_iter().map(|ours| ours / best).collect()
     }
@@ -69,10 +70,10 @@ impl Measured<'_> {
 }
 
 fn appends(measured: &Measured<'_>) -> Vec<Target> {
-    use Aim::{AtLeast, AtMost};
-    let times = |work: &'static str, what, aim, ours, theirs, value| {
+    use Bound::{AtLeast, AtMost};
+    let times = |work: &'static str, what, target_bound, ours, theirs, value| {
         let values = measured.times(work, ours, theirs, value);
-        Target { work, what, aim, values }
+        Target { work, what, target_bound, values }
     };
     let [one, some, many, most] =
         ["append, 1 client", "append, 64 clients", "append, 256 clients", "append, 1000 clients"];
@@ -83,8 +84,9 @@ fn appends(measured: &Measured<'_>) -> Vec<Target> {
         Target {
             work: one,
             what: "p50 in durable writes of the disk",
-            aim: AtMost(2.5),
-            values: measured.each(one, CALLS, |figure| figure.latency(0.5) / figure.durable_write_ms),
+            target_bound: AtMost(2.5),
+            values: measured
+                .each(one, CALLS, |measurement| measurement.latency(0.5) / measurement.durable_write_ms),
         },
         times(some, "calls, times etcd", AtLeast(3.0), CALLS, ETCD, rate),
         times(many, "calls, times etcd", AtLeast(4.0), CALLS, ETCD, rate),
@@ -97,38 +99,38 @@ fn appends(measured: &Measured<'_>) -> Vec<Target> {
         Target {
             work: batched,
             what: "entries a second",
-            aim: AtLeast(500_000.0),
+            target_bound: AtLeast(500_000.0),
             values: measured.each(batched, SDK, rate),
         },
         Target {
             work: batched,
-            what: "times the best of etcd's works",
-            aim: AtLeast(10.0),
+            what: "times etcd's best workload",
+            target_bound: AtLeast(10.0),
             values: measured.batched(batched),
         },
     ]
 }
 
 fn all(report: &Report) -> Vec<Target> {
-    use Aim::{AtLeast, AtMost};
+    use Bound::{AtLeast, AtMost};
     let measured = Measured(report);
-    let times = |work: &'static str, what, aim, ours| {
+    let times = |work: &'static str, what, target_bound, ours| {
         let values = measured.times(work, ours, ETCD, rate);
-        Target { work, what, aim, values }
+        Target { work, what, target_bound, values }
     };
-    let other = |work, what, aim, name, places: &[&str]| {
+    let other = |work, what, target_bound, name, places: &[&str]| {
         let values = measured.other(name, places);
-        Target { work, what, aim, values }
+        Target { work, what, target_bound, values }
     };
-    let written = |work, by, aim| {
-        let values = measured.each(work, by, |figure| figure.written);
-        Target { work, what: "bytes written for each of payload", aim, values }
+    let written = |work, by, target_bound| {
+        let values = measured.each(work, by, |measurement| measurement.written);
+        Target { work, what: "bytes written for each of payload", target_bound, values }
     };
     let [read, reads, local] =
         ["linearizable read, 1 client", "linearizable read, 256 clients", "local read, 256 clients"];
     let at = "append at a follower, 1 client";
     let followers = report.of(at, CALLS.0, CALLS.1);
-    // Figures of two runs cannot be compared: the machine may have been busy in one of them.
+    // Results of two runs cannot be compared: the machine may have been busy in one of them.
     let is_one_run = report.runs.get(at) == report.runs.get("append, 1 client");
     let leaders = if is_one_run { report.of("append, 1 client", CALLS.0, CALLS.1) } else { Vec::new() };
     let mut targets = appends(&measured);
@@ -140,18 +142,18 @@ fn all(report: &Report) -> Vec<Target> {
         written("append, 1 client", CALLS, AtMost(50.0)),
         written("append, 256 clients", SDK, AtMost(2.5)),
         other("leader killed", "times", AtLeast(100.0), "fail-over", &["/kills"]),
-        other("leader killed", "median ms without an answer", AtMost(150.0), "fail-over", &["/median_ms"]),
-        other("leader killed", "p99 ms without an answer", AtMost(300.0), "fail-over", &["/p99_ms"]),
+        other("leader killed", "median ms without a response", AtMost(150.0), "fail-over", &["/median_ms"]),
+        other("leader killed", "p99 ms without a response", AtMost(300.0), "fail-over", &["/p99_ms"]),
         Target {
             work: at,
             what: "p50 in times of the leader's",
-            aim: AtMost(1.25),
-            values: ratios(&followers, &leaders, |figure| figure.latency(0.5)),
+            target_bound: AtMost(1.25),
+            values: ratios(&followers, &leaders, |measurement| measurement.latency(0.5)),
         },
         Target {
             work: "100 subscribers",
             what: "percent of its rate that the writer loses",
-            aim: AtMost(10.0),
+            target_bound: AtMost(10.0),
             values: measured.lost(),
         },
         other(
@@ -182,15 +184,15 @@ fn all(report: &Report) -> Vec<Target> {
 /// The table of all targets, in Markdown.
 pub(super) fn table(report: &Report) -> String {
     let mut rows = "| work | figure | target | measured | |\n|---|---|---|---|---|\n".to_owned();
-    for Target { work, what, aim, values } in all(report) {
+    for Target { work, what, target_bound, values } in all(report) {
         let middle = median(values.clone());
         let digits = if middle >= 100.0 { 0 } else { 2 };
-        let (bound, met) = match aim {
-            Aim::AtLeast(least) => (format!("≥ {least}"), middle >= least),
-            Aim::AtMost(most) => (format!("≤ {most}"), middle <= most),
+        let (bound, met) = match target_bound {
+            Bound::AtLeast(least) => (format!("≥ {least}"), middle >= least),
+            Bound::AtMost(most) => (format!("≤ {most}"), middle <= most),
         };
         let (measured, verdict) = match (values.len(), met) {
-            (0, _) => (super::kept::NOTHING.to_owned(), ""),
+            (0, _) => (super::merge::NOT_MEASURED.to_owned(), ""),
             (1, met) => (format!("{middle:.digits$}"), if met { "met" } else { "**missed**" }),
             (_, met) => (spread(&values, digits), if met { "met" } else { "**missed**" }),
         };

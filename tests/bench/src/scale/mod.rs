@@ -1,17 +1,17 @@
 //! Measures how the cost of an append grows with the log, its entries, its members and its clients.
 
-mod courses;
-mod endure;
+mod soak;
+mod sweeps;
 
 use crate::load::{self, AppendOptions, Identity, Load, Mode, Outcome};
-use crate::storage::cluster::{Cluster, Place, Usage};
+use crate::storage::cluster::{Cluster, Setup, Usage};
 use clap::{Args, ValueEnum};
-pub(crate) use endure::{Endured, Options as EndureOptions, run as endure};
 use serde::{Deserialize, Serialize};
+pub(crate) use soak::{Options as SoakOptions, SoakSample, run as soak};
 
-/// What grows.
+/// The dimension of a sweep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum What {
+pub(crate) enum Dimension {
     /// Clients that append at the same time: 1 to 4,000.
     Clients,
     /// Bytes of an entry: 16 to 1 MiB.
@@ -29,10 +29,10 @@ pub(crate) enum What {
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Options {
     #[command(flatten)]
-    place: Place,
-    /// What grows; without it everything, one after the other.
+    setup: Setup,
+    /// The dimensions to sweep; all by default.
     #[arg(value_enum)]
-    what: Vec<What>,
+    what: Vec<Dimension>,
     /// How long each point is measured, in seconds.
     #[arg(long, default_value_t = 3, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=600))]
     seconds: u64,
@@ -64,7 +64,7 @@ pub(crate) struct Point {
 }
 
 impl Point {
-    fn print(&self, what: What) {
+    fn print(&self, what: Dimension) {
         let Point { at, per_second, p50_ms, p99_ms, leader_us, resident_mib, .. } = self;
         let what = format!("{what:?}").to_lowercase();
         print!(
@@ -82,21 +82,21 @@ impl Point {
 }
 
 /// The name of a measurement in the report.
-pub(crate) fn name(what: What) -> String {
+pub(crate) fn name(what: Dimension) -> String {
     format!("scale, {}", format!("{what:?}").to_lowercase())
 }
 
 /// Measures, prints each point as soon as it is there, and adds them to the report.
 pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
-    let all = if options.what.is_empty() { What::value_variants() } else { &options.what };
+    let all = if options.what.is_empty() { Dimension::value_variants() } else { &options.what };
     for what in all {
         let points = match what {
-            What::Clients => courses::clients(&options).await?,
-            What::Sizes => courses::sizes(&options).await?,
-            What::Members => courses::members(&options).await?,
-            What::Entries => courses::entries(&options).await?,
-            What::Subscribers => courses::subscribers(&options).await?,
-            What::Keys => courses::keys(&options).await?,
+            Dimension::Clients => sweeps::clients(&options).await?,
+            Dimension::Sizes => sweeps::sizes(&options).await?,
+            Dimension::Members => sweeps::members(&options).await?,
+            Dimension::Entries => sweeps::entries(&options).await?,
+            Dimension::Subscribers => sweeps::subscribers(&options).await?,
+            Dimension::Keys => sweeps::keys(&options).await?,
         };
         crate::report::note(&name(*what), &points)?;
     }
@@ -158,13 +158,13 @@ async fn appends(
 ) -> anyhow::Result<Point> {
     let costs = Costs::begin(cluster).await?;
     let outcome = stream(cluster, costs.leader, (clients, size), (1, options.seconds)).await?;
-    let entries = outcome.seen.all as f64;
+    let entries = outcome.stats.all as f64;
     let mut point = Point {
         at,
         per_second: outcome.entries_per_second,
         p50_ms: outcome.p50_ms,
         p99_ms: outcome.p99_ms,
-        client_us: outcome.seen.cpu_us as f64 / entries,
+        client_us: outcome.stats.cpu_us as f64 / entries,
         ..Point::default()
     };
     costs.end(cluster, entries, &mut point);

@@ -13,14 +13,14 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 /// Number of parallel appends.
-const UNDER_WAY: usize = 1_024;
+const IN_FLIGHT: usize = 1_024;
 
 /// The most subscriptions that share a client's connection.
 const SHARED: usize = 8;
 
 /// What a writer and its readers did.
 #[derive(Debug, Serialize)]
-pub(crate) struct Fan {
+pub(crate) struct FanOutResult {
     readers: usize,
     pub(crate) appended: u64,
     pub(crate) appended_per_second: f64,
@@ -48,7 +48,11 @@ async fn read(client: Client, given: Arc<AtomicU64>, end: Arc<AtomicU64>) -> boo
 }
 
 /// Appends at full rate at the leader for `span`, while `readers` subscribers receive every entry.
-pub(crate) async fn measure(cluster: &Cluster, readers: usize, span: Duration) -> anyhow::Result<Fan> {
+pub(crate) async fn measure(
+    cluster: &Cluster,
+    readers: usize,
+    span: Duration,
+) -> anyhow::Result<FanOutResult> {
     let writer = cluster.members[cluster.leader().await?].client()?;
     let (given, end) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(u64::MAX)));
     let mut all = JoinSet::new();
@@ -62,7 +66,7 @@ pub(crate) async fn measure(cluster: &Cluster, readers: usize, span: Duration) -
     let began = Instant::now();
     let appends = futures::stream::repeat_with(|| writer.append(Bytes::from_static(&[b'x'; 100])))
         .take_while(|_| std::future::ready(began.elapsed() < span))
-        .buffered(UNDER_WAY)
+        .buffered(IN_FLIGHT)
         .fold((0_u64, 0_u64), |(done, failed), outcome| {
             std::future::ready(if outcome.is_ok() { (done + 1, failed) } else { (done, failed + 1) })
         });
@@ -73,7 +77,7 @@ pub(crate) async fn measure(cluster: &Cluster, readers: usize, span: Duration) -
     writer.append("one more").await?;
     let in_order = all.join_all().await.into_iter().all(|in_order| in_order);
     let reading = began.elapsed().as_secs_f64();
-    Ok(Fan {
+    Ok(FanOutResult {
         readers,
         appended,
         appended_per_second: appended as f64 / writing,

@@ -1,6 +1,6 @@
-//! Measures a client beside hostile connections: silent ones, and calls whose answers are not read.
+//! Measures a client beside hostile connections: silent ones, and requests whose responses are not read.
 
-use super::{Options, calls, cluster, report};
+use super::{Options, cluster, report, unary};
 use bytes::Bytes;
 use std::time::Duration;
 use synod_proto::v1::SubscribeRequest;
@@ -9,7 +9,7 @@ use synod_proto::v1::subscribe_request::Start;
 use tokio::net::UnixStream;
 use tokio::time::Instant;
 
-/// Number of connections without any call.
+/// Number of connections without any request.
 const SILENT: usize = 1_000;
 /// Number of subscriptions that are not read.
 const UNREAD: usize = 256;
@@ -22,11 +22,11 @@ pub(super) async fn run(options: &Options) -> anyhow::Result<()> {
     for _ in 0..32 {
         client.append_many(vec![Bytes::from(vec![b'x'; 1 << 10]); 500]).await?;
     }
-    let alone = calls::appends(&socket, options.span()).await?;
+    let alone = unary::appends(&socket, options.span()).await?;
     let before = cluster.members[leader].usage().resident_now;
     let mut silent = Vec::new();
     for _ in 0..SILENT {
-        // A refused connection has no effect, which is part of the defence.
+        // A rejected connection has no effect, which is part of the defence.
         silent.extend(UnixStream::connect(&socket).await);
     }
     let mut unread = Vec::new();
@@ -37,7 +37,7 @@ pub(super) async fn run(options: &Options) -> anyhow::Result<()> {
             unread.extend(log.clone().subscribe(SubscribeRequest { start, end: None }).await);
         }
     }
-    let beside = calls::appends(&socket, options.span()).await?;
+    let beside = unary::appends(&socket, options.span()).await?;
     let after = cluster.members[leader].usage().resident_now;
     let began = Instant::now();
     let ended = cluster.members[leader].terminate(Duration::from_secs(30));

@@ -46,7 +46,7 @@ impl Http {
         Ok(length)
     }
 
-    /// Sends a request and reads the whole answer.
+    /// Sends a request and reads the whole response.
     pub(super) async fn call(&mut self, method: &str, path: &str, body: &[u8]) -> anyhow::Result<Vec<u8>> {
         let length = self.send(method, path, body).await?;
         let mut answer = vec![0; length];

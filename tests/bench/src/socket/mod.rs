@@ -1,20 +1,20 @@
 //! Measures the socket from the view of applications, on a cluster of three real sidecars on loopback.
 
-mod calls;
 pub(crate) mod fan_out;
 mod hostile;
 mod http;
 mod lines;
 mod order;
-mod repeats;
+mod retries;
+mod unary;
 
-use crate::storage::cluster::{Cluster, Place};
+use crate::storage::cluster::{Cluster, Setup};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Figures of the socket.
+/// Benchmarks of the socket.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// All of the below, one after the other.
@@ -25,18 +25,18 @@ pub(crate) enum Command {
     Lines(Options),
     /// One writer at full rate, to 10 and 100 subscribers.
     FanOut(Options),
-    /// Appends that overtake each other, with 10,000 under way.
+    /// Count reordered appends, with 10,000 in flight.
     Order(Options),
-    /// Appends that stand twice, after many retries across changes of the leader.
+    /// Count duplicates after many retries across leader changes.
     Repeats(Options),
-    /// What a client notices of 1,000 hostile connections beside it, and what they cost.
+    /// The effect of 1,000 hostile connections on another client and on memory.
     Hostile(Options),
 }
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Options {
     #[command(flatten)]
-    place: Place,
+    setup: Setup,
     /// How long each figure is measured, in seconds.
     #[arg(long, default_value_t = 5, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=600))]
     seconds: u64,
@@ -60,24 +60,24 @@ impl Options {
 pub(crate) async fn run(command: Command) -> anyhow::Result<()> {
     match command {
         Command::All(options) => {
-            calls::run(&options).await?;
+            unary::run(&options).await?;
             lines::run(&options).await?;
             fan_out::run(&options).await?;
             order::run(&options).await?;
-            repeats::run(&options).await?;
+            retries::run(&options).await?;
             hostile::run(&options).await
         }
-        Command::Calls(options) => calls::run(&options).await,
+        Command::Calls(options) => unary::run(&options).await,
         Command::Lines(options) => lines::run(&options).await,
         Command::FanOut(options) => fan_out::run(&options).await,
         Command::Order(options) => order::run(&options).await,
-        Command::Repeats(options) => repeats::run(&options).await,
+        Command::Repeats(options) => retries::run(&options).await,
         Command::Hostile(options) => hostile::run(&options).await,
     }
 }
 
 async fn cluster(options: &Options) -> anyhow::Result<Cluster> {
-    Cluster::start(&options.place).await
+    Cluster::start(&options.setup).await
 }
 
 /// The result of several clients over a period.
@@ -94,8 +94,8 @@ impl Figures {
     fn of(mut latencies: Vec<u32>, failed: u64, span: Duration) -> Figures {
         latencies.sort_unstable();
         let at = |permille: usize| {
-            let place = (latencies.len() * permille / 1_000).min(latencies.len().saturating_sub(1));
-            latencies.get(place).map_or(0.0, |micros| f64::from(*micros) / 1_000.0)
+            let setup = (latencies.len() * permille / 1_000).min(latencies.len().saturating_sub(1));
+            latencies.get(setup).map_or(0.0, |micros| f64::from(*micros) / 1_000.0)
         };
         Figures {
             calls: latencies.len(),

@@ -1,7 +1,7 @@
 //! Measures how long an empty member needs to fetch a log, and how that affects appends.
 
-use super::cluster::{Cluster, Member, Place, Usage};
-use super::load::{Call, Foreground, Load, fill_bytes, foreground};
+use super::cluster::{Cluster, Member, Setup, Usage};
+use super::load::{AppendStats, Call, Load, append_stats, fill_bytes};
 use crate::Format;
 use anyhow::{Context, bail};
 use clap::Args;
@@ -10,9 +10,9 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// Pause between two checks of the new member.
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Time without progress after which the new member counts as failed.
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// The appends in the background.
 const APPEND: Call = Call { entry_bytes: 100, entries: 1 };
 const MIB: f64 = 1_048_576.0;
@@ -20,17 +20,17 @@ const MIB: f64 = 1_048_576.0;
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Options {
     #[command(flatten)]
-    place: Place,
+    setup: Setup,
     /// Payload of the log, in MiB.
     #[arg(long, default_value_t = 1_024, value_name = "MIB", value_parser = clap::value_parser!(u64).range(1..))]
     log: u64,
     /// Bytes of an entry.
     #[arg(long, default_value_t = 10_000, value_name = "BYTES", value_parser = clap::value_parser!(u32).range(1..=1_048_576))]
     size: u32,
-    /// Entries of one call while the log is filled; calls share slots of at most 1 MiB.
+    /// Entries of one request while the log is filled; requests share slots of at most 1 MiB.
     #[arg(long, default_value_t = 50, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=4_096))]
     batch: u32,
-    /// Calls under way while the log is filled; with one, each slot holds one call.
+    /// Requests in flight while the log is filled; with one, each slot holds one request.
     #[arg(long, default_value_t = 8, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000))]
     fillers: u32,
     /// Rounds without appends meanwhile.
@@ -39,7 +39,7 @@ pub(crate) struct Options {
     /// Rounds with appends meanwhile.
     #[arg(long, default_value_t = 3, value_name = "N")]
     loaded: u32,
-    /// Appends under way in such a round, of 100 bytes each, at the leader.
+    /// Appends in flight in such a round, of 100 bytes each, at the leader.
     #[arg(long, default_value_t = 64, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     clients: u32,
     /// How long appends are measured before each such round, in seconds.
@@ -52,7 +52,7 @@ pub(crate) struct Options {
 
 /// Resources that a process used during a round.
 #[derive(Clone, Debug, Serialize)]
-struct Used {
+struct ResourceUse {
     member: String,
     role: &'static str,
     cpu_seconds: f64,
@@ -69,14 +69,14 @@ struct Round {
     slots: u64,
     seconds: f64,
     mib_per_second: f64,
-    before: Option<Foreground>,
-    meanwhile: Option<Foreground>,
+    before: Option<AppendStats>,
+    meanwhile: Option<AppendStats>,
     p99_ratio: Option<f64>,
-    used: Vec<Used>,
+    used: Vec<ResourceUse>,
 }
 
 pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
-    let mut cluster = Cluster::start(&options.place).await?;
+    let mut cluster = Cluster::start(&options.setup).await?;
     let leader = cluster.leader().await?;
     let client = cluster.members[leader].client()?;
     let began = Instant::now();
@@ -88,7 +88,7 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
         // Leaves time for remaining work from the fill or the previous round, which must not be measured.
         sleep(Duration::from_secs(2)).await;
         let outcome = measure(&mut cluster, &options, (round, bytes)).await?;
-        tell(&outcome, options.output)?;
+        print_result(&outcome, options.output)?;
         let leader = cluster.leader().await?;
         cluster.remove_last(leader).await?;
     }
@@ -124,10 +124,11 @@ async fn measure(
         None => Vec::new(),
     };
     let seconds = (ended - began).as_secs_f64();
-    let (before, meanwhile) = (foreground(&samples, (warmed, began)), foreground(&samples, (began, ended)));
+    let (before, meanwhile) =
+        (append_stats(&samples, (warmed, began)), append_stats(&samples, (began, ended)));
     let used = cluster.members.iter().zip(usage).enumerate().map(|(number, (member, before))| {
         let after = member.usage();
-        Used {
+        ResourceUse {
             member: member.name.clone(),
             role: if number == leader {
                 "leader"
@@ -171,14 +172,14 @@ async fn caught_up(member: &Member, target: u64) -> anyhow::Result<()> {
         if durable > last {
             (last, since) = (durable, Instant::now());
         }
-        if since.elapsed() > PATIENCE {
+        if since.elapsed() > TIMEOUT {
             bail!("the new member stays at slot {durable} of {target}");
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-fn tell(round: &Round, output: Format) -> anyhow::Result<()> {
+fn print_result(round: &Round, output: Format) -> anyhow::Result<()> {
     if output == Format::Json {
         println!("{}", serde_json::to_string(round)?);
         return Ok(());
@@ -188,8 +189,8 @@ fn tell(round: &Round, output: Format) -> anyhow::Result<()> {
         "{}. {kind}: {:.0} MiB, {} slots in {:.2} s: {:.0} MiB/s",
         round.round, round.log_mib, round.slots, round.seconds, round.mib_per_second
     );
-    for (name, foreground) in [("before", round.before), ("meanwhile", round.meanwhile)] {
-        if let Some(Foreground { entries_per_second, p50_ms, p99_ms, max_ms }) = foreground {
+    for (name, append_stats) in [("before", round.before), ("meanwhile", round.meanwhile)] {
+        if let Some(AppendStats { entries_per_second, p50_ms, p99_ms, max_ms }) = append_stats {
             println!(
                 "   appends {name}: {entries_per_second:.0}/s, p50 {p50_ms:.1}, p99 {p99_ms:.1}, max {max_ms:.0} ms"
             );

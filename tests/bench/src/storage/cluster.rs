@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep};
 
 /// What is started, and where.
 #[derive(Clone, Debug, Args)]
-pub(crate) struct Place {
+pub(crate) struct Setup {
     /// The sidecar's program.
     #[arg(long, env = "SYNOD_SIDECAR", value_name = "PATH")]
     sidecar: PathBuf,
@@ -26,7 +26,7 @@ pub(crate) struct Place {
     dir: Option<PathBuf>,
 }
 
-impl Place {
+impl Setup {
     /// The sidecar's program, which also contains the commands.
     pub(crate) fn program(&self) -> &Path {
         &self.sidecar
@@ -57,7 +57,7 @@ pub(crate) fn written(process: &str) -> u64 {
 }
 
 /// Time limit of a step that is not measured.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Pause between two checks.
 pub(crate) const PAUSE: Duration = Duration::from_millis(20);
 
@@ -150,20 +150,20 @@ impl Member {
         usage(&self.process())
     }
 
-    /// Pauses the process: like a lost node, it neither answers nor refuses anything.
+    /// Pauses the process: like a lost node, it neither responds nor resets connections.
     pub(crate) fn pause(&self) -> anyhow::Result<()> {
-        let told = Command::new("kill").args(["-STOP", &self.process.id().to_string()]).status()?;
-        if !told.success() {
+        let result = Command::new("kill").args(["-STOP", &self.process.id().to_string()]).status()?;
+        if !result.success() {
             bail!("{} cannot be paused", self.name);
         }
         Ok(())
     }
 
-    /// Stops the process and waits for its end, at most for `patience`. Returns whether it has ended.
-    pub(crate) fn terminate(&mut self, patience: Duration) -> bool {
-        let told = Command::new("kill").args(["-TERM", &self.process.id().to_string()]).status();
-        let until = std::time::Instant::now() + patience;
-        while told.as_ref().is_ok_and(|told| told.success()) && std::time::Instant::now() < until {
+    /// Stops the process and waits for its end, for at most `timeout`. Returns whether it has ended.
+    pub(crate) fn terminate(&mut self, timeout: Duration) -> bool {
+        let result = Command::new("kill").args(["-TERM", &self.process.id().to_string()]).status();
+        let until = std::time::Instant::now() + timeout;
+        while result.as_ref().is_ok_and(|result| result.success()) && std::time::Instant::now() < until {
             if matches!(self.process.try_wait(), Ok(Some(_))) {
                 return true;
             }
@@ -190,22 +190,22 @@ pub(crate) fn free_address() -> anyhow::Result<SocketAddr> {
     Ok(TcpListener::bind("127.0.0.1:0")?.local_addr()?)
 }
 
-fn hex(id: u64) -> String {
+fn member_id(id: u64) -> String {
     format!("{id:016x}")
 }
 
 /// Repeats a check until it returns a value.
 pub(crate) async fn until<T, F: Future<Output = Option<T>>>(
     what: &str,
-    mut look: impl FnMut() -> F,
+    mut poll: impl FnMut() -> F,
 ) -> anyhow::Result<T> {
     let began = Instant::now();
     loop {
-        if let Some(found) = look().await {
+        if let Some(found) = poll().await {
             return Ok(found);
         }
-        if began.elapsed() > PATIENCE {
-            bail!("{what}: not within {} s", PATIENCE.as_secs());
+        if began.elapsed() > TIMEOUT {
+            bail!("{what}: not within {} s", TIMEOUT.as_secs());
         }
         sleep(PAUSE).await;
     }
@@ -223,21 +223,21 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     /// Starts and forms a cluster of three.
-    pub(crate) async fn start(place: &Place) -> anyhow::Result<Cluster> {
-        Cluster::of(place, 3).await
+    pub(crate) async fn start(setup: &Setup) -> anyhow::Result<Cluster> {
+        Cluster::of(setup, 3).await
     }
 
     /// Starts and forms a cluster of so many voters.
-    pub(crate) async fn of(place: &Place, voters: usize) -> anyhow::Result<Cluster> {
-        let dir = directory(place.dir.as_deref())?;
+    pub(crate) async fn of(setup: &Setup, voters: usize) -> anyhow::Result<Cluster> {
+        let dir = directory(setup.dir.as_deref())?;
         let (members, id) = (Vec::new(), uuid::Uuid::new_v4());
-        let mut cluster = Cluster { members, dir, sidecar: place.sidecar.clone(), id, started: 0 };
+        let mut cluster = Cluster { members, dir, sidecar: setup.sidecar.clone(), id, started: 0 };
         for _ in 0..voters {
             cluster.add().await?;
         }
         let mut arguments = vec!["initialize".to_owned(), format!("--cluster-id={id}")];
         let members = &cluster.members;
-        arguments.extend(members.iter().map(|m| format!("--member={}={}", hex(m.id), m.name)));
+        arguments.extend(members.iter().map(|m| format!("--member={}={}", member_id(m.id), m.name)));
         for member in 0..cluster.members.len() {
             let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
             cluster.admin(member, &arguments)?;
@@ -299,7 +299,7 @@ impl Cluster {
     }
 
     /// Waits until every member has everything on disk that the leader knows to be chosen.
-    pub(crate) async fn level(&self) -> anyhow::Result<()> {
+    pub(crate) async fn wait_replicated(&self) -> anyhow::Result<()> {
         let through = self.members[self.leader().await?].status().await?.chosen_through;
         for member in &self.members {
             until("a follower has it on its disk", || async {
@@ -326,10 +326,10 @@ impl Cluster {
     /// Adds an empty member to the cluster, which then begins to catch up.
     pub(crate) async fn join(&self, new: usize, leader: usize) -> anyhow::Result<()> {
         let digest = self.members[leader].status().await?.genesis_digest;
-        let digest: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
+        let digest = hex::encode(digest);
         let cluster = format!("--cluster-id={}", self.id);
         self.admin(new, &["join", &cluster, &format!("--genesis-digest={digest}")])?;
-        let (id, name) = (hex(self.members[new].id), &self.members[new].name);
+        let (id, name) = (member_id(self.members[new].id), &self.members[new].name);
         self.admin(leader, &["add-learner", "--member", &id, "--name", name])?;
         Ok(())
     }
@@ -337,7 +337,7 @@ impl Cluster {
     /// Removes the newest member and its data.
     pub(crate) async fn remove_last(&mut self, leader: usize) -> anyhow::Result<()> {
         let Some(mut last) = self.members.pop() else { return Ok(()) };
-        self.admin(leader, &["remove", "--member", &hex(last.id)])?;
+        self.admin(leader, &["remove", "--member", &member_id(last.id)])?;
         last.end();
         fs::remove_dir_all(&last.dir)?;
         Ok(())

@@ -100,7 +100,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
                 written: spread(|round| round.written),
                 open_ms: spread(|round| round.open),
             };
-            tell(&figures, options.output)?;
+            print_result(&figures, options.output)?;
         }
     }
     Ok(())
@@ -156,7 +156,7 @@ fn commit(db: &Database, phases: Phases, (next, rows): (&mut u64, u64), value: &
     Ok(())
 }
 
-fn tell(figures: &Figures, output: Format) -> anyhow::Result<()> {
+fn print_result(figures: &Figures, output: Format) -> anyhow::Result<()> {
     if output == Format::Json {
         println!("{}", serde_json::to_string(figures)?);
         return Ok(());

@@ -15,21 +15,21 @@ pub(crate) type Sample = (Instant, Duration);
 
 /// The result of the appends in one period.
 #[derive(Clone, Copy, Debug, Serialize)]
-pub(crate) struct Foreground {
+pub(crate) struct AppendStats {
     pub(crate) entries_per_second: f64,
     pub(crate) p50_ms: f64,
     pub(crate) p99_ms: f64,
     pub(crate) max_ms: f64,
 }
 
-/// The content of one call.
+/// The content of one request.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Call {
     pub(crate) entry_bytes: usize,
     pub(crate) entries: usize,
 }
 
-/// Appends in the background. Each client makes one call after the other.
+/// Appends in the background. Each client makes one request after the other.
 pub(crate) struct Load {
     stop: Arc<AtomicBool>,
     clients: JoinSet<Vec<Sample>>,
@@ -56,7 +56,7 @@ impl Load {
         Load { stop, clients: tasks }
     }
 
-    /// Stops the clients, and returns every answered append.
+    /// Stops the clients, and returns every completed append.
     pub(crate) async fn end(self) -> Vec<Sample> {
         self.stop.store(true, Ordering::Relaxed);
         self.clients.join_all().await.into_iter().flatten().collect()
@@ -64,14 +64,14 @@ impl Load {
 }
 
 /// The result of the appends that were sent between two points in time; `None` if there were none.
-pub(crate) fn foreground(samples: &[Sample], (from, to): (Instant, Instant)) -> Option<Foreground> {
+pub(crate) fn append_stats(samples: &[Sample], (from, to): (Instant, Instant)) -> Option<AppendStats> {
     let within = samples.iter().filter(|(sent, _)| (from..to).contains(sent));
     let mut latencies: Vec<Duration> = within.map(|(_, latency)| *latency).collect();
     latencies.sort_unstable();
     let last = latencies.len().checked_sub(1)?;
     let at =
         |permille: usize| latencies[(latencies.len() * permille / 1_000).min(last)].as_secs_f64() * 1_000.0;
-    Some(Foreground {
+    Some(AppendStats {
         entries_per_second: latencies.len() as f64 / (to - from).as_secs_f64(),
         p50_ms: at(500),
         p99_ms: at(990),
@@ -82,18 +82,18 @@ pub(crate) fn foreground(samples: &[Sample], (from, to): (Instant, Instant)) -> 
 /// Appends until the log has `mib` MiB of payload, and returns its exact size in bytes.
 ///
 /// # Errors
-/// If a call would exceed 1 MiB, or an append fails.
+/// If a request would exceed 1 MiB, or an append fails.
 pub(crate) async fn fill_bytes(client: &Client, mib: u64, fillers: u32, call: Call) -> anyhow::Result<u64> {
     let bytes = call.entry_bytes as u64 * call.entries as u64;
     if bytes > 1 << 20 {
-        bail!("a call of {bytes} bytes is too large: at most 1 MiB, so use a smaller --batch");
+        bail!("a request of {bytes} bytes is too large: at most 1 MiB, so use a smaller --batch");
     }
     let calls = (mib << 20).div_ceil(bytes);
     fill(client, calls, fillers, call).await?;
     Ok(calls * bytes)
 }
 
-/// Appends with this many calls.
+/// Appends with this many requests.
 ///
 /// # Errors
 /// If an append fails.
@@ -109,7 +109,7 @@ pub(crate) async fn fill(client: &Client, calls: u64, fillers: u32, call: Call) 
                 if number >= calls {
                     return Ok::<_, anyhow::Error>(());
                 }
-                // Every call has different content, so that no system benefits from repetition.
+                // Every request has different content, so that no system benefits from repetition.
                 let byte =
                     |at: usize| (number as usize).wrapping_mul(31).wrapping_add(at * 7 + (at >> 8)) as u8;
                 let entry: Bytes = (0..size).map(byte).collect::<Vec<u8>>().into();

@@ -5,12 +5,12 @@ pub(crate) mod cluster;
 mod commit;
 pub(crate) mod load;
 pub(crate) mod start;
-mod trim;
-mod written;
+pub(crate) mod trim;
+mod write_amplification;
 
 use clap::Subcommand;
 
-/// Figures of the storage.
+/// Benchmarks of the storage.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// How fast an empty member gets the log of three others, with and without appends meanwhile.
@@ -28,11 +28,11 @@ pub(crate) enum Command {
     Start(start::Options),
     /// What trimming does to a log's size on disk, and to the appends meanwhile.
     ///
-    /// Starts three sidecars on loopback, fills their log, and lowers its retention while appends go on. Needs about
+    /// Starts three sidecars on loopback, fills their log, and lowers its retention while appends continue. Needs about
     /// four times the log's size on disk.
     Trim(trim::Options),
     /// How many bytes a member writes for each byte that is appended.
-    Written(written::Options),
+    Written(write_amplification::Options),
 }
 
 pub(crate) async fn run(command: Command) -> anyhow::Result<()> {
@@ -41,6 +41,6 @@ pub(crate) async fn run(command: Command) -> anyhow::Result<()> {
         Command::Commit(options) => tokio::task::block_in_place(|| commit::run(&options)),
         Command::Start(options) => start::run(options).await,
         Command::Trim(options) => trim::run(options).await,
-        Command::Written(options) => written::run(options).await,
+        Command::Written(options) => write_amplification::run(options).await,
     }
 }

@@ -1,6 +1,6 @@
 //! Measures the duration of a start with a long log, and its memory.
 
-use super::cluster::{Cluster, Member, PAUSE, Place};
+use super::cluster::{Cluster, Member, PAUSE, Setup};
 use super::load::{Call, fill};
 use crate::Format;
 use clap::Args;
@@ -12,17 +12,17 @@ use tokio::time::{Instant, sleep};
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Options {
     #[command(flatten)]
-    place: Place,
+    setup: Setup,
     /// Entries of the log.
     #[arg(long, default_value_t = 1_000_000, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     entries: u64,
     /// Bytes of an entry.
     #[arg(long, default_value_t = 100, value_name = "BYTES", value_parser = clap::value_parser!(u32).range(1..=1_048_576))]
     size: u32,
-    /// Entries of each call that fills the log.
+    /// Entries of each request that fills the log.
     #[arg(long, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=4_096))]
     batch: u32,
-    /// Calls under way while the log is filled.
+    /// Requests in flight while the log is filled.
     #[arg(long, default_value_t = 256, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     fillers: u32,
     /// How often each start is measured.
@@ -57,14 +57,14 @@ pub(crate) struct Round {
 }
 
 pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
-    let mut cluster = Cluster::start(&options.place).await?;
+    let mut cluster = Cluster::start(&options.setup).await?;
     let empty_mib = resident(&cluster);
     let leader = cluster.leader().await?;
     let call = Call { entry_bytes: options.size as usize, entries: options.batch as usize };
     let client = cluster.members[leader].client()?;
     let calls = options.entries.div_ceil(u64::from(options.batch));
     fill(&client, calls, options.fillers, call).await?;
-    cluster.level().await?;
+    cluster.wait_replicated().await?;
     let slots = cluster.members[leader].status().await?.chosen_through;
     let memory = Memory { entries: options.entries, slots, empty_mib, filled_mib: resident(&cluster) };
     match options.output {
@@ -80,7 +80,7 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
         match options.output {
             Format::Json => println!("{}", serde_json::to_string(&round)?),
             Format::Text => println!(
-                "{number}. a follower reads behind {:.2} s, all append behind {:.2} s; {:.0} MiB resident",
+                "{number}. a follower serves reads after {:.2} s, the cluster appends after {:.2} s; {:.0} MiB resident",
                 round.follower_seconds, round.cluster_seconds, round.started_mib
             ),
         }
@@ -101,10 +101,10 @@ pub(crate) async fn measure(cluster: &mut Cluster, entries: u64) -> anyhow::Resu
     let follower_seconds = began.elapsed().as_secs_f64();
     let everyone = 0..cluster.members.len();
     let began = cluster.restart(everyone)?;
-    let patient = AppendOptions { timeout: Some(Duration::from_secs(60)), ..AppendOptions::default() };
-    cluster.members[follower].client()?.append_with(vec!["first".into()], patient).await?;
+    let long_timeout = AppendOptions { timeout: Some(Duration::from_secs(60)), ..AppendOptions::default() };
+    cluster.members[follower].client()?.append_with(vec!["first".into()], long_timeout).await?;
     let cluster_seconds = began.elapsed().as_secs_f64();
-    cluster.level().await?;
+    cluster.wait_replicated().await?;
     Ok(Round { follower_seconds, cluster_seconds, started_mib: resident(cluster) })
 }
 

@@ -1,7 +1,7 @@
 //! Measures how trimming affects the size of a log on disk, and the appends in the meantime.
 
-use super::cluster::{Cluster, Place};
-use super::load::{Call, Foreground, Load, fill_bytes, foreground};
+use super::cluster::{Cluster, Setup};
+use super::load::{AppendStats, Call, Load, append_stats, fill_bytes};
 use crate::Format;
 use anyhow::Context;
 use clap::Args;
@@ -19,7 +19,7 @@ const COLUMNS: f64 = 50.0;
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Options {
     #[command(flatten)]
-    place: Place,
+    setup: Setup,
     /// Payload of the log before the trim, in MiB.
     #[arg(long, default_value_t = 5_120, value_name = "MIB", value_parser = clap::value_parser!(u64).range(1..))]
     log: u64,
@@ -29,16 +29,16 @@ pub(crate) struct Options {
     /// Bytes of an entry.
     #[arg(long, default_value_t = 1_000, value_name = "BYTES", value_parser = clap::value_parser!(u32).range(1..=1_048_576))]
     size: u32,
-    /// Entries of a call.
+    /// Entries of a request.
     #[arg(long, default_value_t = 10, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=4_096))]
     batch: u32,
-    /// Calls under way at a time.
+    /// Requests in flight at a time.
     #[arg(long, default_value_t = 16, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1_000))]
     clients: u32,
     /// How long appends are measured before the trim, in seconds.
     #[arg(long, default_value_t = 10, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=3_600))]
     before: u64,
-    /// How long it is watched behind the trim, in seconds.
+    /// How long it is observed after the trim, in seconds.
     #[arg(long, default_value_t = 30, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=3_600))]
     after: u64,
     /// text for people, json for programs: one object.
@@ -59,15 +59,15 @@ struct Trimmed {
     log_mib: f64,
     retain_mib: f64,
     sizes: Vec<Size>,
-    before: Foreground,
-    meanwhile: Foreground,
+    before: AppendStats,
+    meanwhile: AppendStats,
     p99_ratio: f64,
     /// Bytes on the leader's disk for each byte of payload in its log at the end.
     at_the_end: f64,
 }
 
 pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
-    let cluster = Cluster::start(&options.place).await?;
+    let cluster = Cluster::start(&options.setup).await?;
     let leader = cluster.leader().await?;
     let client = cluster.members[leader].client()?;
     let call = Call { entry_bytes: options.size as usize, entries: options.batch as usize };
@@ -86,8 +86,8 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
     let samples = load.end().await;
 
     let held = held(&client).await? * u64::from(options.size);
-    let before = foreground(&samples, (warmed, lowered)).context("no append was answered before")?;
-    let meanwhile = foreground(&samples, (lowered, end)).context("no append was answered meanwhile")?;
+    let before = append_stats(&samples, (warmed, lowered)).context("no append was acknowledged before")?;
+    let meanwhile = append_stats(&samples, (lowered, end)).context("no append was acknowledged meanwhile")?;
     let last = sizes.last().context("nothing was seen")?;
     let trimmed = Trimmed {
         log_mib: bytes as f64 / MIB,
@@ -98,7 +98,7 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
         before,
         meanwhile,
     };
-    tell(&trimmed, options.output)
+    print_result(&trimmed, options.output)
 }
 
 /// Number of entries that the log still has.
@@ -126,7 +126,7 @@ async fn watch(dir: &Path, zero: Instant, until: Instant, sizes: &mut Vec<Size>)
 }
 
 /// Bytes that the files of a directory occupy on disk.
-fn on_disk(dir: &Path) -> anyhow::Result<u64> {
+pub(crate) fn on_disk(dir: &Path) -> anyhow::Result<u64> {
     use std::os::unix::fs::MetadataExt;
     let mut bytes = 0;
     for file in std::fs::read_dir(dir)? {
@@ -138,7 +138,7 @@ fn on_disk(dir: &Path) -> anyhow::Result<u64> {
     Ok(bytes)
 }
 
-fn tell(trimmed: &Trimmed, output: Format) -> anyhow::Result<()> {
+fn print_result(trimmed: &Trimmed, output: Format) -> anyhow::Result<()> {
     if output == Format::Json {
         println!("{}", serde_json::to_string(trimmed)?);
         return Ok(());

@@ -14,8 +14,8 @@ use std::process::{Command, Stdio};
 
 use sha2::{Digest, Sha256};
 
-use crate::error::{At, Error, Output, Result};
-use crate::layout::{Kubernetes, hex};
+use crate::error::{Error, IoContext, Output, Result};
+use crate::layout::Kubernetes;
 use crate::lock::Lock;
 use crate::progress::Progress;
 use crate::run;
@@ -61,12 +61,12 @@ impl Programs {
     pub fn path(&self, program: &str) -> PathBuf {
         let set = self.all().find(|set| set.programs.contains(&program));
         let set = set.unwrap_or_else(|| panic!("no set of programs has `{program}`"));
-        self.place(set).join(program)
+        self.path_of(set).join(program)
     }
 
     /// The directories of all sets, for the `PATH` of a process.
     pub fn search_path(&self) -> String {
-        let folders: Vec<String> = self.all().map(|set| self.place(set).display().to_string()).collect();
+        let folders: Vec<String> = self.all().map(|set| self.path_of(set).display().to_string()).collect();
         format!("{}:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", folders.join(":"))
     }
 
@@ -76,7 +76,7 @@ impl Programs {
     }
 
     fn is_installed(&self, set: &Set) -> bool {
-        set.programs.iter().all(|program| self.place(set).join(program).is_file())
+        set.programs.iter().all(|program| self.path_of(set).join(program).is_file())
     }
 
     /// The sets that every cluster needs.
@@ -91,7 +91,7 @@ impl Programs {
     /// Hash of everything from which the programs are built.
     pub fn key(&self) -> String {
         let keys: String = self.all().map(key).collect();
-        hex(&Sha256::digest(keys)[..6])
+        hex::encode(&Sha256::digest(keys)[..6])
     }
 
     /// Installs what every cluster needs and is missing. Two simultaneous runs wait for each other.
@@ -140,8 +140,8 @@ impl Programs {
     }
 
     fn download(&self, set: &Set) -> Result<()> {
-        let place = self.place(set);
-        let partial = place.with_extension("partial");
+        let destination = self.path_of(set);
+        let partial = destination.with_extension("partial");
         let prefix = partial.join("conda");
         let _ = fs::remove_dir_all(&partial);
         let mut command = Command::new("micromamba");
@@ -154,17 +154,17 @@ impl Programs {
             fs::rename(&file, partial.join(program)).at("move", &file)?;
         }
         let _ = fs::remove_dir_all(&prefix);
-        let _ = fs::remove_dir_all(&place);
-        fs::rename(&partial, &place).at("rename to", &place)
+        let _ = fs::remove_dir_all(&destination);
+        fs::rename(&partial, &destination).at("rename to", &destination)
     }
 
-    fn place(&self, set: &Set) -> PathBuf {
+    fn path_of(&self, set: &Set) -> PathBuf {
         self.dir.join(format!("{}-{}-{}", set.name, set.version, key(set)))
     }
 
     fn build(&self, set: &Set, log: &Path, mut at: impl FnMut(usize, &str)) -> Result<()> {
-        let place = self.place(set);
-        let partial = place.with_extension("partial");
+        let destination = self.path_of(set);
+        let partial = destination.with_extension("partial");
         let source = partial.join("source");
         let _ = fs::remove_dir_all(&partial);
         for (path, content) in set.files {
@@ -203,8 +203,8 @@ impl Programs {
             });
         }
         let _ = fs::remove_dir_all(&source);
-        let _ = fs::remove_dir_all(&place);
-        fs::rename(&partial, &place).at("rename to", &place)
+        let _ = fs::remove_dir_all(&destination);
+        fs::rename(&partial, &destination).at("rename to", &destination)
     }
 }
 
@@ -221,7 +221,7 @@ const ENVIRONMENT: &[(&str, &str)] = &[
 
 fn arguments(set: &Set) -> Vec<String> {
     let mut linker = String::from("-s -w");
-    for (variable, version) in set.stamps {
+    for (variable, version) in set.version_variables {
         linker.push_str(&format!(" -X {variable}={version}"));
     }
     ["build", "-mod=readonly", "-trimpath", "-buildvcs=false", "-ldflags", &linker]
@@ -241,7 +241,7 @@ fn key(set: &Set) -> String {
         hash.update(part);
         hash.update([0]);
     }
-    hex(&hash.finalize()[..6])
+    hex::encode(&hash.finalize()[..6])
 }
 
 #[cfg(test)]
@@ -263,19 +263,19 @@ mod tests {
                 assert_eq!(set.programs.len(), set.packages.len(), "{} {}", set.name, set.version);
                 for program in set.programs {
                     let path = programs.path(program);
-                    assert!(path.starts_with(programs.place(set)), "{}", path.display());
+                    assert!(path.starts_with(programs.path_of(set)), "{}", path.display());
                 }
             }
         }
     }
 
     #[test]
-    fn the_module_asks_for_the_versions_named_here() {
+    fn go_mod_requires_the_stamped_versions() {
         for set in all_versions(Path::new("/cache")).iter().flat_map(Programs::all) {
             let (_, module) = set.files[0];
-            for (variable, version) in set.stamps {
-                let asked = module.lines().any(|line| line.contains(&format!(" {version}")));
-                assert!(asked, "{} {}: go.mod does not ask for {variable}", set.name, set.version);
+            for (variable, version) in set.version_variables {
+                let is_required = module.lines().any(|line| line.contains(&format!(" {version}")));
+                assert!(is_required, "{} {}: go.mod does not ask for {variable}", set.name, set.version);
             }
             for package in set.packages.iter().filter(|package| !package.starts_with("./")) {
                 assert!(
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn each_kubernetes_has_its_own_programs_and_the_etcd_of_all() {
+    fn kubernetes_versions_share_only_the_runtime() {
         let all = all_versions(Path::new("/cache"));
         for programs in &all {
             let server = programs.path("kube-apiserver");
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_taken_for_built_in_an_empty_cache() {
+    fn empty_cache_lacks_every_set() {
         let folder = tempfile::tempdir().unwrap();
         for programs in all_versions(folder.path()) {
             let missing: Vec<&str> = programs.missing_for_cluster().iter().map(|set| set.name).collect();

@@ -14,7 +14,7 @@ pub(crate) struct Set {
     pub(super) files: &'static [(&'static str, &'static str)],
     /// Variables that the linker sets. Without them, programs report no version, and clients
     /// misjudge what they support.
-    pub(super) stamps: &'static [(&'static str, &'static str)],
+    pub(super) version_variables: &'static [(&'static str, &'static str)],
     pub(super) packages: &'static [&'static str],
     /// The resulting programs, named by the last part of their package's path (without a version
     /// suffix such as `v3`).
@@ -44,7 +44,7 @@ const KUBERNETES_1_36: Set = Set {
     version: "v1.36.3",
     prebuilt: &[],
     files: SHARED_MODULE,
-    stamps: &[("k8s.io/component-base/version.gitVersion", "v1.36.3")],
+    version_variables: &[("k8s.io/component-base/version.gitVersion", "v1.36.3")],
     packages: &[
         "k8s.io/kubernetes/cmd/kube-apiserver",
         "k8s.io/kubernetes/cmd/kube-controller-manager",
@@ -71,7 +71,7 @@ const KUBERNETES_1_34: Set = Set {
         ("go.mod", include_str!("../../programs/kubernetes-1.34/go.mod")),
         ("go.sum", include_str!("../../programs/kubernetes-1.34/go.sum")),
     ],
-    stamps: &[("k8s.io/component-base/version.gitVersion", "v1.34.3")],
+    version_variables: &[("k8s.io/component-base/version.gitVersion", "v1.34.3")],
     ..KUBERNETES_1_36
 };
 
@@ -81,7 +81,7 @@ const KUBERNETES_1_33: Set = Set {
         ("go.mod", include_str!("../../programs/kubernetes-1.33/go.mod")),
         ("go.sum", include_str!("../../programs/kubernetes-1.33/go.sum")),
     ],
-    stamps: &[("k8s.io/component-base/version.gitVersion", "v1.33.13")],
+    version_variables: &[("k8s.io/component-base/version.gitVersion", "v1.33.13")],
     ..KUBERNETES_1_36
 };
 
@@ -92,7 +92,7 @@ pub(super) const RUNTIME: Set = Set {
     version: "v2.3.8",
     prebuilt: &[],
     files: SHARED_MODULE,
-    stamps: &[("github.com/containerd/containerd/v2/version.Version", "v2.3.8")],
+    version_variables: &[("github.com/containerd/containerd/v2/version.Version", "v2.3.8")],
     packages: &[
         "github.com/containerd/containerd/v2/cmd/containerd",
         "github.com/containerd/containerd/v2/cmd/containerd-shim-runc-v2",
@@ -120,13 +120,13 @@ pub(super) const HELM: Set = Set {
     version: "v4.2",
     prebuilt: &["kubernetes-helm=4.2.0"],
     files: SHARED_MODULE,
-    stamps: &[("helm.sh/helm/v4/internal/version.version", "v4.2.4")],
+    version_variables: &[("helm.sh/helm/v4/internal/version.version", "v4.2.4")],
     packages: &["helm.sh/helm/v4/cmd/helm"],
     programs: &["helm"],
     size: 600,
 };
 
-/// What enforces NetworkPolicies, which only their tests need. Its module has the versions of the shared one, so
+/// The NetworkPolicy agent, which only their tests need. Its module has the versions of the shared one, so
 /// little is compiled a second time.
 pub(super) const POLICIES: Set = Set {
     name: "network-policies",
@@ -137,7 +137,7 @@ pub(super) const POLICIES: Set = Set {
         ("go.sum", include_str!("../../programs/policies/go.sum")),
         ("main.go", include_str!("../../programs/policies/main.go")),
     ],
-    stamps: &[],
+    version_variables: &[],
     packages: &["./"],
     programs: &["policies"],
     size: 900,

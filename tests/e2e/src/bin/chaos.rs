@@ -1,4 +1,4 @@
-//! `make chaos FOR=1h`: faults by chance on the local Kubernetes, under load.
+//! `make chaos FOR=1h`: random faults on the local Kubernetes, under load.
 
 use std::process::ExitCode;
 use std::time::{SystemTime, UNIX_EPOCH};

@@ -11,7 +11,7 @@ fn main() -> ExitCode {
         Some("--clear") => report::clear(&root).map(|()| String::new()),
         None => report::write(&root).map(|rows| report::table(&rows)),
         Some(other) => {
-            eprintln!("report: {other} is not known; use --clear, or nothing");
+            eprintln!("report: unknown argument {other}; the only one is --clear");
             return ExitCode::from(2);
         }
     };

@@ -1,4 +1,4 @@
-//! What can happen to a log on Kubernetes, and how long it may take until everything is well again.
+//! The faults that `make chaos` injects, and the recovery deadline of each.
 
 use std::path::Path;
 use std::process::Command;
@@ -6,19 +6,19 @@ use std::process::Command;
 use serde_json::{Value, json};
 use synod_cluster::{Cluster, Result, run};
 
-use super::Dice;
+use super::Rng;
 use crate::Test;
 use crate::synod::SYSTEM;
 
-/// What is done to a node.
+/// An operation on a node.
 type Change = fn(&Cluster, &str) -> Result<()>;
 
-/// A fault or a change. Each ends by itself or is ended by [`Ongoing::end`].
+/// A fault or a change. Each ends by itself or is ended by [`ActiveFault::end`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
     /// A member's process gets SIGKILL.
     MemberKilled,
-    /// A member's process stands still.
+    /// A member's process is stopped with SIGSTOP.
     MemberPaused,
     /// The application's process gets SIGKILL.
     ApplicationKilled,
@@ -40,38 +40,38 @@ pub enum Fault {
     OperatorKilled,
     /// All files of a volume are deleted.
     DiskEmptied,
-    /// Somebody changes the number of replicas.
+    /// A user changes the number of replicas.
     Scaled,
-    /// Somebody changes the application's template, so that all pods are restarted.
+    /// A user changes the application's template, so that all pods are restarted.
     Rolled,
-    /// Somebody sets an image that does not exist, and the right one again.
+    /// A user sets an image that does not exist, and later reverts that.
     BadImage,
-    /// Somebody changes the retention.
+    /// A user changes the retention.
     RetentionChanged,
     /// The Secret with the members' certificates is deleted.
     CertificatesDeleted,
-    /// Somebody installs other images of the operator and the sidecar, or those of before again.
+    /// A user upgrades or downgrades the operator and the sidecar.
     Upgraded,
 }
 
-/// What people have asked for so far.
+/// The desired state after the changes so far.
 #[derive(Debug)]
-pub struct Wanted {
+pub struct DesiredState {
     /// The number of the log's members.
     pub replicas: u64,
     /// Images of the operator and the sidecar: those that are installed, then those of the next upgrade.
     versions: [[String; 2]; 2],
 }
 
-impl Wanted {
+impl DesiredState {
     /// Three members of the installed version. Loads the images of another version, which needs all nodes.
-    pub fn at_first(test: &Test) -> Wanted {
+    pub fn initial(test: &Test) -> DesiredState {
         let installed = ["synod-operator", "synod-sidecar"].map(|name| test.image(name));
         let next = [
             test.next_version("synod-operator", "synod-operator-next"),
             test.next_version("synod-sidecar", "synod-sidecar-next"),
         ];
-        Wanted { replicas: 3, versions: [installed, next] }
+        DesiredState { replicas: 3, versions: [installed, next] }
     }
 
     /// Installs the other version, and returns the image of its sidecar.
@@ -86,12 +86,12 @@ impl Wanted {
     }
 }
 
-/// What shows that Kubernetes or the operator has reacted to a fault. Until then a status may be of the time before.
+/// Evidence that Kubernetes or the operator has reacted to a fault. Until then the status may be stale.
 #[derive(Clone, Debug)]
 pub enum Reaction {
     /// Another process runs in a container.
     Process(String, &'static str, u32),
-    /// There is another pod of this name than the one with these UIDs.
+    /// The pod of this name has none of these UIDs.
     Pod(String, Vec<String>),
     /// The pod has another member.
     Member(String, String),
@@ -102,8 +102,8 @@ pub enum Reaction {
 }
 
 impl Reaction {
-    /// Whether it can be seen, or never will because the pod is not wanted any more.
-    pub fn is_seen(&self, test: &Test, wanted: &Wanted) -> bool {
+    /// Whether it has happened, or never will because the pod was scaled away.
+    pub fn has_happened(&self, test: &Test, wanted: &DesiredState) -> bool {
         let (pod, seen) = match self {
             Reaction::Process(pod, container, old) => {
                 let now = test.cluster.container(&test.namespace, pod, container);
@@ -131,28 +131,28 @@ impl Reaction {
 }
 
 /// A fault that has begun.
-pub struct Ongoing {
-    /// What was hit.
+pub struct ActiveFault {
+    /// The target of the fault.
     pub victim: String,
-    /// What has to be seen before the log is looked at.
+    /// What to wait for before checking the log.
     pub reaction: Option<Reaction>,
     undo: Option<Box<dyn FnOnce() -> Result<()>>>,
 }
 
-impl Ongoing {
-    fn done(victim: impl Into<String>) -> Ongoing {
-        Ongoing { victim: victim.into(), reaction: None, undo: None }
+impl ActiveFault {
+    fn done(victim: impl Into<String>) -> ActiveFault {
+        ActiveFault { victim: victim.into(), reaction: None, undo: None }
     }
 
-    fn seen_by(victim: String, reaction: Reaction) -> Ongoing {
-        Ongoing { victim, reaction: Some(reaction), undo: None }
+    fn with_reaction(victim: String, reaction: Reaction) -> ActiveFault {
+        ActiveFault { victim, reaction: Some(reaction), undo: None }
     }
 
-    fn until(victim: impl Into<String>, undo: impl FnOnce() -> Result<()> + 'static) -> Ongoing {
-        Ongoing { victim: victim.into(), reaction: None, undo: Some(Box::new(undo)) }
+    fn until(victim: impl Into<String>, undo: impl FnOnce() -> Result<()> + 'static) -> ActiveFault {
+        ActiveFault { victim: victim.into(), reaction: None, undo: Some(Box::new(undo)) }
     }
 
-    /// Whether somebody has to end it.
+    /// Whether it lasts until [`ActiveFault::end`].
     pub fn lasts(&self) -> bool {
         self.undo.is_some()
     }
@@ -189,8 +189,8 @@ impl Fault {
         Fault::Upgraded,
     ];
 
-    /// What happens, for the log of the run.
-    pub fn says(self) -> &'static str {
+    /// Describes the fault in the run's output.
+    pub fn description(self) -> &'static str {
         match self {
             Fault::MemberKilled => "kill the member in",
             Fault::MemberPaused => "pause the member in",
@@ -215,7 +215,7 @@ impl Fault {
 
     /// Longest time until the log is Ready after the end of the fault, in seconds. It includes what Kubernetes takes:
     /// to restart a container with a growing delay, or to update the files of a Secret.
-    pub fn bound(self) -> u64 {
+    pub fn deadline_seconds(self) -> u64 {
         match self {
             Fault::MemberPaused | Fault::PodCut | Fault::RetentionChanged | Fault::ApiServerStopped => 90,
             Fault::MemberKilled | Fault::ApplicationKilled | Fault::OperatorKilled => 180,
@@ -225,23 +225,23 @@ impl Fault {
         }
     }
 
-    /// Begins the fault. A change by a person updates `wanted`.
+    /// Begins the fault. A change by a user updates `wanted`.
     ///
     /// # Errors
     /// If it cannot be caused now, for example because the pod does not run.
-    pub fn begin(self, test: &Test, dice: &mut Dice, wanted: &mut Wanted) -> Result<Ongoing> {
-        let pod = format!("log-{}", dice.below(wanted.replicas));
+    pub fn begin(self, test: &Test, rng: &mut Rng, wanted: &mut DesiredState) -> Result<ActiveFault> {
+        let pod = format!("log-{}", rng.below(wanted.replicas));
         let (cluster, namespace) = (test.cluster.clone(), test.namespace.clone());
         Ok(match self {
             Fault::MemberKilled | Fault::ApplicationKilled => {
                 let container = if self == Fault::MemberKilled { "synod" } else { "journal" };
                 let killed = cluster.container_kill(&namespace, &pod, container)?;
-                Ongoing::seen_by(pod.clone(), Reaction::Process(pod, container, killed.pid))
+                ActiveFault::with_reaction(pod.clone(), Reaction::Process(pod, container, killed.pid))
             }
             Fault::MemberPaused => {
                 let pid = cluster.container(&namespace, &pod, "synod")?.pid;
                 signal("STOP", pid)?;
-                Ongoing::until(pod, move || match Path::new(&format!("/proc/{pid}")).exists() {
+                ActiveFault::until(pod, move || match Path::new(&format!("/proc/{pid}")).exists() {
                     true => signal("CONT", pid),
                     // Its kubelet has ended it.
                     false => Ok(()),
@@ -252,28 +252,30 @@ impl Fault {
                     if self == Fault::PodForced { &["--force", "--grace-period=0"] } else { &[] };
                 let uid = test.try_kubectl(&["get", "pod", &pod, "-o", "jsonpath={.metadata.uid}"])?;
                 test.try_kubectl(&[&["delete", "pod", &pod, "--wait=false"], by_force].concat())?;
-                Ongoing::seen_by(pod.clone(), Reaction::Pod(pod, vec![uid]))
+                ActiveFault::with_reaction(pod.clone(), Reaction::Pod(pod, vec![uid]))
             }
             Fault::PodCut => {
                 cluster.pod_isolate(&namespace, &pod)?;
                 let cut = pod.clone();
-                Ongoing::until(pod, move || match cluster.container(&namespace, &cut, "synod") {
+                ActiveFault::until(pod, move || match cluster.container(&namespace, &cut, "synod") {
                     Ok(_) => cluster.pod_rejoin(&namespace, &cut),
                     // The network went with the pod.
                     Err(_) => Ok(()),
                 })
             }
-            Fault::NodeCut | Fault::NodeStopped | Fault::KubeletStopped => self.on_a_node(test, dice)?,
+            Fault::NodeCut | Fault::NodeStopped | Fault::KubeletStopped => {
+                self.begin_node_fault(test, rng)?
+            }
             Fault::ApiServerStopped => {
                 cluster.api_server_stop()?;
-                Ongoing::until("", move || cluster.api_server_start())
+                ActiveFault::until("", move || cluster.api_server_start())
             }
             Fault::OperatorKilled => {
                 let by_force = ["--force", "--grace-period=0", "--wait=false"];
                 let operators =
                     ["-n", SYSTEM, "delete", "pods", "-l", "app.kubernetes.io/name=synod-operator"];
                 test.try_kubectl(&[&operators[..], &by_force].concat())?;
-                Ongoing::done("")
+                ActiveFault::done("")
             }
             Fault::DiskEmptied => {
                 // Without its container the disk is not in use, and emptying it shows nothing.
@@ -281,41 +283,41 @@ impl Fault {
                 let member = r#"jsonpath={.status.members[?(@.pod=="POD")].memberId}"#.replace("POD", &pod);
                 let old = test.try_kubectl(&["get", "paxos", "log", "-o", &member])?;
                 test.empty_disk(&pod);
-                Ongoing::seen_by(pod.clone(), Reaction::Member(pod, old))
+                ActiveFault::with_reaction(pod.clone(), Reaction::Member(pod, old))
             }
             Fault::Scaled | Fault::Rolled | Fault::BadImage | Fault::RetentionChanged => {
-                self.by_a_person(test, dice, &mut wanted.replicas)?
+                self.begin_user_change(test, rng, &mut wanted.replicas)?
             }
             Fault::CertificatesDeleted => {
                 test.try_kubectl(&["delete", "secret", "log-synod-tls"])?;
-                Ongoing::done("log-synod-tls")
+                ActiveFault::done("log-synod-tls")
             }
-            Fault::Upgraded => Ongoing::seen_by(wanted.upgrade(test)?, Reaction::Sidecars),
+            Fault::Upgraded => ActiveFault::with_reaction(wanted.upgrade(test)?, Reaction::Sidecars),
         })
     }
 
-    fn on_a_node(self, test: &Test, dice: &mut Dice) -> Result<Ongoing> {
+    fn begin_node_fault(self, test: &Test, rng: &mut Rng) -> Result<ActiveFault> {
         let cluster = test.cluster.clone();
         let nodes = cluster.nodes();
-        let node = nodes[usize::try_from(dice.below(nodes.len() as u64)).unwrap_or(0)].name.clone();
+        let node = nodes[usize::try_from(rng.below(nodes.len() as u64)).unwrap_or(0)].name.clone();
         let (begin, end): (Change, Change) = match self {
             Fault::NodeCut => (Cluster::node_cut, Cluster::node_heal),
             Fault::NodeStopped => (Cluster::node_stop, Cluster::node_start),
             _ => (Cluster::kubelet_stop, Cluster::kubelet_start),
         };
         begin(&cluster, &node)?;
-        // The API server may be away, too, and starts after this node: its state can be awaited only then.
+        // The API server may be down, too, and starts after this node: its state can be awaited only then.
         let reaction = Some(Reaction::Node(node.clone()));
-        let undo = Ongoing::until(node.clone(), move || end(&cluster, &node));
-        Ok(Ongoing { reaction, ..undo })
+        let undo = ActiveFault::until(node.clone(), move || end(&cluster, &node));
+        Ok(ActiveFault { reaction, ..undo })
     }
 
-    fn by_a_person(self, test: &Test, dice: &mut Dice, replicas: &mut u64) -> Result<Ongoing> {
+    fn begin_user_change(self, test: &Test, rng: &mut Rng, replicas: &mut u64) -> Result<ActiveFault> {
         let patch = |change: Value| {
             test.try_kubectl(&["patch", "paxos", "log", "--type=merge", "-p", &change.to_string()]).map(drop)
         };
-        let number = dice.below(1_000_000);
-        // The API server may be away at the same time.
+        let number = rng.below(1_000_000);
+        // The API server may be down at the same time.
         let template = |field: &str, value: Value| -> Result<Value> {
             let text = test.try_kubectl(&["get", "paxos", "log", "-o", "jsonpath={.spec.template}"])?;
             let mut template: Value = serde_json::from_str(&text).unwrap_or_default();
@@ -327,24 +329,24 @@ impl Fault {
                 let wanted = if *replicas == 3 { 5 } else { 3 };
                 patch(json!({ "spec": { "replicas": wanted } }))?;
                 *replicas = wanted;
-                Ongoing::done(wanted.to_string())
+                ActiveFault::done(wanted.to_string())
             }
             Fault::Rolled => {
                 let value = number.to_string();
                 patch(template("env", json!([{ "name": "CHANGED", "value": value }]))?)?;
-                Ongoing::done(format!("CHANGED={value}"))
+                ActiveFault::done(format!("CHANGED={value}"))
             }
             Fault::BadImage => {
                 let right = template("image", test.image("journal").into())?.to_string();
                 patch(template("image", "localhost/not-there:1".into())?)?;
                 let mut back = test.cluster.kubectl();
                 back.args(["-n", &test.namespace, "patch", "paxos", "log", "--type=merge", "-p", &right]);
-                Ongoing::until("", move || run::output(&mut back).map(drop))
+                ActiveFault::until("", move || run::output(&mut back).map(drop))
             }
             _ => {
                 let entries = 1_000_000 + number;
                 patch(json!({ "spec": { "retention": { "maxEntries": entries } } }))?;
-                Ongoing::done(format!("{entries} entries"))
+                ActiveFault::done(format!("{entries} entries"))
             }
         })
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use synod_history::{Clients, History, Operation, Outcome};
 
+use crate::OrPanic;
 use crate::Test;
 use crate::load::{Load, Outcomes};
 use crate::synod::PODS;
@@ -55,17 +56,17 @@ impl Recorder {
     pub(super) fn finish(self, test: &Test, load: Load, round: u64) -> usize {
         let Recorder { history, clients, .. } = self;
         clients.stop();
-        let judged = load.judge_with(test, &PODS, |outcomes, logs| {
+        let result = load.verify_with(test, &PODS, |outcomes, logs| {
             record_writers(&history, outcomes);
             for digests in logs {
                 let values = digests.iter().map(|digest| value(digest)).collect();
                 history.record(history.now(), Operation::Read { from: 1, values });
             }
         });
-        judged.nothing_was_lost();
+        result.assert_no_loss();
         let path = crate::root().join(format!("target/chaos/history-{round}.jsonl"));
-        println!("{}", history.check(&path).unwrap_or_else(|error| panic!("{error}")));
-        judged.acknowledged
+        println!("{}", history.check(&path).or_panic());
+        result.acknowledged
     }
 }
 

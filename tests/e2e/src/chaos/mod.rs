@@ -1,8 +1,8 @@
-//! `make chaos`: faults and changes by chance, under load, on the local Kubernetes (docs: operator.md, "How it is
+//! `make chaos`: random faults and changes, under load, on the local Kubernetes (docs: operator.md, "How it is
 //! tested").
 //!
-//! A round is one log of its own: formed, written to by two writers, hit by one fault after the other, often by two at
-//! a time, and compared with what was acknowledged. After each fault the log must be Ready within the fault's bound.
+//! Each round creates a log with two writers, injects faults one or two at a time, and finally checks the log against
+//! the acknowledgements. After each fault the log must be Ready within the fault's deadline.
 
 mod faults;
 mod history;
@@ -11,44 +11,44 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::{Duration, Instant};
 
-pub use faults::{Fault, Ongoing, Wanted};
+pub use faults::{ActiveFault, DesiredState, Fault};
 
 use crate::Test;
 use crate::load::{Load, now_ms};
-use crate::synod::condition;
+use crate::synod::is_ready;
 
 /// Length of a round: the log remembers the writers' keys for as long.
 const ROUND: Duration = Duration::from_secs(600);
 /// Permille of faults during which another one begins.
-const PAIRS: u64 = 300;
+const DOUBLE_FAULT_PERMILLE: u64 = 300;
 /// Longest time that a fault lasts, in milliseconds.
-const LASTS: u64 = 20_000;
+const MAX_FAULT_MS: u64 = 20_000;
 
-/// Numbers that follow from a seed.
+/// A seeded random number generator.
 #[derive(Debug)]
-pub struct Dice {
+pub struct Rng {
     seed: u64,
-    thrown: u64,
+    draws: u64,
 }
 
-impl Dice {
-    /// The numbers of this seed.
-    pub fn new(seed: u64) -> Dice {
-        Dice { seed, thrown: 0 }
+impl Rng {
+    /// Creates a generator.
+    pub fn new(seed: u64) -> Rng {
+        Rng { seed, draws: 0 }
     }
 
     /// A number below `bound`, which is not 0.
     pub fn below(&mut self, bound: u64) -> u64 {
-        self.thrown += 1;
+        self.draws += 1;
         let mut hasher = DefaultHasher::new();
-        (self.seed, self.thrown).hash(&mut hasher);
+        (self.seed, self.draws).hash(&mut hasher);
         hasher.finish() % bound
     }
 }
 
-/// What one kind of fault has done.
+/// Statistics for one kind of fault.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Tally {
+pub struct FaultStats {
     /// How many times it happened.
     pub times: u64,
     /// The longest time until the log was Ready again.
@@ -61,7 +61,7 @@ pub struct Tally {
 #[derive(Debug, Default)]
 pub struct Report {
     /// By fault.
-    pub faults: BTreeMap<Fault, Tally>,
+    pub faults: BTreeMap<Fault, FaultStats>,
     /// Number of acknowledged entries.
     pub acknowledged: usize,
     /// Number of rounds.
@@ -75,19 +75,19 @@ pub struct Report {
 /// or a round's history is not linearizable.
 pub fn run(span: Duration, seed: u64) -> Report {
     let (began, mut report) = (Instant::now(), Report::default());
-    let mut dice = Dice::new(seed);
+    let mut rng = Rng::new(seed);
     while began.elapsed() < span {
         report.rounds += 1;
         println!("round {}", report.rounds);
         let test = Test::new("chaos");
-        let load = Load::on_three(&test, "");
+        let load = Load::with_new_log(&test, "");
         let recorder = history::Recorder::start(&test);
-        let mut round = Round { test: &test, load: &load, wanted: Wanted::at_first(&test), began };
+        let mut round = Round { test: &test, load: &load, wanted: DesiredState::initial(&test), began };
         let until = span.min(began.elapsed() + ROUND);
         while began.elapsed() < until {
-            round.trouble(&mut dice, &mut report);
+            round.inject_faults(&mut rng, &mut report);
         }
-        load.goes_on(&test);
+        load.wait_for_progress(&test);
         report.acknowledged += recorder.finish(&test, load, report.rounds);
     }
     report
@@ -96,75 +96,72 @@ pub fn run(span: Duration, seed: u64) -> Report {
 struct Round<'a> {
     test: &'a Test,
     load: &'a Load,
-    wanted: Wanted,
+    wanted: DesiredState,
     began: Instant,
 }
 
 impl Round<'_> {
     /// Causes one fault, or two at a time, and waits until the log is Ready again.
-    fn trouble(&mut self, dice: &mut Dice, report: &mut Report) {
+    fn inject_faults(&mut self, rng: &mut Rng, report: &mut Report) {
         let from = now_ms();
-        let mut under_way: Vec<(Fault, Ongoing)> = Vec::new();
-        for _ in 0..=u64::from(dice.below(1_000) < PAIRS) {
-            let fault = Fault::ALL[usize::try_from(dice.below(Fault::ALL.len() as u64)).unwrap_or(0)];
-            // Two of three disks at once are a quorum, and nothing can bring that back.
-            if fault == Fault::DiskEmptied && under_way.iter().any(|(other, _)| *other == fault) {
+        let mut active: Vec<(Fault, ActiveFault)> = Vec::new();
+        for _ in 0..=u64::from(rng.below(1_000) < DOUBLE_FAULT_PERMILLE) {
+            let fault = Fault::ALL[usize::try_from(rng.below(Fault::ALL.len() as u64)).unwrap_or(0)];
+            // Wiping two of three disks would lose the quorum permanently.
+            if fault == Fault::DiskEmptied && active.iter().any(|(other, _)| *other == fault) {
                 continue;
             }
             // One fault may have made the other impossible: there is no kubectl without an API server.
-            match fault.begin(self.test, dice, &mut self.wanted) {
-                Ok(ongoing) => {
-                    self.say(&format!("{} {}", fault.says(), ongoing.victim));
-                    under_way.push((fault, ongoing));
+            match fault.begin(self.test, rng, &mut self.wanted) {
+                Ok(active_fault) => {
+                    self.say(&format!("{} {}", fault.description(), active_fault.victim));
+                    active.push((fault, active_fault));
                 }
-                Err(error) => self.say(&format!("could not {}: {error}", fault.says())),
+                Err(error) => self.say(&format!("could not {}: {error}", fault.description())),
             }
         }
-        if under_way.iter().any(|(_, ongoing)| ongoing.lasts()) {
-            std::thread::sleep(Duration::from_millis(1_000 + dice.below(LASTS)));
+        if active.iter().any(|(_, active_fault)| active_fault.lasts()) {
+            std::thread::sleep(Duration::from_millis(1_000 + rng.below(MAX_FAULT_MS)));
         }
-        let faults: Vec<Fault> = under_way.iter().map(|(fault, _)| *fault).collect();
+        let faults: Vec<Fault> = active.iter().map(|(fault, _)| *fault).collect();
         let mut reactions = Vec::new();
-        // In the opposite order, so that each finds what it began with.
-        for (fault, mut ongoing) in under_way.into_iter().rev() {
-            reactions.extend(ongoing.reaction.take());
-            if let Err(error) = ongoing.end() {
+        // Undo in reverse order, so that each undo sees the state that its fault left.
+        for (fault, mut active_fault) in active.into_iter().rev() {
+            reactions.extend(active_fault.reaction.take());
+            if let Err(error) = active_fault.end() {
                 panic!("{fault:?} cannot be ended: {error}");
             }
         }
-        let (ended, bound) = (Instant::now(), faults.iter().map(|fault| fault.bound()).sum::<u64>().max(30));
+        let (ended, bound) =
+            (Instant::now(), faults.iter().map(|fault| fault.deadline_seconds()).sum::<u64>().max(30));
         for reaction in reactions {
             let what = format!("a reaction: {reaction:?}");
-            self.wait(&what, bound, || reaction.is_seen(self.test, &self.wanted));
+            self.wait(&what, bound, || reaction.has_happened(self.test, &self.wanted));
         }
         self.wait("the log to be Ready again", bound, || self.is_ready());
-        self.load.goes_on(self.test);
+        self.load.wait_for_progress(self.test);
         let (took, gap) = (ended.elapsed(), self.load.longest_gap(from, now_ms()));
         self.say(&format!("  Ready after {:.1} s; at most {gap} ms without an append", took.as_secs_f64()));
         for fault in faults {
-            let tally = report.faults.entry(fault).or_default();
-            tally.times += 1;
-            tally.slowest = tally.slowest.max(took);
-            tally.longest_gap_ms = tally.longest_gap_ms.max(gap);
+            let stats = report.faults.entry(fault).or_default();
+            stats.times += 1;
+            stats.slowest = stats.slowest.max(took);
+            stats.longest_gap_ms = stats.longest_gap_ms.max(gap);
         }
     }
 
     /// Waits, and restarts processes of the control plane that exit meanwhile, as a kubelet would.
-    fn wait(&self, what: &str, bound: u64, mut is_so: impl FnMut() -> bool) {
+    fn wait(&self, what: &str, bound: u64, mut is_done: impl FnMut() -> bool) {
         self.test.wait(what, bound, || {
-            if let Err(error) = self.test.cluster.restart_ended() {
+            if let Err(error) = self.test.cluster.restart_exited() {
                 panic!("the control plane does not start: {error}");
             }
-            is_so().then_some(())
+            is_done().then_some(())
         });
     }
 
     fn is_ready(&self) -> bool {
-        let Ok(text) = self.test.try_kubectl(&["get", "paxos", "log", "-o", "json"]) else { return false };
-        let Ok(log) = serde_json::from_str::<serde_json::Value>(&text) else { return false };
-        let current = log["status"]["observedGeneration"] == log["metadata"]["generation"];
-        let is_ready = condition(&log, "Ready").is_some_and(|c| c["status"] == "True");
-        current && is_ready && log["status"]["voters"] == self.wanted.replicas
+        self.test.find("paxos", "log").is_some_and(|log| is_ready(&log, self.wanted.replicas))
     }
 
     fn say(&self, text: &str) {
@@ -176,10 +173,10 @@ impl Round<'_> {
 /// The table of a report.
 pub fn table(report: &Report) -> String {
     let mut text = String::from("fault                    times   Ready after   without an append\n");
-    for (fault, tally) in &report.faults {
+    for (fault, stats) in &report.faults {
         let name = format!("{fault:?}");
-        let (seconds, gap) = (tally.slowest.as_secs_f64(), tally.longest_gap_ms);
-        text.push_str(&format!("{name:<24} {:>5} {seconds:>11.1} s {gap:>16} ms\n", tally.times));
+        let (seconds, gap) = (stats.slowest.as_secs_f64(), stats.longest_gap_ms);
+        text.push_str(&format!("{name:<24} {:>5} {seconds:>11.1} s {gap:>16} ms\n", stats.times));
     }
     let Report { acknowledged, rounds, .. } = report;
     text.push_str(&format!("{acknowledged} entries acknowledged in {rounds} rounds: 0 lost, 0 twice\n"));

@@ -1,7 +1,7 @@
 //! Load on a log during a test: writers in its pods, their outcomes, and the comparison with the log.
 
-mod ledger;
-mod place;
+mod outcomes;
+mod target;
 mod writers;
 
 use std::collections::{HashMap, HashSet};
@@ -10,9 +10,9 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use serde::Deserialize;
 use synod_cluster::run;
 
-pub use ledger::{Acknowledged, Ledger, Outcomes};
-pub use place::Place;
-pub use writers::{Once, Writer};
+pub use outcomes::{Acknowledged, OutcomeLog, Outcomes};
+pub use target::Target;
+pub use writers::{Dedup, Writer};
 
 use crate::Test;
 use crate::synod::PODS;
@@ -20,7 +20,7 @@ use crate::synod::PODS;
 /// The container of the example application.
 const APPLICATION: &str = "journal";
 /// Number of acknowledgements that show that the writers continue.
-const SOME: usize = 50;
+const MIN_PROGRESS: usize = 50;
 
 /// The wall clock in milliseconds since 1970. The writers use the same clock, because they
 /// run on this machine.
@@ -33,7 +33,7 @@ pub fn now_ms() -> u64 {
 #[derive(Debug)]
 pub struct Load {
     writers: Vec<Writer>,
-    ledger: Ledger,
+    outcome_log: OutcomeLog,
     began_ms: u64,
     /// The container in which they run; `None` for this machine.
     container: Option<&'static str>,
@@ -41,12 +41,12 @@ pub struct Load {
 
 /// The results of a load.
 #[derive(Debug)]
-pub struct Judged {
+pub struct LoadResult {
     /// Number of acknowledged entries.
     pub acknowledged: usize,
-    /// Number of refused calls.
-    pub refused: usize,
-    /// Number of calls with an unknown outcome.
+    /// Number of rejected requests.
+    pub rejected: usize,
+    /// Number of requests with an unknown outcome.
     pub unknown: usize,
     /// Acknowledged entries that are missing at their index in at least one of the logs.
     pub lost: usize,
@@ -63,9 +63,9 @@ struct Line {
     sha256: String,
 }
 
-fn place(test: &Test, pod: &str, container: Option<&str>) -> Place {
+fn target(test: &Test, pod: &str, container: Option<&str>) -> Target {
     let (cluster, namespace) = (test.cluster.clone(), test.namespace.clone());
-    Place { cluster, namespace, pod: pod.to_owned(), container: container.map(str::to_owned) }
+    Target { cluster, namespace, pod: pod.to_owned(), container: container.map(str::to_owned) }
 }
 
 /// The whole log in a pod, as `journal cat -o json` prints it.
@@ -75,7 +75,7 @@ fn read(test: &Test, pod: &str, container: Option<&str>) -> synod_cluster::Resul
         Some(container) => {
             test.try_kubectl(&[&["exec", pod, "-c", container, "--", "journal"][..], &cat].concat())
         }
-        None => run::output(&mut place(test, pod, None).journal(&cat)?.command),
+        None => run::output(&mut target(test, pod, None).journal(&cat)?.command),
     }
 }
 
@@ -91,25 +91,25 @@ impl Load {
 
     /// As [`Load::start`], for pods without an application that works: the writers run on this machine, and connect to the
     /// sockets in the pods.
-    pub fn at_sockets(test: &Test, pods: &[&str]) -> Load {
+    pub fn on_host(test: &Test, pods: &[&str]) -> Load {
         Load::begin(test, pods, None)
     }
 
     fn begin(test: &Test, pods: &[&str], container: Option<&'static str>) -> Load {
-        let ledger = Ledger::default();
+        let outcome_log = OutcomeLog::default();
         let began_ms = now_ms();
         let writers = pods.iter().map(|pod| {
             // Keys, because the writers' pods may be deleted while they run.
-            Writer::start(place(test, pod, container), pod, Once::Keys { minted_at: 0 }, &ledger)
+            Writer::start(target(test, pod, container), pod, Dedup::Keys { minted_at: 0 }, &outcome_log)
         });
-        let load = Load { writers: writers.collect(), ledger, began_ms, container };
-        load.goes_on(test);
+        let load = Load { writers: writers.collect(), outcome_log, began_ms, container };
+        load.wait_for_progress(test);
         load
     }
 
     /// Creates the log `log` with three members and the journal as its application, and starts writers in two
     /// of its pods; `storage` is added to its storage.
-    pub fn on_three(test: &Test, storage: &str) -> Load {
+    pub fn with_new_log(test: &Test, storage: &str) -> Load {
         test.install_operator();
         test.apply_journal("log", 3, storage, "");
         test.wait_log("log", 3);
@@ -120,66 +120,66 @@ impl Load {
     ///
     /// # Panics
     /// If there are not enough within two minutes, or if as many appends are rejected in the meantime.
-    pub fn goes_on(&self, test: &Test) {
-        let enough = self.ledger.count() + SOME;
-        let too_many = self.ledger.refusals().0 + SOME;
+    pub fn wait_for_progress(&self, test: &Test) {
+        let enough = self.outcome_log.count() + MIN_PROGRESS;
+        let too_many = self.outcome_log.rejections().0 + MIN_PROGRESS;
         test.wait("the writers' acknowledgements", 120, || {
-            let (refused, reason) = self.ledger.refusals();
-            assert!(refused < too_many, "the writers' appends are rejected: {reason:?}");
-            (self.ledger.count() >= enough).then_some(())
+            let (rejected, reason) = self.outcome_log.rejections();
+            assert!(rejected < too_many, "the writers' appends are rejected: {reason:?}");
+            (self.outcome_log.count() >= enough).then_some(())
         });
     }
 
-    /// Waits until an append is refused for this reason, such as `DISK_FULL`.
+    /// Waits until an append is rejected for this reason, such as `DISK_FULL`.
     ///
     /// # Panics
     /// If none is within two minutes.
-    pub fn is_refused(&self, test: &Test, reason: &str) {
+    pub fn wait_for_rejection(&self, test: &Test, reason: &str) {
         test.wait(&format!("an append that is refused with {reason}"), 120, || {
-            self.ledger.refusals().1.filter(|last| last == reason)
+            self.outcome_log.rejections().1.filter(|last| last == reason)
         });
     }
 
     /// Waits until the writers continue, stops them, and checks the logs of these pods.
     ///
     /// # Panics
-    /// If a call failed or an entry was lost.
-    pub fn ends(self, test: &Test, pods: &[&str]) {
-        self.goes_on(test);
-        self.judge(test, pods).no_call_failed();
+    /// If a request failed or an entry was lost.
+    pub fn finish(self, test: &Test, pods: &[&str]) {
+        self.wait_for_progress(test);
+        self.verify(test, pods).assert_no_failures();
     }
 
     /// The longest time without an acknowledgement between two points in time, in milliseconds.
     pub fn longest_gap(&self, from_ms: u64, to_ms: u64) -> u64 {
-        self.ledger.longest_gap(from_ms, to_ms)
+        self.outcome_log.longest_gap(from_ms, to_ms)
     }
 
     /// Stops the writers, reads the whole log in each of the pods, and adds the results to the report.
     ///
     /// # Panics
     /// If a writer's output could not be parsed, or a log cannot be read.
-    pub fn judge(self, test: &Test, pods: &[&str]) -> Judged {
-        self.judge_with(test, pods, |_, _| {})
+    pub fn verify(self, test: &Test, pods: &[&str]) -> LoadResult {
+        self.verify_with(test, pods, |_, _| {})
     }
 
     /// As [`Load::judge`], and passes the writers' outcomes and the digests of each pod's log to `inspect`.
-    pub(crate) fn judge_with(
+    pub(crate) fn verify_with(
         self,
         test: &Test,
         pods: &[&str],
         inspect: impl FnOnce(&Outcomes, &[Vec<String>]),
-    ) -> Judged {
+    ) -> LoadResult {
         let ended_ms = now_ms();
         self.writers.into_iter().for_each(Writer::stop);
-        let outcomes = self.ledger.outcomes();
+        let outcomes = self.outcome_log.outcomes();
         assert!(outcomes.unreadable.is_empty(), "no outcomes: {:?}", outcomes.unreadable);
-        let mut judged = Judged {
+        let mut result = LoadResult {
             acknowledged: outcomes.acknowledged.len(),
-            refused: outcomes.refused,
+            rejected: outcomes.rejected,
             unknown: outcomes.unknown.len(),
             lost: 0,
             duplicated: 0,
-            longest_gap_ms: self.ledger.longest_gap(self.began_ms, ended_ms),
+            longest_gap_ms: self.outcome_log.longest_gap(self.began_ms, ended_ms),
         };
         let mut logs = Vec::new();
         for pod in pods {
@@ -191,32 +191,33 @@ impl Load {
             let lines = text.lines().map(|line| serde_json::from_str(line).expect("an entry a line"));
             let log: Vec<Line> = lines.collect();
             let at: HashMap<u64, &str> = log.iter().map(|line| (line.index, line.sha256.as_str())).collect();
-            let stands = |entry: &&Acknowledged| at.get(&entry.index) == Some(&entry.sha256.as_str());
-            judged.lost += outcomes.acknowledged.len() - outcomes.acknowledged.iter().filter(stands).count();
+            let is_present = |entry: &&Acknowledged| at.get(&entry.index) == Some(&entry.sha256.as_str());
+            result.lost +=
+                outcomes.acknowledged.len() - outcomes.acknowledged.iter().filter(is_present).count();
             let mut seen = HashSet::new();
-            judged.duplicated += log.iter().filter(|line| !seen.insert(line.sha256.as_str())).count();
+            result.duplicated += log.iter().filter(|line| !seen.insert(line.sha256.as_str())).count();
             logs.push(log.iter().map(|line| line.sha256.clone()).collect());
         }
         inspect(&outcomes, &logs);
-        test.note(&judged);
-        println!("{judged:?}");
-        judged
+        test.note(&result);
+        println!("{result:?}");
+        result
     }
 }
 
-impl Judged {
+impl LoadResult {
     /// # Panics
     /// If an acknowledged entry is not in the log exactly once and at its index.
-    pub fn nothing_was_lost(&self) {
+    pub fn assert_no_loss(&self) {
         assert!(self.acknowledged > 0, "nothing was acknowledged");
         assert_eq!((self.lost, self.duplicated), (0, 0), "{self:?}");
     }
 
     /// # Panics
-    /// If an entry was lost or a call failed: each call is retried for two minutes, whatever
+    /// If an entry was lost or a request failed: each request is retried for two minutes, whatever
     /// happens in the meantime.
-    pub fn no_call_failed(&self) {
-        self.nothing_was_lost();
-        assert_eq!((self.refused, self.unknown), (0, 0), "{self:?}");
+    pub fn assert_no_failures(&self) {
+        self.assert_no_loss();
+        assert_eq!((self.rejected, self.unknown), (0, 0), "{self:?}");
     }
 }

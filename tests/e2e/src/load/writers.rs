@@ -1,36 +1,37 @@
 //! Writers, which stream their outcomes to the test as they happen.
 //!
-//! Each writer is `journal write` at a [`Place`]. In a container, it is started through its node's own
+//! Each writer is `journal write` at a [`Target`]. In a container, it is started through its node's own
 //! socket, so that it can be followed during a partition of the node. When its container ends, the writer is
 //! restarted in the next one, beginning with the first entry without a reported outcome.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
 use std::process::{ChildStdout, Command, Stdio};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use synod_cluster::Result;
 
-use super::place::{Journal, Place};
-use super::{Ledger, now_ms};
+use super::target::{Journal, Target};
+use super::{OutcomeLog, now_ms};
 
 /// Entries per second of each writer. The log remembers 100,000 keys, each for an hour: at this rate two
-/// writers can run for a quarter of an hour before a new key is refused.
+/// writers can run for a quarter of an hour before a new key is rejected.
 const RATE: &str = "50";
 /// The same for a writer on this machine. Most tests have one, and several tests share the processors.
 const RATE_AT_A_SOCKET: &str = "20";
-/// Largest number of unanswered appends of each writer.
+/// Maximum number of in-flight appends of each writer.
 const IN_FLIGHT: &str = "4";
 /// Seconds for which a writer retries each append: longer than any fault of the job lasts, so that it always
 /// learns the outcome in the end.
 const TIMEOUT: &str = "120";
 
-/// How repeated appends of a writer are recognised.
+/// How the log deduplicates a writer's retries.
 #[derive(Debug, Clone, Copy)]
-pub enum Once {
+pub enum Dedup {
     /// By the client's session, which is every application's default. It ends with the process.
     Session,
     /// By a key for each entry, so that the writer can be killed and restarted.
@@ -50,16 +51,16 @@ pub struct Writer {
 
 impl Writer {
     /// Starts a writer.
-    pub fn start(place: Place, name: &str, once: Once, ledger: &Ledger) -> Self {
+    pub fn start(target: Target, name: &str, dedup: Dedup, outcome_log: &OutcomeLog) -> Self {
         let stopping = Arc::new(AtomicBool::new(false));
         let running = Arc::new(Mutex::new(None));
-        let mut course = Course {
-            place,
+        let mut state = WriterState {
+            target,
             name: name.to_owned(),
             run: format!("{name}-{}", now_ms()),
-            once,
-            ledger: ledger.clone(),
-            told: Told::default(),
+            dedup,
+            outcome_log: outcome_log.clone(),
+            reported: ReportedSeqs::default(),
         };
         let thread = {
             let (stopping, running) = (Arc::clone(&stopping), Arc::clone(&running));
@@ -67,7 +68,7 @@ impl Writer {
                 loop {
                     let last = stopping.load(Ordering::SeqCst);
                     // The container may be gone or not exist yet, which is part of the test.
-                    let finished = course.start(last, &running).unwrap_or(false);
+                    let finished = state.start(last, &running).unwrap_or(false);
                     if finished && stopping.load(Ordering::SeqCst) {
                         return;
                     }
@@ -82,7 +83,7 @@ impl Writer {
     pub fn stop(self) {
         self.stopping.store(true, Ordering::SeqCst);
         while !self.thread.is_finished() {
-            if let Some(command) = self.running.lock().unwrap_or_else(PoisonError::into_inner).as_mut() {
+            if let Some(command) = self.running.lock().as_mut() {
                 terminate(command);
             }
             std::thread::sleep(Duration::from_millis(200));
@@ -93,14 +94,14 @@ impl Writer {
 
 /// The entries whose outcomes are known.
 #[derive(Debug, Default)]
-struct Told {
+struct ReportedSeqs {
     /// All entries up to this one.
     through: u64,
     /// Further entries after that.
     beyond: BTreeSet<u64>,
 }
 
-impl Told {
+impl ReportedSeqs {
     fn note(&mut self, seq: u64) {
         if seq > self.through {
             self.beyond.insert(seq);
@@ -112,40 +113,40 @@ impl Told {
 }
 
 /// The state of a writer across all its starts.
-struct Course {
-    place: Place,
+struct WriterState {
+    target: Target,
     name: String,
     run: String,
-    once: Once,
-    ledger: Ledger,
-    told: Told,
+    dedup: Dedup,
+    outcome_log: OutcomeLog,
+    reported: ReportedSeqs,
 }
 
-impl Course {
+impl WriterState {
     /// Runs the writer once. If `last`, it only completes entries whose outcome an earlier run may not have
     /// reported. Returns whether it ended by itself with all outcomes reported.
     fn start(&mut self, last: bool, running: &Mutex<Option<Command>>) -> Result<bool> {
-        let first = (self.told.through + 1).to_string();
-        let rate = if self.place.container.is_some() { RATE } else { RATE_AT_A_SOCKET };
+        let first = (self.reported.through + 1).to_string();
+        let rate = if self.target.container.is_some() { RATE } else { RATE_AT_A_SOCKET };
         let mut args = vec!["write", "--id", &self.name, "--rate", rate];
         args.extend(["--in-flight", IN_FLIGHT, "--timeout", TIMEOUT]);
         let minted_at;
-        match self.once {
+        match self.dedup {
             // Each process has its own session, and counts as a separate run.
-            Once::Session => {}
-            Once::Keys { minted_at: index } => {
+            Dedup::Session => {}
+            Dedup::Keys { minted_at: index } => {
                 minted_at = index.to_string();
                 args.extend(["--run", &self.run, "--keyed", "--first", &first, "--minted-at", &minted_at]);
             }
         }
         args.extend(if last { &["--count", IN_FLIGHT][..] } else { &["--until-signal"] });
-        let Journal { mut command, terminate, sidecar } = self.place.journal(&args)?;
+        let Journal { mut command, terminate, sidecar } = self.target.journal(&args)?;
         let Ok(mut child) = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn() else {
             return Ok(false);
         };
         let mut kill = Command::new("sh");
         kill.args(["-c", &format!("kill {}", child.id())]);
-        set(running, Some(terminate.unwrap_or(kill)));
+        *running.lock() = Some(terminate.unwrap_or(kill));
         let stdout = child.stdout.take();
         std::thread::scope(|scope| {
             let reader = scope.spawn(|| stdout.map(|stdout| self.read(stdout)));
@@ -157,7 +158,7 @@ impl Course {
                 std::thread::sleep(Duration::from_millis(100));
             }
         });
-        set(running, None);
+        *running.lock() = None;
         Ok(child.wait().is_ok_and(|status| status.success()))
     }
 
@@ -166,8 +167,8 @@ impl Course {
         let mut line = String::new();
         // A killed writer may leave an incomplete line, whose outcome does not count as reported.
         while reader.read_line(&mut line).is_ok_and(|read| read > 0) && line.ends_with('\n') {
-            if let Some(seq) = self.ledger.take(line.trim_end()) {
-                self.told.note(seq);
+            if let Some(seq) = self.outcome_log.record(line.trim_end()) {
+                self.reported.note(seq);
             }
             line.clear();
         }
@@ -179,24 +180,20 @@ fn terminate(terminate: &mut Command) {
     let _ = terminate.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).status();
 }
 
-fn set(running: &Mutex<Option<Command>>, value: Option<Command>) {
-    *running.lock().unwrap_or_else(PoisonError::into_inner) = value;
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn a_writer_goes_on_from_the_first_that_was_not_told() {
-        let mut told = Told::default();
+    fn writer_resumes_at_the_first_unreported_entry() {
+        let mut reported = ReportedSeqs::default();
         for seq in [1, 2, 5, 4] {
-            told.note(seq);
+            reported.note(seq);
         }
-        assert_eq!(told.through, 2);
-        told.note(3);
-        assert_eq!((told.through, told.beyond.len()), (5, 0));
-        told.note(3);
-        assert_eq!((told.through, told.beyond.len()), (5, 0));
+        assert_eq!(reported.through, 2);
+        reported.note(3);
+        assert_eq!((reported.through, reported.beyond.len()), (5, 0));
+        reported.note(3);
+        assert_eq!((reported.through, reported.beyond.len()), (5, 0));
     }
 }

@@ -1,0 +1,189 @@
+//! Three servers of etcd, NATS and PostgreSQL each, and the program that generates their load.
+
+use super::postgres;
+use crate::report::System;
+use crate::storage::cluster::{directory, free_address};
+use anyhow::{Context, bail};
+use std::fs;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// Time in which the servers must elect a leader.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The process of a server, which is killed when this is dropped.
+pub(super) struct Server {
+    command: Command,
+    process: Child,
+    /// The signal that ends it.
+    signal: &'static str,
+}
+
+impl Server {
+    pub(super) fn start(mut command: Command, log: &Path) -> anyhow::Result<Server> {
+        let log = fs::File::create(log)?;
+        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+        let process = command.spawn().with_context(|| format!("{command:?} cannot be started"))?;
+        Ok(Server { command, process, signal: "KILL" })
+    }
+
+    pub(super) fn ended_by(mut self, signal: &'static str) -> Server {
+        self.signal = signal;
+        self
+    }
+
+    pub(super) fn process(&self) -> String {
+        self.process.id().to_string()
+    }
+
+    fn end(&mut self) {
+        // It may have ended by itself.
+        drop(Command::new("kill").args(["-s", self.signal, &self.process()]).status());
+        drop(self.process.wait());
+    }
+
+    /// Starts it again with the data that it has.
+    pub(super) fn restart(&mut self) -> anyhow::Result<()> {
+        self.end();
+        self.process = self.command.spawn()?;
+        Ok(())
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        self.end();
+    }
+}
+
+/// The servers of one system, and their addresses for clients.
+#[derive(Default)]
+pub(super) struct Servers {
+    pub(super) servers: Vec<Server>,
+    pub(super) addresses: Vec<String>,
+}
+
+/// The servers of all other systems.
+pub(super) struct Peers {
+    /// Before the directory, so that the processes end before it goes.
+    pub(super) etcd: Servers,
+    pub(super) nats: Servers,
+    /// Only where it is installed.
+    pub(super) postgres: Servers,
+    _dirs: Vec<tempfile::TempDir>,
+    client: PathBuf,
+}
+
+impl Peers {
+    /// Starts all servers, and waits until each system has a leader.
+    pub(super) async fn start(programs: &Path, within: Option<&Path>) -> anyhow::Result<Peers> {
+        let dir = directory(within)?;
+        let etcd = start_etcd(programs, dir.path())?;
+        let nats = start_nats(programs, dir.path())?;
+        let (mut postgres, mut dirs) = (Servers::default(), vec![dir]);
+        if let Some(installed) = postgres::programs() {
+            let (servers, dir) = postgres::start(installed, within).await?;
+            postgres = servers;
+            dirs.push(dir);
+        }
+        let peers = Peers { etcd, nats, postgres, _dirs: dirs, client: programs.join("peers") };
+        peers.leader(System::Etcd).await?;
+        peers.leader(System::Nats).await?;
+        if !peers.postgres.servers.is_empty() {
+            peers.leader(System::Postgres).await?;
+        }
+        Ok(peers)
+    }
+
+    /// The name of a system for the load program, and its servers.
+    pub(super) fn of(&self, system: System) -> anyhow::Result<(&'static str, &Servers)> {
+        match system {
+            System::Etcd => Ok(("etcd", &self.etcd)),
+            System::Nats => Ok(("nats", &self.nats)),
+            System::Postgres => Ok(("postgres", &self.postgres)),
+            System::Synod => bail!("Synod is no peer of itself"),
+        }
+    }
+
+    /// The index of the leader, as soon as there is one.
+    pub(super) async fn leader(&self, system: System) -> anyhow::Result<usize> {
+        let (name, servers) = self.of(system)?;
+        let began = Instant::now();
+        loop {
+            match self.load(name, &servers.addresses, &["--leader"]).await {
+                Ok(address) => {
+                    let place = servers.addresses.iter().position(|one| one == address.trim());
+                    return place.with_context(|| format!("{name}: no server has the address {address}"));
+                }
+                Err(error) if began.elapsed() > TIMEOUT => return Err(error),
+                Err(_) => sleep(Duration::from_millis(200)).await,
+            }
+        }
+    }
+
+    /// Runs the load program, and returns its output.
+    pub(super) async fn load(&self, system: &str, at: &[String], rest: &[&str]) -> anyhow::Result<String> {
+        let mut command = tokio::process::Command::new(&self.client);
+        command.args(["--system", system, "--endpoints", &at.join(",")]).args(rest).stdin(Stdio::null());
+        let output = command.kill_on_drop(true).output().await?;
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        if !output.status.success() {
+            bail!("{}", stderr.trim());
+        }
+        eprint!("{stderr}");
+        Ok(String::from_utf8(output.stdout)?)
+    }
+}
+
+fn addresses() -> anyhow::Result<Vec<SocketAddr>> {
+    (0..3).map(|_| free_address()).collect()
+}
+
+/// Starts etcd with its defaults, which sync every write.
+fn start_etcd(programs: &Path, dir: &Path) -> anyhow::Result<Servers> {
+    let (clients, peers) = (addresses()?, addresses()?);
+    let all: Vec<String> =
+        peers.iter().enumerate().map(|(number, peer)| format!("e{number}=http://{peer}")).collect();
+    let mut servers = Servers::default();
+    for (number, (client, peer)) in clients.iter().zip(&peers).enumerate() {
+        let name = format!("e{number}");
+        let (client_url, peer) = (format!("http://{client}"), format!("http://{peer}"));
+        let mut command = Command::new(programs.join("server"));
+        command.args(["--name", &name, "--initial-cluster", &all.join(","), "--log-level", "warn"]);
+        command.arg("--data-dir").arg(dir.join(&name));
+        command.args(["--listen-client-urls", &client_url, "--advertise-client-urls", &client_url]);
+        command.args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer]);
+        servers.servers.push(Server::start(command, &dir.join(format!("{name}.log")))?);
+        servers.addresses.push(client.to_string());
+    }
+    Ok(servers)
+}
+
+/// Starts NATS. By default it syncs every two minutes; here it syncs each message, as the others do.
+fn start_nats(programs: &Path, dir: &Path) -> anyhow::Result<Servers> {
+    let (clients, routes) = (addresses()?, addresses()?);
+    let all: Vec<String> = routes.iter().map(|route| format!("nats://{route}")).collect();
+    let mut servers = Servers::default();
+    for (number, (client, route)) in clients.iter().zip(&routes).enumerate() {
+        let name = format!("s{number}");
+        let config = dir.join(format!("{name}.conf"));
+        let store = dir.join(&name);
+        fs::write(
+            &config,
+            format!(
+                "server_name: {name}\nlisten: \"{client}\"\n\
+                 jetstream {{ store_dir: {store:?}, sync_interval: always }}\n\
+                 cluster {{ name: bench, listen: \"{route}\", routes: [{}] }}\n",
+                all.join(", ")
+            ),
+        )?;
+        let mut command = Command::new(programs.join("nats-server"));
+        command.arg("--config").arg(&config);
+        servers.servers.push(Server::start(command, &dir.join(format!("{name}.log")))?);
+        servers.addresses.push(client.to_string());
+    }
+    Ok(servers)
+}

@@ -1,0 +1,88 @@
+//! A PostgreSQL primary with two standbys, one of which must have synced a row before it is acknowledged.
+
+use super::peers::{Server, Servers, TIMEOUT};
+use crate::storage::cluster::{directory, free_address};
+use anyhow::{Context, bail};
+use std::os::unix::fs::{MetadataExt, chown};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use tokio::time::{Instant, sleep};
+
+/// The user of Debian's package. The servers reject to run as root.
+const USER: &str = "postgres";
+
+/// The newest version's programs where Debian's packages have them.
+pub(super) fn programs() -> Option<PathBuf> {
+    let versions = std::fs::read_dir("/usr/lib/postgresql").ok()?;
+    let programs = versions.filter_map(|version| Some(version.ok()?.path().join("bin")));
+    programs.filter(|programs| programs.join("initdb").exists()).max()
+}
+
+/// Where the programs are, and the user that runs them: `None` for the one that runs this program.
+struct Start {
+    programs: PathBuf,
+    user: Option<u32>,
+}
+
+impl Start {
+    fn command(&self, program: &str) -> Command {
+        let program = self.programs.join(program);
+        let Some(user) = self.user else { return Command::new(program) };
+        let mut command = Command::new("setpriv");
+        command.args([format!("--reuid={user}"), format!("--regid={user}")]);
+        command.arg("--clear-groups").arg(program);
+        command
+    }
+
+    fn run(&self, program: &str, arguments: &[&str]) -> anyhow::Result<()> {
+        let output = self.command(program).args(arguments).stdin(Stdio::null()).output()?;
+        if !output.status.success() {
+            bail!("{program}: {}", String::from_utf8_lossy(&output.stderr).trim());
+        }
+        Ok(())
+    }
+}
+
+/// Starts the three servers with their defaults, which sync every transaction.
+pub(super) async fn start(
+    programs: PathBuf,
+    within: Option<&Path>,
+) -> anyhow::Result<(Servers, tempfile::TempDir)> {
+    let dir = directory(within)?;
+    let mut start = Start { programs, user: None };
+    if std::fs::metadata(dir.path())?.uid() == 0 {
+        let id = Command::new("id").args(["-u", USER]).output()?.stdout;
+        let id = String::from_utf8(id)?.trim().parse().context("PostgreSQL's user does not exist")?;
+        chown(dir.path(), Some(id), Some(id))?;
+        start.user = Some(id);
+    }
+    let place = |number: usize| dir.path().join(format!("p{number}")).display().to_string();
+    let mut servers = Servers::default();
+    for number in 0..3 {
+        let address = free_address()?;
+        let (port, place) = (address.port().to_string(), place(number));
+        match servers.addresses.first() {
+            None => start.run("initdb", &["-D", &place, "-U", USER, "-A", "trust", "--no-sync"])?,
+            Some(first) => {
+                let primary = format!("postgres://{USER}@{first}/?application_name=p{number}");
+                let began = Instant::now();
+                while let Err(error) =
+                    start.run("pg_basebackup", &["-D", &place, "-R", "-c", "fast", "-d", &primary])
+                {
+                    if began.elapsed() > TIMEOUT {
+                        return Err(error);
+                    }
+                    sleep(std::time::Duration::from_millis(200)).await;
+                }
+            }
+        }
+        let mut command = start.command("postgres");
+        command.args(["-D", &place, "-p", &port, "-h", "127.0.0.1", "-k", ""]);
+        command.args(["-c", "synchronous_standby_names=ANY 1 (p1, p2)"]);
+        let log = dir.path().join(format!("p{number}.log"));
+        // At SIGQUIT it ends all of its processes at once, and syncs nothing.
+        servers.servers.push(Server::start(command, &log)?.ended_by("QUIT"));
+        servers.addresses.push(address.to_string());
+    }
+    Ok((servers, dir))
+}

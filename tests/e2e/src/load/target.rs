@@ -1,0 +1,53 @@
+//! Where the program `journal` runs to reach the member of a pod.
+
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+
+use synod_cluster::images::{self, Profile};
+use synod_cluster::{Cluster, Exec, Result};
+
+/// The pod that a writer appends to, and where the writer runs.
+#[derive(Debug, Clone)]
+pub struct Target {
+    /// The Kubernetes cluster.
+    pub cluster: Cluster,
+    /// The pod's namespace.
+    pub namespace: String,
+    /// The pod, which may be replaced by another one with the same name.
+    pub pod: String,
+    /// The application's container, which contains the program `journal`. Without one, the program runs on this machine and
+    /// connects to the socket in the sidecar's container.
+    pub container: Option<String>,
+}
+
+/// A command that runs `journal`.
+pub(super) struct Journal {
+    pub(super) command: Command,
+    /// Sends it SIGTERM, if it runs in a container.
+    pub(super) terminate: Option<Command>,
+    /// The root directory of the sidecar's container, if it runs on this machine. It is gone when that container has ended.
+    pub(super) sidecar: Option<PathBuf>,
+}
+
+impl Target {
+    /// Prepares to run `journal` with these arguments. Fails if the container does not run.
+    pub(super) fn journal(&self, args: &[&str]) -> Result<Journal> {
+        let Target { cluster, namespace, pod, container } = self;
+        let mut journal = match container {
+            Some(container) => {
+                let args = [&["journal"], args].concat();
+                let Exec { command, terminate } = cluster.exec_on_node(namespace, pod, container, &args)?;
+                Journal { command, terminate: Some(terminate), sidecar: None }
+            }
+            None => {
+                let root =
+                    PathBuf::from(format!("/proc/{}/root", cluster.container(namespace, pod, "synod")?.pid));
+                let mut command = Command::new(images::built(&crate::root(), "journal", Profile::Dev));
+                command.args(args).env("SYNOD_SOCKET", root.join("run/synod/synod.sock"));
+                Journal { command, terminate: None, sidecar: Some(root) }
+            }
+        };
+        journal.command.stdin(Stdio::null());
+        Ok(journal)
+    }
+}

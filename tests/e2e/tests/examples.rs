@@ -1,0 +1,116 @@
+//! Runs an example of each language in pods: no write is lost when the leader's pod is deleted.
+
+use serde_json::Value;
+use synod_cluster::{Result, run};
+use synod_e2e::Test;
+
+/// A key-value store in pods: how a value is written and read through one of them.
+struct Store<'a> {
+    test: &'a Test,
+    name: &'a str,
+    set: &'a dyn Fn(&str, &str, &str) -> Result<String>,
+    get: &'a dyn Fn(&str, &str) -> Result<String>,
+}
+
+impl Store<'_> {
+    /// Writes through the leader's pod, deletes it, writes through another one, and reads both in every pod.
+    fn survives_a_deleted_leader(&self) {
+        let pods = [0, 1, 2].map(|number| format!("{}-{number}", self.name));
+        let leader = self.test.leader(self.name);
+        let other = pods.iter().find(|pod| **pod != leader).unwrap();
+        for pod in [&leader, other] {
+            self.first_response(pod, "before");
+        }
+        (self.set)(&leader, "before", "written").unwrap();
+        let uids = self.test.pod_uids(&[&leader]);
+        self.test.kubectl(&["delete", "pod", &leader, "--wait=false"]);
+        (self.set)(other, "meanwhile", "written-too").unwrap();
+        self.test.wait_replaced(&[&leader], &uids);
+        for pod in &pods {
+            assert_eq!(self.first_response(pod, "before"), "written", "in {pod}");
+            assert_eq!((self.get)(pod, "meanwhile").unwrap(), "written-too", "in {pod}");
+        }
+    }
+
+    /// Waits until the program in a pod has started, and returns what it reads.
+    fn first_response(&self, pod: &str, key: &str) -> String {
+        self.test.wait(&format!("the store in {pod}"), 120, || (self.get)(pod, key).ok())
+    }
+}
+
+/// Makes a request to a pod's port 8080 through the API server: a PUT if there is a body, otherwise a GET.
+fn request(test: &Test, pod: &str, path: &str, body: Option<&str>) -> Result<String> {
+    let url = format!("/api/v1/namespaces/{}/pods/{pod}:8080/proxy/{path}", test.namespace);
+    match body {
+        Some(body) => {
+            let mut put = test.cluster.kubectl();
+            run::output_with_input(put.args(["replace", "--raw", &url, "-f", "-"]), body.as_bytes())
+        }
+        None => test.try_kubectl(&["get", "--raw", &url]),
+    }
+}
+
+/// For a store that has its keys and values in the request's path.
+fn survives_a_deleted_leader_by_path(language: &str) {
+    let test = Test::new(&format!("recipe-{language}"));
+    test.install_operator();
+    let name = format!("kv-{language}");
+    test.apply_example(&name);
+    let store = Store {
+        test: &test,
+        name: &name,
+        set: &|pod, key, value| request(&test, pod, &format!("{key}/{value}"), Some("")),
+        get: &|pod, key| request(&test, pod, key, None),
+    };
+    store.survives_a_deleted_leader();
+}
+
+#[test]
+#[ignore = "suite: e2e"]
+fn go_survives_a_deleted_leader() {
+    survives_a_deleted_leader_by_path("go");
+}
+
+#[test]
+#[ignore = "suite: e2e"]
+fn rust_survives_a_deleted_leader() {
+    survives_a_deleted_leader_by_path("rust");
+}
+
+#[test]
+#[ignore = "suite: e2e"]
+fn python_survives_a_deleted_leader() {
+    let test = Test::new("recipe-python");
+    test.install_operator();
+    test.apply_example("kv-python");
+    let run = |pod: &str, args: &[&str]| {
+        let exec = ["exec", pod, "-c", "kv-python", "--", "python", "/kv.py"];
+        test.try_kubectl(&[&exec[..], args].concat()).map(|output| output.trim().to_owned())
+    };
+    let store = Store {
+        test: &test,
+        name: "kv-python",
+        set: &|pod, key, value| run(pod, &["set", key, value]),
+        get: &|pod, key| run(pod, &["get", key]),
+    };
+    store.survives_a_deleted_leader();
+}
+
+#[test]
+#[ignore = "suite: e2e"]
+fn typescript_survives_a_deleted_leader() {
+    let test = Test::new("recipe-typescript");
+    test.install_operator();
+    test.apply_example("kv-typescript");
+    let store = Store {
+        test: &test,
+        name: "kv-typescript",
+        set: &|pod, key, value| request(&test, pod, &format!("values?key={key}"), Some(value)),
+        get: &|pod, key| {
+            let response: Value =
+                serde_json::from_str(&request(&test, pod, &format!("values?key={key}"), None)?).unwrap();
+            Ok(response["value"].as_str().unwrap_or_default().to_owned())
+        },
+    };
+    store.survives_a_deleted_leader();
+}
