@@ -1,4 +1,4 @@
-//! The program of docs/socket.md, "The first minute".
+//! The program of docs/socket.md, "Quick start with gRPC".
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {

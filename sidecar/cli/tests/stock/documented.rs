@@ -1,4 +1,4 @@
-//! The programs in docs/socket.md, "The first minute", exactly as printed there: each appends with a key and
+//! The programs in docs/socket.md, "Quick start with gRPC", exactly as printed there: each appends with a key and
 //! reads the log, twice.
 
 use super::*;

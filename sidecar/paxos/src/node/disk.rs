@@ -107,7 +107,7 @@ impl Disk {
         self.chosen_durable
     }
 
-    /// Whether no write is in progress; batches are formed only then (docs: performance.md, "How", 1).
+    /// Whether no write is in progress; batches are formed only then (docs: performance.md, "Techniques", 1).
     pub(super) fn is_idle(&self) -> bool {
         self.completed_sequence + 1 == self.next_sequence
     }
