@@ -199,7 +199,7 @@ async fn a_bootstrap_member_that_waits_for_a_lost_one_starts_over() {
     assert_eq!(append(&member.client(), "first").await, 1);
 }
 
-/// docs: protocol.md, "Hand-over"; operator-rules.md, "Pod": the preStop hook.
+/// docs: protocol.md, "Leadership transfer"; operator-rules.md, "Pod": the preStop hook.
 #[tokio::test(flavor = "multi_thread")]
 async fn leadership_is_transferred() {
     let cluster = Cluster::of(3).await;

@@ -240,7 +240,7 @@ fn format_1_directory_is_inspected_in_a_copy() {
     assert_eq!(std::fs::read(dir.path().join(LEGACY)).unwrap(), before);
 }
 
-/// docs: protocol.md, "Quorum lost for good": a dry run first, an attestation for each missing voter, an
+/// docs: protocol.md, "Disaster recovery": a dry run first, an attestation for each missing voter, an
 /// untouched source, and a cluster of one that continues from the recovered log.
 #[test]
 #[ignore = "suite: process"]

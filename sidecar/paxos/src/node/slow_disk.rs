@@ -1,5 +1,5 @@
 //! A leader whose disk delays its appends transfers leadership to a member with a faster one (docs: protocol.md,
-//! "Hand-over").
+//! "Leadership transfer").
 
 use super::Node;
 use crate::io::Notice;

@@ -1,4 +1,4 @@
-//! docs: protocol.md, "Quorum lost for good".
+//! docs: protocol.md, "Disaster recovery".
 
 use super::{append, batch, texts};
 use crate::common::lab::{Lab, accepted, ballot, m};
