@@ -1,8 +1,8 @@
-// Command singleton runs a command beside the member that leads, and nowhere else:
+// Command singleton runs a command only in the leader's pod:
 //
 //	singleton [-lease 5s] COMMAND [ARGUMENT...]
 //
-// Start it beside every member. When another member leads, the command is killed here before it starts there. If the
+// Start it in every pod. When another member leads, the command is killed here before it starts there. If the
 // command ends by itself, singleton ends with its exit code.
 package main
 
@@ -44,18 +44,18 @@ func main() {
 			log.Fatal(err)
 		}
 		if role.Leads {
-			end = begin(ctx, client, turn{epoch: role.FencingEpoch, lease: *lease, command: flag.Args()})
+			end = begin(ctx, client, term{epoch: role.FencingEpoch, lease: *lease, command: flag.Args()})
 		}
 	}
 }
 
-// begin takes a turn, and returns what ends it: a function that returns when the command does not run any more.
-func begin(ctx context.Context, client *synod.Client, turn turn) func() {
+// begin starts a term. The returned function ends it, and blocks until the command has exited.
+func begin(ctx context.Context, client *synod.Client, term term) func() {
 	ctx, cancel := context.WithCancel(ctx)
 	over := make(chan struct{})
 	go func() {
 		defer close(over)
-		turn.take(ctx, client)
+		term.serve(ctx, client)
 	}()
 	return func() {
 		cancel()

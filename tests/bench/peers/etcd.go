@@ -18,7 +18,7 @@ var next atomic.Uint64
 func key() string { return fmt.Sprintf("%016x", next.Add(1)) }
 
 func etcdClient(server string) (*clientv3.Client, error) {
-	// Without a log: it would have a line for each call that a dead leader held up.
+	// No logger: it would print a line for each request that a dead leader delays.
 	return clientv3.New(clientv3.Config{Endpoints: []string{server}, DialTimeout: 10 * time.Second, Logger: zap.NewNop()})
 }
 

@@ -14,24 +14,24 @@ import (
 	"strings"
 )
 
-// call is what one client does again and again.
+// call is the request that a client repeats.
 type call func(context.Context) error
 
 var (
 	system      = flag.String("system", "etcd", "etcd, nats, postgres or synod")
 	endpoints   = flag.String("endpoints", "", "the addresses of all servers")
 	work        = flag.String("work", "append", "append, read (linearizable) or local (what the server itself has)")
-	follower    = flag.Bool("follower", false, "call a server that does not lead")
+	follower    = flag.Bool("follower", false, "send requests to a follower")
 	leader      = flag.Bool("leader", false, "only print the address of the leader")
-	clients     = flag.Int("clients", 1, "calls under way at a time")
-	connections = flag.Int("connections", 8, "connections that they share")
+	clients     = flag.Int("clients", 1, "concurrent requests")
+	connections = flag.Int("connections", 8, "connections that the clients share")
 	size        = flag.Int("size", 100, "bytes of a value")
-	batch       = flag.Int("batch", 1, "values in a call")
+	batch       = flag.Int("batch", 1, "values per request")
 	pipelined   = flag.Bool("pipelined", false, "nats: publish asynchronously, and await the acknowledgement")
 	seconds     = flag.Float64("seconds", 5, "how long to measure")
 	warmUp      = flag.Float64("warm-up", 1, "how long to warm up before")
-	rate        = flag.Float64("rate", 0, "calls that are due each second; 0: each client calls again at once")
-	times       = flag.Bool("times", false, "print when each answer came")
+	rate        = flag.Float64("rate", 0, "offered requests per second; 0 for a closed loop")
+	times       = flag.Bool("times", false, "print the time of each response")
 	quantiles   = flag.String("quantiles", "0.5,0.99", "the latencies to print")
 )
 
@@ -39,7 +39,7 @@ func main() {
 	flag.Parse()
 	log.SetFlags(0)
 	servers := strings.Split(*endpoints, ",")
-	leading, err := leads(servers)
+	leading, err := leaderIndex(servers)
 	if err != nil {
 		log.Fatalf("%s: %v", *system, err)
 	}
@@ -59,8 +59,8 @@ func main() {
 	}
 }
 
-// leads gives the place of the server that leads.
-func leads(servers []string) (int, error) {
+// leaderIndex returns the index of the leader.
+func leaderIndex(servers []string) (int, error) {
 	switch *system {
 	case "etcd":
 		return etcdLeader(servers)
@@ -73,7 +73,7 @@ func leads(servers []string) (int, error) {
 	return 0, nil
 }
 
-// connect gives each connection's call.
+// connect returns one call per connection.
 func connect(server string) ([]call, error) {
 	var calls []call
 	for range min(*connections, *clients) {

@@ -14,26 +14,26 @@ import (
 
 // result is what this program prints.
 type result struct {
-	// Calls that were answered within the measured time.
+	// Requests that completed within the measured time.
 	Answered int `json:"answered"`
-	// Calls that were answered at all, those of the warm-up too.
+	// All completed requests, including the warm-up.
 	All    int   `json:"all"`
 	Failed int64 `json:"failed"`
-	// Calls that were due within the measured time, answered then or later.
+	// Requests that were scheduled within the measured time, whenever they completed.
 	Due     int     `json:"due"`
 	Seconds float64 `json:"seconds"`
-	// Of these calls, in microseconds, at each of the quantiles.
+	// Latency of these requests in microseconds, at each of the quantiles.
 	Latencies []int64 `json:"latencies_us"`
-	// What this process computed, in microseconds.
+	// CPU time of this process, in microseconds.
 	CPU int64 `json:"cpu_us"`
-	// When answers came, in microseconds since 1970.
+	// Response times, in microseconds since 1970.
 	Times []int64 `json:"times_us"`
 }
 
 // window is the measured time.
 type window struct{ begin, end time.Time }
 
-// record is what one client saw.
+// record holds the results of one client.
 type record struct {
 	answered, all int
 	latencies     []int64
@@ -65,8 +65,8 @@ func (r *record) call(one call, due time.Time, w window) error {
 	return nil
 }
 
-// schedule gives the times at which calls are due, whether or not earlier ones were answered. A latency that is counted
-// from there has in it how long the call waited for a client.
+// schedule yields the send times of an open loop. Latency is measured from these times, which avoids coordinated
+// omission.
 func schedule(w window) <-chan time.Time {
 	due := make(chan time.Time, 1<<20)
 	go func() {
@@ -88,7 +88,7 @@ func schedule(w window) <-chan time.Time {
 	return due
 }
 
-// measure has all clients call, each one call at a time.
+// measure runs all clients, each with one request in flight.
 func measure(calls []call) result {
 	begin := time.Now().Add(time.Duration(*warmUp * float64(time.Second)))
 	w := window{begin, begin.Add(time.Duration(*seconds * float64(time.Second)))}
@@ -132,7 +132,7 @@ func sum(records []record, failed int64) result {
 		all.Times = append(all.Times, one.times...)
 	}
 	if len(latencies) == 0 {
-		log.Fatalf("no call was answered; %d failed", failed)
+		log.Fatalf("no request completed; %d failed", failed)
 	}
 	all.Due = len(latencies)
 	slices.Sort(latencies)

@@ -53,8 +53,7 @@ func natsStream(server string) (call, error) {
 	}, nil
 }
 
-// natsLeader makes the stream where there is none, and gives the place of the server that leads it: a message that is
-// published elsewhere takes one hop more.
+// natsLeader creates the stream if needed, and returns the index of its leader: publishing elsewhere adds a hop.
 func natsLeader(servers []string) (int, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()

@@ -9,21 +9,20 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 )
 
-// most is the number of connections that a PostgreSQL server takes by default, without those that it keeps for itself.
-const most = 96
+// maxConnections is PostgreSQL's default connection limit, less the reserved connections.
+const maxConnections = 96
 
 func postgresPool(server string, connections int) (*pgxpool.Pool, error) {
 	address := fmt.Sprintf("postgres://postgres@%s/postgres?sslmode=disable&pool_max_conns=%d", server, connections)
 	return pgxpool.New(context.Background(), address)
 }
 
-// postgres inserts rows. A connection has one statement at a time, so that there is one for each client where the server
-// takes so many.
+// postgres inserts rows. A connection runs one statement at a time, so each client gets its own, up to the limit.
 func postgres(server string) (call, error) {
 	if *work != "append" {
 		return nil, errors.New("only appends are measured")
 	}
-	pool, err := postgresPool(server, max(1, min(*clients, most)/(*connections)))
+	pool, err := postgresPool(server, max(1, min(*clients, maxConnections)/(*connections)))
 	if err != nil {
 		return nil, err
 	}
@@ -44,7 +43,7 @@ func postgres(server string) (call, error) {
 	}, nil
 }
 
-// postgresLeader makes the table where there is none. The first server is the primary.
+// postgresLeader creates the table if needed. The first server is the primary.
 func postgresLeader(servers []string) (int, error) {
 	pool, err := postgresPool(servers[0], 1)
 	if err != nil {

@@ -12,21 +12,21 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// plain passes messages that are encoded already, so that this program needs no generated code.
-type plain struct{}
+// rawCodec passes messages that are encoded already, so that this program needs no generated code.
+type rawCodec struct{}
 
-func (plain) Name() string { return "proto" }
+func (rawCodec) Name() string { return "proto" }
 
-func (plain) Marshal(message any) (mem.BufferSlice, error) {
+func (rawCodec) Marshal(message any) (mem.BufferSlice, error) {
 	return mem.BufferSlice{mem.SliceBuffer(*message.(*[]byte))}, nil
 }
 
-func (plain) Unmarshal(data mem.BufferSlice, message any) error {
+func (rawCodec) Unmarshal(data mem.BufferSlice, message any) error {
 	*message.(*[]byte) = data.Materialize()
 	return nil
 }
 
-var _ encoding.CodecV2 = plain{}
+var _ encoding.CodecV2 = rawCodec{}
 
 // synod appends with a unary call on a member's socket.
 func synod(socket string) (call, error) {
@@ -40,14 +40,14 @@ func synod(socket string) (call, error) {
 	value := bytes.Repeat([]byte("x"), *size)
 	return func(ctx context.Context) error {
 		// AppendRequest.entries
-		var request, answer []byte
+		var request, response []byte
 		for range *batch {
 			request = protowire.AppendTag(request, 1, protowire.BytesType)
 			request = protowire.AppendBytes(request, value)
 		}
-		err := connection.Invoke(ctx, "/synod.v1.Log/Append", &request, &answer, grpc.ForceCodecV2(plain{}))
-		if err == nil && len(answer) == 0 {
-			err = errors.New("the answer has no index")
+		err := connection.Invoke(ctx, "/synod.v1.Log/Append", &request, &response, grpc.ForceCodecV2(rawCodec{}))
+		if err == nil && len(response) == 0 {
+			err = errors.New("the response has no index")
 		}
 		return err
 	}, nil

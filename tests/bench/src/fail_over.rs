@@ -1,7 +1,7 @@
 //! How long writers wait when the leader's process is killed, or it transfers leadership.
 
 use crate::Format;
-use crate::storage::cluster::{Cluster, Setup, until};
+use crate::cluster::{Cluster, Setup, until};
 use clap::{Args, ValueEnum};
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -21,7 +21,7 @@ pub(crate) struct Options {
     /// How to end them.
     #[arg(long, value_enum, default_value_t = By::Kill)]
     by: By,
-    /// text for people, json for programs: an object a kill, then one for all.
+    /// Output format. json prints one object per kill, then a summary.
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
     output: Format,
 }
@@ -45,40 +45,40 @@ const GAPS_AROUND_KILL: usize = 3;
 
 /// A client that appends one entry after the other.
 struct Writer {
-    answered: Arc<Mutex<Vec<Instant>>>,
+    completed: Arc<Mutex<Vec<Instant>>>,
     task: JoinHandle<()>,
 }
 
 impl Writer {
     fn start(client: Client) -> Writer {
-        let answered: Arc<Mutex<Vec<Instant>>> = Arc::default();
-        let answers = answered.clone();
+        let completed: Arc<Mutex<Vec<Instant>>> = Arc::default();
+        let responses = completed.clone();
         let task = tokio::spawn(async move {
             loop {
                 match client.append("one of many").await {
-                    Ok(_) => answers.lock().push(Instant::now()),
+                    Ok(_) => responses.lock().push(Instant::now()),
                     Err(error) => eprintln!("an append failed: {error}"),
                 }
             }
         });
-        Writer { answered, task }
+        Writer { completed, task }
     }
 
     /// The longest time between two responses of which the later one came after `from` and the earlier one before
     /// `to`; `None` until a response came after `to`.
     fn longest(&self, from: Instant, to: Instant) -> Option<Duration> {
-        let answered = self.answered.lock();
-        answered.last().filter(|last| **last >= to)?;
-        let during = answered.windows(2).filter(|pair| pair[1] > from && pair[0] < to);
+        let completed = self.completed.lock();
+        completed.last().filter(|last| **last >= to)?;
+        let during = completed.windows(2).filter(|pair| pair[1] > from && pair[0] < to);
         during.map(|pair| pair[1] - pair[0]).max()
     }
 
     /// The longest time without a response around `from`; `None` until the responses after it have come.
     fn gap(&self, from: Instant) -> Option<Duration> {
-        let answered = self.answered.lock();
-        let first = answered.partition_point(|at| *at < from).saturating_sub(1);
+        let completed = self.completed.lock();
+        let first = completed.partition_point(|at| *at < from).saturating_sub(1);
         // Requests that were in flight at the kill may still be completed. Later gaps are caused by the disk.
-        let around = answered.get(first..=first + GAPS_AROUND_KILL)?;
+        let around = completed.get(first..=first + GAPS_AROUND_KILL)?;
         around.windows(2).map(|pair| pair[1] - pair[0]).max()
     }
 }
@@ -153,7 +153,7 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
         max_ms: at(1_000),
     };
     if options.by == By::Kill {
-        crate::report::note("fail-over", &gaps)?;
+        crate::report::record("fail-over", &gaps)?;
     }
     match options.output {
         Format::Json => println!("{}", serde_json::to_string(&gaps)?),

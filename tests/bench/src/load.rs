@@ -72,7 +72,7 @@ pub(crate) struct Load {
     /// at once.
     #[arg(long, value_name = "N")]
     pub(crate) rate: Option<f64>,
-    /// text for people, json for programs.
+    /// Output format.
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
     pub(crate) output: Format,
 }
@@ -234,7 +234,7 @@ async fn run(load: &Load, all: Vec<Request>, shape: Shape) -> anyhow::Result<Out
         entry_bytes: shape.entry_bytes,
         batch: shape.batch,
         seconds: stats.seconds,
-        calls: stats.answered,
+        calls: stats.completed,
         failed: stats.failed,
         entries_per_second: stats.rate() * f64::from(shape.batch),
         p50_ms: stats.millis(0.5),

@@ -4,6 +4,7 @@
 //! Latencies are those of single requests, from the request to its response.
 #![forbid(unsafe_code)]
 
+mod cluster;
 mod compare;
 mod fail_over;
 mod load;
@@ -17,7 +18,7 @@ mod storage;
 use clap::{Parser, Subcommand};
 use load::{AppendOptions, Format, ReadOptions};
 
-/// Measure what a cluster does. To start one: `synod-sidecar dev`.
+/// Benchmark a cluster. To start one: `synod-sidecar dev`.
 #[derive(Debug, Parser)]
 #[command(name = "synod-bench", version, max_term_width = 80)]
 struct Cli {
@@ -27,9 +28,9 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Append for a while, with a number of clients at a time.
+    /// Append with concurrent clients.
     Append(AppendOptions),
-    /// Read single entries for a while, with a number of clients at a time.
+    /// Read single entries with concurrent clients.
     Read(ReadOptions),
     /// Start etcd, NATS and Synod, three servers each, and compare them, one after the other in each round. All results
     /// go to target/bench/report.json.
@@ -44,7 +45,7 @@ enum Command {
     /// Start three sidecars, append at full speed for an hour, and watch memory and files.
     #[command(alias = "endure")]
     Soak(scale::SoakOptions),
-    /// Start sidecars and measure what their sockets do.
+    /// Start sidecars and benchmark their socket API.
     #[command(subcommand)]
     Socket(socket::Command),
     /// Start sidecars and measure their storage.

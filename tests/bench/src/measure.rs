@@ -37,7 +37,8 @@ pub(crate) struct Span {
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub(crate) struct LoadStats {
     /// Requests that were completed within the measured time.
-    pub(crate) answered: u64,
+    #[serde(rename = "answered")]
+    pub(crate) completed: u64,
     /// Requests that were completed at all, those of the warm-up too.
     pub(crate) all: u64,
     pub(crate) failed: u64,
@@ -48,7 +49,7 @@ pub(crate) struct LoadStats {
     pub(crate) latencies_us: Vec<u64>,
     /// User and system time of the clients' process, in microseconds.
     pub(crate) cpu_us: u64,
-    /// When responses came, in microseconds since 1970. The other systems' program omits them unless asked.
+    /// When responses came, in microseconds since 1970. The other systems' program prints them only with `--times`.
     #[serde(default)]
     pub(crate) times_us: Option<Vec<u64>>,
 }
@@ -56,20 +57,20 @@ pub(crate) struct LoadStats {
 impl LoadStats {
     /// Completed requests a second.
     pub(crate) fn rate(&self) -> f64 {
-        self.answered as f64 / self.seconds
+        self.completed as f64 / self.seconds
     }
 
     /// A latency in milliseconds.
     pub(crate) fn millis(&self, quantile: f64) -> f64 {
-        let place = QUANTILES.iter().position(|one| *one >= quantile);
-        place.and_then(|place| self.latencies_us.get(place)).map_or(0.0, |micros| *micros as f64 / 1_000.0)
+        let index = QUANTILES.iter().position(|one| *one >= quantile);
+        index.and_then(|index| self.latencies_us.get(index)).map_or(0.0, |micros| *micros as f64 / 1_000.0)
     }
 }
 
 /// What one client saw.
 #[derive(Default)]
 struct Record {
-    answered: u64,
+    completed: u64,
     failed: u64,
     /// In microseconds.
     latencies: Vec<u32>,
@@ -138,7 +139,7 @@ async fn client<C: Call>(mut call: C, (begin, end): (Instant, Instant), due: Opt
         }
         let now = Instant::now();
         record.times.push(now_us());
-        record.answered += u64::from((begin..end).contains(&now));
+        record.completed += u64::from((begin..end).contains(&now));
         if sent >= begin {
             record.latencies.push(micros(now - sent));
         }
@@ -150,7 +151,7 @@ async fn client<C: Call>(mut call: C, (begin, end): (Instant, Instant), due: Opt
 /// # Errors
 /// If no request was acknowledged.
 pub(crate) async fn measure<C: Call>(calls: Vec<C>, clients: u32, span: Span) -> anyhow::Result<LoadStats> {
-    let cpu = crate::storage::cluster::usage("self").cpu;
+    let cpu = crate::cluster::usage("self").cpu;
     let start = Instant::now();
     let begin = start + span.warm_up;
     let end = begin + span.measured;
@@ -171,13 +172,13 @@ pub(crate) async fn measure<C: Call>(calls: Vec<C>, clients: u32, span: Span) ->
     times.sort_unstable();
     let at = |quantile: f64| latencies[((latencies.len() as f64 * quantile) as usize).min(last)];
     Ok(LoadStats {
-        answered: records.iter().map(|record| record.answered).sum(),
+        completed: records.iter().map(|record| record.completed).sum(),
         all: times.len() as u64,
         due: latencies.len() as u64,
         failed,
         seconds: span.measured.as_secs_f64(),
         latencies_us: QUANTILES.iter().map(|quantile| u64::from(at(*quantile))).collect(),
-        cpu_us: ((crate::storage::cluster::usage("self").cpu - cpu) * 1e6) as u64,
+        cpu_us: ((crate::cluster::usage("self").cpu - cpu) * 1e6) as u64,
         times_us: Some(times),
     })
 }

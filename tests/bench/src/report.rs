@@ -41,7 +41,8 @@ pub(crate) enum ClientMode {
 pub(crate) struct Measurement {
     pub(crate) work: String,
     pub(crate) system: System,
-    pub(crate) way: ClientMode,
+    #[serde(rename = "way")]
+    pub(crate) client_mode: ClientMode,
     pub(crate) round: u32,
     /// Offered requests per second; none in a closed loop.
     pub(crate) rate: Option<f64>,
@@ -50,27 +51,27 @@ pub(crate) struct Measurement {
     /// At each of [`crate::measure::QUANTILES`].
     pub(crate) latencies_ms: Vec<f64>,
     pub(crate) failed: u64,
-    /// Microseconds of processor time for an entry, in each process.
+    /// Microseconds of CPU time per entry, in each process.
     pub(crate) client_us: f64,
     pub(crate) leader_us: f64,
     pub(crate) follower_us: f64,
     /// Bytes that a server wrote to its disk for each byte of payload: the mean of all three.
     pub(crate) written: f64,
-    /// The part of the machine's processor time that neither the clients nor the system's servers used.
+    /// The part of the machine's CPU time that neither the clients nor the system's servers used.
     pub(crate) elsewhere: f64,
     /// The median duration of a small durable write on the same disk, just before this round.
     pub(crate) durable_write_ms: f64,
 }
 
 impl Measurement {
-    /// Microseconds of processor time for an entry, in all processes together.
+    /// Microseconds of CPU time per entry, in all processes together.
     pub(crate) fn all_us(&self) -> f64 {
         self.client_us + self.leader_us + 2.0 * self.follower_us
     }
 
     pub(crate) fn latency(&self, quantile: f64) -> f64 {
-        let place = crate::measure::QUANTILES.iter().position(|one| *one >= quantile);
-        place.and_then(|place| self.latencies_ms.get(place)).copied().unwrap_or_default()
+        let index = crate::measure::QUANTILES.iter().position(|one| *one >= quantile);
+        index.and_then(|index| self.latencies_ms.get(index)).copied().unwrap_or_default()
     }
 }
 
@@ -86,7 +87,8 @@ pub(crate) struct LeaderKill {
     pub(crate) from_ms: f64,
     pub(crate) each_ms: f64,
     /// The number of responses in each bucket of `each_ms`.
-    pub(crate) answers: Vec<u32>,
+    #[serde(rename = "answers")]
+    pub(crate) responses: Vec<u32>,
 }
 
 /// The origin of results.
@@ -103,8 +105,10 @@ pub(crate) struct Run {
 pub(crate) struct Report {
     /// By the name of a workload or of another measurement.
     pub(crate) runs: BTreeMap<String, Run>,
-    pub(crate) figures: Vec<Measurement>,
-    pub(crate) deaths: Vec<LeaderKill>,
+    #[serde(rename = "figures")]
+    pub(crate) results: Vec<Measurement>,
+    #[serde(rename = "deaths")]
+    pub(crate) leader_kills: Vec<LeaderKill>,
     /// The results of other commands, by name.
     pub(crate) others: BTreeMap<String, serde_json::Value>,
 }
@@ -170,18 +174,18 @@ impl Report {
     }
 
     /// The results of a system for a workload, in the order of their rounds.
-    pub(crate) fn of(&self, work: &str, system: System, way: ClientMode) -> Vec<&Measurement> {
+    pub(crate) fn of(&self, work: &str, system: System, client_mode: ClientMode) -> Vec<&Measurement> {
         let is = |measurement: &&Measurement| {
-            measurement.work == work && measurement.system == system && measurement.way == way
+            measurement.work == work && measurement.system == system && measurement.client_mode == client_mode
         };
-        self.figures.iter().filter(is).collect()
+        self.results.iter().filter(is).collect()
     }
 }
 
 /// Adds the results of another command to the report.
-pub(crate) fn note(name: &str, figures: &impl Serialize) -> anyhow::Result<()> {
+pub(crate) fn record(name: &str, results: &impl Serialize) -> anyhow::Result<()> {
     let mut report = Report::load()?;
     report.runs.insert(name.to_owned(), Run::this());
-    report.others.insert(name.to_owned(), serde_json::to_value(figures)?);
+    report.others.insert(name.to_owned(), serde_json::to_value(results)?);
     report.save()
 }

@@ -47,17 +47,17 @@ impl Components<'_> {
     /// A node's container runtime.
     pub(crate) fn containerd(&self, node: &Node) -> Process {
         let config = node.state.join("containerd.toml").display().to_string();
-        self.inside(node, "containerd", vec!["--config".into(), config])
+        self.on_node(node, "containerd", vec!["--config".into(), config])
     }
 
     /// A node's agent.
     pub(crate) fn kubelet(&self, node: &Node) -> Process {
-        self.inside(node, "kubelet", config::kubelet(self.layout, node))
+        self.on_node(node, "kubelet", config::kubelet(self.layout, node))
     }
 
     /// A node's service proxy.
     pub(crate) fn proxy(&self, node: &Node) -> Process {
-        self.inside(node, "kube-proxy", config::proxy(self.layout, node))
+        self.on_node(node, "kube-proxy", config::proxy(self.layout, node))
     }
 
     /// A node's NetworkPolicy agent, which [`crate::Cluster::enforce_policies`] starts.
@@ -84,7 +84,7 @@ impl Components<'_> {
         self.process(name.to_owned(), program, args, self.layout.netns(), None)
     }
 
-    fn inside(&self, node: &Node, program: &str, args: Vec<String>) -> Process {
+    fn on_node(&self, node: &Node, program: &str, args: Vec<String>) -> Process {
         let name = format!("{program}-{}", node.name);
         self.process(name, program, args, node.netns.clone(), Some(node.mountns.clone()))
     }

@@ -8,7 +8,9 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use crate::layout::{Layout, Node};
-use crate::policies::QUEUE;
+
+/// Number of the netfilter queue. Queues belong to a network namespace, so every node can use the same number.
+pub(crate) const QUEUE: u16 = 100;
 
 /// The image of pod sandboxes.
 const PAUSE_IMAGE: &str = "localhost/pause:1";
@@ -42,7 +44,7 @@ pub(crate) fn api_server(layout: &Layout) -> Vec<String> {
         flag("etcd-servers", "http://127.0.0.1:2379"),
         flag("secure-port", 6443),
         // This machine uses IPv4 on its link with every cluster; `::` accepts both families.
-        flag("bind-address", if layout.inside.ipv6 { "::" } else { "0.0.0.0" }),
+        flag("bind-address", if layout.config.ipv6 { "::" } else { "0.0.0.0" }),
         flag("advertise-address", addresses.api),
         flag("service-cluster-ip-range", addresses.services),
         flag("client-ca-file", pki("ca.crt")),
@@ -52,7 +54,7 @@ pub(crate) fn api_server(layout: &Layout) -> Vec<String> {
         flag("kubelet-client-key", pki("admin.key")),
         flag("kubelet-certificate-authority", pki("ca.crt")),
         flag("kubelet-preferred-address-types", "InternalIP"),
-        flag("service-account-issuer", format!("https://kubernetes.default.svc.{}", layout.inside.domain)),
+        flag("service-account-issuer", format!("https://kubernetes.default.svc.{}", layout.config.domain)),
         flag("service-account-key-file", pki("accounts.pub")),
         flag("service-account-signing-key-file", pki("accounts.key")),
         flag("authorization-mode", "Node,RBAC"),
@@ -61,7 +63,7 @@ pub(crate) fn api_server(layout: &Layout) -> Vec<String> {
         // The storage provisioner and Kubernetes' own tests need it; Synod's namespaces do not allow it.
         flag("allow-privileged", true),
     ];
-    let version = layout.inside.kubernetes.mutating_policy_version();
+    let version = layout.config.kubernetes.mutating_policy_version();
     if version != "v1" {
         // Tests imitate platforms with such policies, which are generally available in 1.36.
         args.push(flag("feature-gates", "MutatingAdmissionPolicy=true"));
@@ -141,7 +143,7 @@ pub(crate) fn kubelet_file(layout: &Layout, node: &Node) -> Value {
         "failCgroupV1": false,
         "failSwapOn": false,
         "clusterDNS": [layout.addresses().dns],
-        "clusterDomain": layout.inside.domain,
+        "clusterDomain": layout.config.domain,
         // Otherwise, pods that use the node's resolver would ask this machine's, which they cannot reach.
         "resolvConf": "/dev/null",
         "podLogsDir": node.state.join("pods").display().to_string(),
@@ -239,7 +241,7 @@ Root = {runc}
 /// The manifest of the cluster's DNS.
 pub(crate) fn coredns(layout: &Layout) -> String {
     include_str!("../manifests/coredns.yaml")
-        .replace("DOMAIN", &layout.inside.domain)
+        .replace("DOMAIN", &layout.config.domain)
         .replace("ADDRESS", &layout.addresses().dns.to_string())
 }
 
@@ -352,9 +354,9 @@ mod tests {
     /// With IPv6 and a custom domain, no component is configured with the default domain or ranges.
     #[test]
     fn every_component_has_the_clusters_own_domain_and_addresses() {
-        let inside =
+        let config =
             ClusterConfig { domain: "example.internal".into(), ipv6: true, ..ClusterConfig::default() };
-        let layout = layout().with(&inside).unwrap();
+        let layout = layout().with(&config).unwrap();
         let node = layout.node(1);
         let configs = [
             api_server(&layout).join(" "),

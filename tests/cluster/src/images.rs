@@ -183,12 +183,12 @@ pub fn pack_program(
     profile: Profile,
     folder: &Path,
 ) -> Result<Image> {
-    let inside = format!("/bin/{}", product.bin);
+    let image_path = format!("/bin/{}", product.bin);
     let program = if profile == Profile::Dev { stripped(program, folder)? } else { program.to_owned() };
     ImageSpec {
         name: product.image.into(),
-        files: vec![(program, inside.clone())],
-        entrypoint: vec![inside],
+        files: vec![(program, image_path.clone())],
+        entrypoint: vec![image_path],
         user: USER.into(),
         ..ImageSpec::default()
     }

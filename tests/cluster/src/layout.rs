@@ -126,7 +126,7 @@ pub struct Layout {
     /// The link between this machine and the cluster.
     pub link: Link,
     /// Its domain and addresses.
-    pub inside: ClusterConfig,
+    pub config: ClusterConfig,
 }
 
 /// Four addresses: those of the network, this machine and the cluster, and the broadcast address.
@@ -150,8 +150,8 @@ impl Link {
         let (address, prefix) = text.split_once('/').ok_or_else(wrong)?;
         let base: Ipv4Addr = address.parse().map_err(|_| wrong())?;
         let [a, b, c, d] = base.octets();
-        let inside = a == 10 && (b == 96 || b == 244 || (b == 250 && c == 0));
-        if prefix != "30" || d % 4 != 0 || inside || base.is_loopback() {
+        let reserved = a == 10 && (b == 96 || b == 244 || (b == 250 && c == 0));
+        if prefix != "30" || d % 4 != 0 || reserved || base.is_loopback() {
             return Err(wrong());
         }
         Ok(Link { base })
@@ -236,7 +236,7 @@ impl Layout {
             id,
             state,
             link: link.unwrap_or(derived),
-            inside: ClusterConfig::default(),
+            config: ClusterConfig::default(),
         })
     }
 
@@ -244,14 +244,14 @@ impl Layout {
     ///
     /// # Errors
     /// [`Error::Invalid`] for an invalid domain.
-    pub fn with(self, inside: &ClusterConfig) -> Result<Self> {
-        check_domain(&inside.domain)?;
-        Ok(Layout { inside: inside.clone(), ..self })
+    pub fn with(self, config: &ClusterConfig) -> Result<Self> {
+        check_domain(&config.domain)?;
+        Ok(Layout { config: config.clone(), ..self })
     }
 
     /// The addresses inside the cluster.
     pub(crate) fn addresses(&self) -> &'static Addresses {
-        if self.inside.ipv6 { &V6 } else { &V4 }
+        if self.config.ipv6 { &V6 } else { &V4 }
     }
 
     /// The network namespace of the control plane and the bridge.
@@ -272,7 +272,7 @@ impl Layout {
     /// The node with this number, from 1.
     pub fn node(&self, number: u8) -> Node {
         let name = format!("node{number}");
-        let (address, pods, gateway) = if self.inside.ipv6 {
+        let (address, pods, gateway) = if self.config.ipv6 {
             let n = u16::from(number);
             (
                 Ipv6Addr::new(0xfd00, 0x10, 0x250, 0, 0, 0, 0, 10 + n).into(),
@@ -420,9 +420,9 @@ mod tests {
 
     #[test]
     fn an_ipv6_cluster_has_no_other_addresses() {
-        let inside =
+        let config =
             ClusterConfig { domain: "example.internal".into(), ipv6: true, ..ClusterConfig::default() };
-        let layout = layout("/a", "demo").with(&inside).unwrap();
+        let layout = layout("/a", "demo").with(&config).unwrap();
         let (addresses, nodes) = (layout.addresses(), layout.nodes(MAX_NODES));
         let all = nodes.iter().flat_map(|node| [node.address, node.gateway]);
         let fixed = [addresses.api, addresses.api_service, addresses.dns];
@@ -435,8 +435,8 @@ mod tests {
     #[test]
     fn invalid_domain_is_rejected() {
         for domain in ["", "Example.internal", "a..b", "a.", "-a.b", "a b"] {
-            let inside = ClusterConfig { domain: domain.into(), ..ClusterConfig::default() };
-            assert!(layout("/a", "demo").with(&inside).is_err(), "{domain}");
+            let config = ClusterConfig { domain: domain.into(), ..ClusterConfig::default() };
+            assert!(layout("/a", "demo").with(&config).is_err(), "{domain}");
         }
     }
 

@@ -12,7 +12,6 @@ mod cgroup;
 mod cluster;
 mod components;
 mod config;
-mod descriptor;
 mod error;
 mod faults;
 pub mod image;

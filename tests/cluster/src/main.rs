@@ -135,10 +135,10 @@ fn run(cli: &Cli) -> Result<ExitCode> {
     match &cli.command {
         Action::Up { which, nodes, version, link, domain, ipv6 } => {
             let link = link.as_deref().map(Link::parse).transpose()?;
-            let inside =
+            let config =
                 ClusterConfig { kubernetes: version.kubernetes, domain: domain.clone(), ipv6: *ipv6 };
             let name = which.name.clone();
-            let cluster = Cluster::new(&Options { name, nodes: *nodes, root: root(cli)?, link, inside })?;
+            let cluster = Cluster::new(&Options { name, nodes: *nodes, root: root(cli)?, link, config })?;
             cluster.up(&progress)?;
             let status = cluster.status()?;
             print(cli, &status, || {
@@ -153,8 +153,8 @@ fn run(cli: &Cli) -> Result<ExitCode> {
         }
         Action::Down { which, quiet } => {
             let progress = if *quiet { Progress::silent() } else { progress };
-            let (name, root, inside) = (which.name.clone(), root(cli)?, ClusterConfig::default());
-            Cluster::new(&Options { name, nodes: 3, root, link: None, inside })?.down(&progress)?;
+            let (name, root, config) = (which.name.clone(), root(cli)?, ClusterConfig::default());
+            Cluster::new(&Options { name, nodes: 3, root, link: None, config })?.down(&progress)?;
         }
         Action::Status(which) => return status(cli, &which.name),
         Action::Kubeconfig(which) => println!("{}", attach(cli, &which.name)?.kubeconfig().display()),

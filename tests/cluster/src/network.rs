@@ -120,7 +120,7 @@ fn ensure_node(layout: &Layout, node: &Node) -> Result<()> {
     run_ip(at, &["link", "set", "lo", "up"])?;
     set_address(at, layout, node.address, "eth0")?;
     run_ip(at, &["link", "set", "eth0", "up"])?;
-    let forward = if layout.inside.ipv6 { "ipv6/conf/all/forwarding" } else { "ipv4/ip_forward" };
+    let forward = if layout.config.ipv6 { "ipv6/conf/all/forwarding" } else { "ipv4/ip_forward" };
     let forward = format!("echo 1 > /proc/sys/net/{forward}");
     run::output(&mut in_namespace(&node.netns, "sh", &["-c", &forward]))?;
     ensure_mount_namespace(node)

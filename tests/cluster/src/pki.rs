@@ -52,10 +52,10 @@ pub(crate) fn ensure(layout: &Layout, nodes: &[Node]) -> Result<()> {
         let who = format!("system:node:{}", node.name);
         ca.issue(&dir, &node.name, &who, Some("system:nodes"), names)?;
     }
-    let inside = format!("https://{}", SocketAddr::new(layout.addresses().api, 6443));
+    let in_cluster = format!("https://{}", SocketAddr::new(layout.addresses().api, 6443));
     let clients = CLIENTS.iter().map(|(file, _, _)| *file).chain(nodes.iter().map(|node| node.name.as_str()));
     for file in clients {
-        let config = kubeconfig(&dir, file, &inside, &layout.name)?;
+        let config = kubeconfig(&dir, file, &in_cluster, &layout.name)?;
         write(&dir, &format!("{file}.kubeconfig"), &config)?;
     }
     let outside = format!("https://{}:6443", layout.link.cluster());
@@ -69,7 +69,7 @@ fn server_names(layout: &Layout) -> Vec<String> {
         ["kubernetes", "kubernetes.default", "kubernetes.default.svc", "localhost", "127.0.0.1"]
             .map(str::to_owned)
             .to_vec();
-    names.push(format!("kubernetes.default.svc.{}", layout.inside.domain));
+    names.push(format!("kubernetes.default.svc.{}", layout.config.domain));
     let addresses = layout.addresses();
     names.extend(
         [layout.link.cluster().into(), addresses.api, addresses.api_service].map(|a: IpAddr| a.to_string()),

@@ -8,15 +8,13 @@ use std::process::Command;
 use std::time::Duration;
 
 use crate::cluster::Cluster;
+use crate::config::QUEUE;
 use crate::error::Result;
 use crate::layout::Node;
 use crate::network::in_namespace;
 use crate::process::wait_until;
 use crate::progress::Progress;
 use crate::run;
-
-/// Number of the netfilter queue. Queues belong to a network namespace, so every node can use the same number.
-pub(crate) const QUEUE: u16 = 100;
 
 impl Cluster {
     /// Enforces all NetworkPolicies from now on. Open connections stay.

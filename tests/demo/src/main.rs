@@ -68,9 +68,9 @@ fn run(cli: &Cli) -> Result<bool> {
     let folder = root.join("target/demo");
     fs::create_dir_all(&folder).map_err(io("create", &folder))?;
     let link = cli.link.as_deref().map(Link::parse).transpose()?;
-    let (name, inside) =
+    let (name, config) =
         (cli.name.clone(), ClusterConfig { kubernetes: cli.kubernetes, ..ClusterConfig::default() });
-    let cluster = Cluster::new(&Options { name, nodes: 3, root: root.clone(), link, inside })?;
+    let cluster = Cluster::new(&Options { name, nodes: 3, root: root.clone(), link, config })?;
     let progress = Progress::new();
     let context = Context { cluster };
     let mut seconds = Seconds::default();

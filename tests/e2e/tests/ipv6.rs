@@ -16,10 +16,10 @@ impl SecondCluster {
     fn up() -> SecondCluster {
         let root = synod_e2e::root();
         // Its Kubernetes is that of the other tests, if their cluster runs.
-        let others = synod_e2e::cluster().map(|cluster| cluster.layout().inside.clone());
-        let inside = ClusterConfig { domain: DOMAIN.into(), ipv6: true, ..others.unwrap_or_default() };
+        let shared = synod_e2e::cluster().map(|cluster| cluster.layout().config.clone());
+        let config = ClusterConfig { domain: DOMAIN.into(), ipv6: true, ..shared.unwrap_or_default() };
         let images = images::listed(&root).expect("`synod-cluster images` has built them");
-        let options = Options { name: "ipv6".into(), nodes: 2, root, link: None, inside };
+        let options = Options { name: "ipv6".into(), nodes: 2, root, link: None, config };
         let second = SecondCluster(Cluster::new(&options).expect("the options are valid"));
         let up = second.0.up(&Progress::silent()).and_then(|()| second.0.load_images(&images));
         up.or_panic();

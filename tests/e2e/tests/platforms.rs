@@ -42,7 +42,7 @@ fn user_of_a_pod(test: &Test, wanted: Option<i64>) -> synod_cluster::Result<Valu
 fn log_and_operator_run_with_platform_assigned_uids() {
     let test = Test::new("platform");
     test.install_operator();
-    let version = test.cluster.layout().inside.kubernetes.mutating_policy_version();
+    let version = test.cluster.layout().config.kubernetes.mutating_policy_version();
     let policies = PLATFORM.replace("NAMESPACE", &test.namespace);
     let policies = policies.replace("/v1\nkind: Mutating", &format!("/{version}\nkind: Mutating"));
     let _policies = ExternalObjects::new(&test, policies);
@@ -140,7 +140,7 @@ fn exclusive_voters_are_spread_over_three_zones() {
     let mut nodes = BTreeSet::new();
     for member in members {
         let node = test.node_of(member["pod"].as_str().expect("a member has a pod"));
-        let zone = match test.cluster.layout().inside.kubernetes {
+        let zone = match test.cluster.layout().config.kubernetes {
             Kubernetes::V1_36 => json!(format!("zone-of-{node}")),
             Kubernetes::V1_33 | Kubernetes::V1_34 => Value::Null,
         };

@@ -8,7 +8,7 @@ use synod_e2e::synod::{PODS, condition, log_manifest};
 use synod_e2e::volumes::StaticVolume;
 
 /// The peer port.
-const PEERS: u16 = 7400;
+const PEER_PORT: u16 = 7400;
 
 /// The bootstrap members are recorded but partitioned when one loses its disk. Bootstrap completes with the new disk.
 #[test]
@@ -25,7 +25,7 @@ fn bootstrap_member_is_lost_before_bootstrap_completes() {
         test.wait(&format!("a member in {pod}"), 240, || {
             test.cluster.container(&test.namespace, pod, "synod").ok()
         });
-        test.cluster.port_cut(&test.namespace, pod, PEERS).unwrap();
+        test.cluster.port_cut(&test.namespace, pod, PEER_PORT).unwrap();
     }
     test.kubectl(&["label", "node", "node3", "--overwrite", &format!("{label}={}", test.namespace)]);
     let listed = |pod: &str| {
@@ -38,7 +38,7 @@ fn bootstrap_member_is_lost_before_bootstrap_completes() {
     test.kubectl(&["delete", "pod", "log-2", "--wait=false"]);
     test.wait("a list with the new disk", 240, || listed("log-2").filter(|member| *member != lost));
     for pod in bootstrap_pods {
-        test.cluster.port_heal(&test.namespace, pod, PEERS).unwrap();
+        test.cluster.port_heal(&test.namespace, pod, PEER_PORT).unwrap();
     }
     test.wait_log("log", 3);
     assert_ne!(test.members("log")["log-2"], lost);
@@ -89,12 +89,12 @@ fn voter_reachable_only_by_the_operator_is_not_live() {
     let test = Test::with_journal("heard");
     let [writer, cut] = if test.leader("log") == "log-1" { ["log-1", "log-0"] } else { ["log-0", "log-1"] };
     let load = Load::start(&test, &[writer]);
-    test.cluster.port_cut(&test.namespace, cut, PEERS).unwrap();
+    test.cluster.port_cut(&test.namespace, cut, PEER_PORT).unwrap();
     test.wait_condition("Degraded", "VoterDown", cut);
     test.kubectl(&["scale", "paxos/log", "--replicas=2"]);
     test.wait_condition("Ready", "Shrinking", "no live quorum");
     load.wait_for_progress(&test);
-    test.cluster.port_heal(&test.namespace, cut, PEERS).unwrap();
+    test.cluster.port_heal(&test.namespace, cut, PEER_PORT).unwrap();
     test.wait_log("log", 2);
     load.finish(&test, &PODS[..2]);
 }

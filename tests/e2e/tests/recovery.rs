@@ -23,7 +23,7 @@ fn reaches(test: &Test, phase: &str) -> Value {
 }
 
 /// Destroys the volumes of two of three members, and waits until the lost quorum is reported.
-fn lose_two(test: &Test) {
+fn destroy_two_members(test: &Test) {
     test.hibernate();
     ["log-1", "log-2"].into_iter().for_each(|pod| test.empty_volume(pod));
     test.kubectl(&["scale", "paxos/log", "--replicas=3"]);
@@ -54,7 +54,7 @@ fn recovery_from_one_of_three_volumes_keeps_every_entry() {
     let _ = fs::remove_dir_all(&copied);
     fs::create_dir_all(&copied).unwrap();
     copy(&volume(&test, "data-log-2"), &copied);
-    lose_two(&test);
+    destroy_two_members(&test);
 
     let recovery = |cluster: &Value| {
         json!({
@@ -125,7 +125,7 @@ fn plugin_recovers_a_log() {
     fails("log", "its quorum is there, and nothing has to be recovered");
     fails("log --approve 00000000000000d1 --destroyed 00000000000000a1", "there is no report");
 
-    lose_two(&test);
+    destroy_two_members(&test);
     let why = test.plugin(&["why", "log"]);
     assert!(why.contains("kubectl synod recover"), "{why}");
     let (done, report) = test.shell(&format!("kubectl synod recover log -n {}", test.namespace));

@@ -1,5 +1,5 @@
-//! Disaster recovery from a permanently lost quorum, in place on a surviving member (docs: protocol.md, "Quorum lost
-//! for good"; decisions/0090).
+//! Disaster recovery from a permanently lost quorum, in place on a surviving member (docs: protocol.md, "Disaster
+//! recovery"; decisions/0090).
 //!
 //! ```text
 //!  plan     this disk + what the other survivors have beyond it --> core --> report and digest

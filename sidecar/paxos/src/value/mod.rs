@@ -67,8 +67,8 @@ pub enum Value {
         /// The slot of the snapshot point.
         through: Slot,
     },
-    /// A quorum was lost permanently: from the next slot on only these members vote (docs: protocol.md, "Quorum
-    /// lost for good"). Only [`crate::recovery`] creates this value; no leader proposes it.
+    /// A quorum was lost permanently: from the next slot on only these members vote (docs: protocol.md, "Disaster
+    /// recovery"). Only [`crate::recovery`] creates this value; no leader proposes it.
     Recovered {
         /// The new cluster's voters and their names.
         members: BTreeMap<MemberId, String>,

@@ -22,26 +22,26 @@ const BUCKET_US: u64 = 50_000;
 const BEFORE: u64 = 1_000_000;
 
 /// How each system is used: by its own client, as an application at a surviving server would.
-const BY: [(System, ClientMode); 3] = [
+const SYSTEMS: [(System, ClientMode); 3] = [
     (System::Etcd, ClientMode::Calls),
     (System::Nats, ClientMode::Calls),
     (System::Synod, ClientMode::Shared),
 ];
 
 pub(super) async fn run(systems: &mut Systems, options: &Options, report: &mut Report) -> anyhow::Result<()> {
-    report.deaths.clear();
+    report.leader_kills.clear();
     report.runs.insert(LEADER_KILL.name.to_owned(), Run::this());
-    let bar = bar(BY.len() * options.rounds as usize)?;
+    let bar = bar(SYSTEMS.len() * options.rounds as usize)?;
     for round in 1..=options.rounds {
-        for by in BY {
+        for by in SYSTEMS {
             bar.set_message(format!("{}: {:?}", LEADER_KILL.name, by.0));
-            report.deaths.push(leader_kill(systems, by, options, round).await?);
+            report.leader_kills.push(leader_kill(systems, by, options, round).await?);
             bar.inc(1);
         }
         report.save()?;
     }
     bar.finish_and_clear();
-    println!("{}", super::table::deaths(report, super::table::Medium::Terminal));
+    println!("{}", super::table::leader_kills(report, super::table::Medium::Terminal));
     Ok(())
 }
 
@@ -66,10 +66,10 @@ async fn leader_kill(
     let (stats, killed) = (stats?, killed?);
     systems.restart(by.0, leader)?;
     let times = stats.times_us.context("the client did not report response times")?;
-    let mut answers = vec![0; ((SECONDS - 2) * 1_000_000 / BUCKET_US) as usize];
+    let mut responses = vec![0; ((SECONDS - 2) * 1_000_000 / BUCKET_US) as usize];
     for time in &times {
         let span = (time + BEFORE).checked_sub(killed).map(|since| (since / BUCKET_US) as usize);
-        if let Some(count) = span.and_then(|span| answers.get_mut(span)) {
+        if let Some(count) = span.and_then(|span| responses.get_mut(span)) {
             *count += 1;
         }
     }
@@ -82,6 +82,6 @@ async fn leader_kill(
         failed: stats.failed,
         from_ms: -(BEFORE as f64) / 1_000.0,
         each_ms: BUCKET_US as f64 / 1_000.0,
-        answers,
+        responses,
     })
 }

@@ -10,12 +10,13 @@ mod disk;
 mod leader_kill;
 mod peers;
 mod postgres;
+mod server;
 mod systems;
 pub(crate) mod table;
 pub(crate) mod workloads;
 
+use crate::cluster::Setup;
 use crate::report::{ClientMode, Report, Run, System};
-use crate::storage::cluster::Setup;
 use clap::{Args, ValueEnum};
 use indicatif::{ProgressBar, ProgressStyle};
 use std::path::PathBuf;
@@ -92,7 +93,7 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
 
 /// The systems in the order of a round.
 fn order(systems: &Systems, work: &Workload, round: u32) -> Vec<(System, ClientMode)> {
-    let mut by = systems.present(work.by);
+    let mut by = systems.installed(work.by);
     let first = round as usize % by.len();
     by.rotate_left(first);
     by
@@ -104,19 +105,18 @@ async fn closed(systems: &Systems, options: &Options, report: &mut Report) -> an
     };
     let workloads: Vec<&Workload> = WORKLOADS.iter().filter(wanted).collect();
     for work in &workloads {
-        report.figures.retain(|measurement| measurement.work != work.name);
+        report.results.retain(|measurement| measurement.work != work.name);
         report.runs.insert(work.name.to_owned(), Run::this());
     }
-    let bar =
-        bar(workloads.iter().map(|work| systems.present(work.by).len()).sum::<usize>()
-            * options.rounds as usize)?;
+    let bar = bar(workloads.iter().map(|work| systems.installed(work.by).len()).sum::<usize>()
+        * options.rounds as usize)?;
     let shape = LoadShape { seconds: options.seconds, rate: None, times: false };
     for round in 1..=options.rounds {
         let disk = disk::durable_write(options.setup.dir())?;
         for work in &workloads {
             for by in order(systems, work, round) {
                 bar.set_message(format!("{}: {:?}", work.name, by.0));
-                report.figures.push(systems.measure(by, work, options, (round, disk, shape)).await?);
+                report.results.push(systems.measure(by, work, options, (round, disk, shape)).await?);
                 bar.inc(1);
             }
         }
@@ -124,12 +124,12 @@ async fn closed(systems: &Systems, options: &Options, report: &mut Report) -> an
     }
     bar.finish_and_clear();
     println!("{}", table::closed(report, &workloads, table::Medium::Terminal));
-    println!("{}", table::note(report, &workloads));
+    println!("{}", table::footnote(report, &workloads));
     Ok(())
 }
 
 async fn open(systems: &Systems, options: &Options, report: &mut Report) -> anyhow::Result<()> {
-    report.figures.retain(|measurement| measurement.work != OPEN.name);
+    report.results.retain(|measurement| measurement.work != OPEN.name);
     report.runs.insert(OPEN.name.to_owned(), Run::this());
     let bar = bar(OPEN.by.len() * options.rates.len() * options.rounds as usize)?;
     for round in 1..=options.rounds {
@@ -146,7 +146,7 @@ async fn open(systems: &Systems, options: &Options, report: &mut Report) -> anyh
                 let shape = LoadShape { seconds: options.seconds, rate: Some(rate), times: false };
                 let measurement = systems.measure(by, &OPEN, options, (round, disk, shape)).await?;
                 keeps_up = measurement.per_second >= MIN_COMPLETED * rate;
-                report.figures.push(measurement);
+                report.results.push(measurement);
             }
         }
         report.save()?;

@@ -1,74 +1,20 @@
 //! Three servers of etcd, NATS and PostgreSQL each, and the program that generates their load.
 
 use super::postgres;
+use super::server::{Server, Servers, TIMEOUT};
+use crate::cluster::{directory, free_address};
 use crate::report::System;
-use crate::storage::cluster::{directory, free_address};
 use anyhow::{Context, bail};
 use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// Time in which the servers must elect a leader.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
-
-/// The process of a server, which is killed when this is dropped.
-pub(super) struct Server {
-    command: Command,
-    process: Child,
-    /// The signal that ends it.
-    signal: &'static str,
-}
-
-impl Server {
-    pub(super) fn start(mut command: Command, log: &Path) -> anyhow::Result<Server> {
-        let log = fs::File::create(log)?;
-        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
-        let process = command.spawn().with_context(|| format!("{command:?} cannot be started"))?;
-        Ok(Server { command, process, signal: "KILL" })
-    }
-
-    pub(super) fn ended_by(mut self, signal: &'static str) -> Server {
-        self.signal = signal;
-        self
-    }
-
-    pub(super) fn process(&self) -> String {
-        self.process.id().to_string()
-    }
-
-    fn end(&mut self) {
-        // It may have ended by itself.
-        drop(Command::new("kill").args(["-s", self.signal, &self.process()]).status());
-        drop(self.process.wait());
-    }
-
-    /// Starts it again with the data that it has.
-    pub(super) fn restart(&mut self) -> anyhow::Result<()> {
-        self.end();
-        self.process = self.command.spawn()?;
-        Ok(())
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        self.end();
-    }
-}
-
-/// The servers of one system, and their addresses for clients.
-#[derive(Default)]
-pub(super) struct Servers {
-    pub(super) servers: Vec<Server>,
-    pub(super) addresses: Vec<String>,
-}
-
 /// The servers of all other systems.
 pub(super) struct Peers {
-    /// Before the directory, so that the processes end before it goes.
+    /// Declared before the directory, so that the processes are killed before it is removed.
     pub(super) etcd: Servers,
     pub(super) nats: Servers,
     /// Only where it is installed.
@@ -115,8 +61,8 @@ impl Peers {
         loop {
             match self.load(name, &servers.addresses, &["--leader"]).await {
                 Ok(address) => {
-                    let place = servers.addresses.iter().position(|one| one == address.trim());
-                    return place.with_context(|| format!("{name}: no server has the address {address}"));
+                    let position = servers.addresses.iter().position(|one| one == address.trim());
+                    return position.with_context(|| format!("{name}: no server has the address {address}"));
                 }
                 Err(error) if began.elapsed() > TIMEOUT => return Err(error),
                 Err(_) => sleep(Duration::from_millis(200)).await,

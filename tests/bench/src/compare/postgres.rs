@@ -1,14 +1,14 @@
 //! A PostgreSQL primary with two standbys, one of which must have synced a row before it is acknowledged.
 
-use super::peers::{Server, Servers, TIMEOUT};
-use crate::storage::cluster::{directory, free_address};
+use super::server::{Server, Servers, TIMEOUT};
+use crate::cluster::{directory, free_address};
 use anyhow::{Context, bail};
 use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use tokio::time::{Instant, sleep};
 
-/// The user of Debian's package. The servers reject to run as root.
+/// The user of Debian's package. The servers refuse to run as root.
 const USER: &str = "postgres";
 
 /// The newest version's programs where Debian's packages have them.
@@ -19,12 +19,12 @@ pub(super) fn programs() -> Option<PathBuf> {
 }
 
 /// Where the programs are, and the user that runs them: `None` for the one that runs this program.
-struct Start {
+struct Installation {
     programs: PathBuf,
     user: Option<u32>,
 }
 
-impl Start {
+impl Installation {
     fn command(&self, program: &str) -> Command {
         let program = self.programs.join(program);
         let Some(user) = self.user else { return Command::new(program) };
@@ -49,25 +49,25 @@ pub(super) async fn start(
     within: Option<&Path>,
 ) -> anyhow::Result<(Servers, tempfile::TempDir)> {
     let dir = directory(within)?;
-    let mut start = Start { programs, user: None };
+    let mut start = Installation { programs, user: None };
     if std::fs::metadata(dir.path())?.uid() == 0 {
         let id = Command::new("id").args(["-u", USER]).output()?.stdout;
         let id = String::from_utf8(id)?.trim().parse().context("PostgreSQL's user does not exist")?;
         chown(dir.path(), Some(id), Some(id))?;
         start.user = Some(id);
     }
-    let place = |number: usize| dir.path().join(format!("p{number}")).display().to_string();
+    let data_dir = |number: usize| dir.path().join(format!("p{number}")).display().to_string();
     let mut servers = Servers::default();
     for number in 0..3 {
         let address = free_address()?;
-        let (port, place) = (address.port().to_string(), place(number));
+        let (port, data_dir) = (address.port().to_string(), data_dir(number));
         match servers.addresses.first() {
-            None => start.run("initdb", &["-D", &place, "-U", USER, "-A", "trust", "--no-sync"])?,
+            None => start.run("initdb", &["-D", &data_dir, "-U", USER, "-A", "trust", "--no-sync"])?,
             Some(first) => {
                 let primary = format!("postgres://{USER}@{first}/?application_name=p{number}");
                 let began = Instant::now();
                 while let Err(error) =
-                    start.run("pg_basebackup", &["-D", &place, "-R", "-c", "fast", "-d", &primary])
+                    start.run("pg_basebackup", &["-D", &data_dir, "-R", "-c", "fast", "-d", &primary])
                 {
                     if began.elapsed() > TIMEOUT {
                         return Err(error);
@@ -77,11 +77,11 @@ pub(super) async fn start(
             }
         }
         let mut command = start.command("postgres");
-        command.args(["-D", &place, "-p", &port, "-h", "127.0.0.1", "-k", ""]);
+        command.args(["-D", &data_dir, "-p", &port, "-h", "127.0.0.1", "-k", ""]);
         command.args(["-c", "synchronous_standby_names=ANY 1 (p1, p2)"]);
         let log = dir.path().join(format!("p{number}.log"));
         // At SIGQUIT it ends all of its processes at once, and syncs nothing.
-        servers.servers.push(Server::start(command, &log)?.ended_by("QUIT"));
+        servers.servers.push(Server::start(command, &log)?.with_stop_signal("QUIT"));
         servers.addresses.push(address.to_string());
     }
     Ok((servers, dir))

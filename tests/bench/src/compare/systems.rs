@@ -3,10 +3,10 @@
 use super::Options;
 use super::peers::Peers;
 use super::workloads::{Kind, Workload};
+use crate::cluster::{Cluster, Usage, usage_with_children};
 use crate::load::{self, AppendOptions, Format, Identity, Load, Mode, ReadConsistency, ReadOptions};
 use crate::measure::{LoadStats, QUANTILES};
 use crate::report::{ClientMode, Measurement, System};
-use crate::storage::cluster::{Cluster, Usage, usage_of_all};
 use anyhow::Context;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -23,8 +23,8 @@ pub(super) struct LoadShape {
     pub(super) times: bool,
 }
 
-/// Processor time since the start of the machine in seconds: used, and all.
-fn processors() -> (f64, f64) {
+/// CPU seconds since boot: busy, and total.
+fn cpu_times() -> (f64, f64) {
     let text = std::fs::read_to_string("/proc/stat").unwrap_or_default();
     let first = text.lines().next().unwrap_or_default();
     // In ticks of 10 ms: user, nice, system, idle, iowait, irq, softirq, steal.
@@ -54,9 +54,9 @@ impl Systems {
     }
 
     /// Filters out the systems that are not installed.
-    pub(super) fn present(&self, by: &[(System, ClientMode)]) -> Vec<(System, ClientMode)> {
-        let is_there = |by: &&(System, ClientMode)| !self.processes(by.0).is_empty();
-        by.iter().filter(is_there).copied().collect()
+    pub(super) fn installed(&self, by: &[(System, ClientMode)]) -> Vec<(System, ClientMode)> {
+        let is_installed = |by: &&(System, ClientMode)| !self.processes(by.0).is_empty();
+        by.iter().filter(is_installed).copied().collect()
     }
 
     /// The servers' processes.
@@ -80,13 +80,13 @@ impl Systems {
     /// Puts one load on one system.
     pub(super) async fn load(
         &self,
-        (system, way): (System, ClientMode),
+        (system, client_mode): (System, ClientMode),
         work: &Workload,
         options: &Options,
         shape: LoadShape,
     ) -> anyhow::Result<LoadStats> {
-        if system == System::Synod && way != ClientMode::Go {
-            return self.ours(way, work, options, shape).await;
+        if system == System::Synod && client_mode != ClientMode::Go {
+            return self.load_synod(client_mode, work, options, shape).await;
         }
         let kind = match work.kind {
             Kind::Append => "append",
@@ -101,7 +101,7 @@ impl Systems {
             format!("--size={}", options.size),
             format!("--batch={}", work.batch),
             format!("--follower={}", work.follower),
-            format!("--pipelined={}", way == ClientMode::Shared),
+            format!("--pipelined={}", client_mode == ClientMode::Shared),
             format!("--seconds={}", shape.seconds),
             format!("--rate={}", shape.rate.unwrap_or_default()),
             format!("--times={}", shape.times),
@@ -117,9 +117,9 @@ impl Systems {
         serde_json::from_str(&printed).with_context(|| format!("{name}'s client printed {printed:?}"))
     }
 
-    async fn ours(
+    async fn load_synod(
         &self,
-        way: ClientMode,
+        client_mode: ClientMode,
         work: &Workload,
         options: &Options,
         shape: LoadShape,
@@ -136,7 +136,7 @@ impl Systems {
             output: Format::Json,
         };
         if work.kind == Kind::Append {
-            let mode = if way == ClientMode::Shared { Mode::Stream } else { Mode::Unary };
+            let mode = if client_mode == ClientMode::Shared { Mode::Stream } else { Mode::Unary };
             let (size, batch, identity) = (options.size, work.batch, Identity::Session);
             return Ok(load::append(&AppendOptions { load, mode, identity, size, batch }).await?.stats);
         }
@@ -146,11 +146,11 @@ impl Systems {
             ReadConsistency::Linearizable
         };
         let leases = |on| self.synod.admin(leader, &["settings", "--leases", on]);
-        if way == ClientMode::Leases {
+        if client_mode == ClientMode::Leases {
             leases("true")?;
         }
         let outcome = load::read(&ReadOptions { load, consistency }).await;
-        if way == ClientMode::Leases {
+        if client_mode == ClientMode::Leases {
             leases("false")?;
         }
         Ok(outcome?.stats)
@@ -159,16 +159,17 @@ impl Systems {
     /// Measures one load on one system, and what it costs.
     pub(super) async fn measure(
         &self,
-        (system, way): (System, ClientMode),
+        (system, client_mode): (System, ClientMode),
         work: &Workload,
         options: &Options,
         (round, durable_write_ms, shape): (u32, f64, LoadShape),
     ) -> anyhow::Result<Measurement> {
         let leader = self.leader(system).await?;
-        let usages =
-            || self.processes(system).iter().map(|process| usage_of_all(process)).collect::<Vec<Usage>>();
-        let (before, (busy, time)) = (usages(), processors());
-        let stats = self.load((system, way), work, options, shape).await?;
+        let usages = || {
+            self.processes(system).iter().map(|process| usage_with_children(process)).collect::<Vec<Usage>>()
+        };
+        let (before, (busy, time)) = (usages(), cpu_times());
+        let stats = self.load((system, client_mode), work, options, shape).await?;
         sleep(SETTLE).await;
         let used: Vec<(f64, f64)> = usages()
             .iter()
@@ -177,7 +178,7 @@ impl Systems {
                 (after.cpu - before.cpu, after.written.saturating_sub(before.written) as f64)
             })
             .collect();
-        let (busy, time) = (processors().0 - busy, processors().1 - time);
+        let (busy, time) = (cpu_times().0 - busy, cpu_times().1 - time);
         let entries = (stats.all * u64::from(work.batch)) as f64;
         let [all, leaders] = [used.iter().map(|(cpu, _)| cpu).sum::<f64>(), used[leader].0];
         let written = used.iter().map(|(_, written)| written).sum::<f64>() / used.len() as f64;
@@ -185,7 +186,7 @@ impl Systems {
         Ok(Measurement {
             work: work.name.to_owned(),
             system,
-            way,
+            client_mode,
             round,
             rate: shape.rate,
             per_second: stats.rate() * f64::from(work.batch),

@@ -1,4 +1,4 @@
-//! Tables for people: medians over all rounds, and each system's rate relative to etcd's in the same round.
+//! Result tables: medians over all rounds, and each system's rate relative to etcd's in the same round.
 
 use super::workloads::{OPEN, Workload};
 use crate::report::{ClientMode, Measurement, Report, System};
@@ -6,15 +6,15 @@ use comfy_table::{Table, presets};
 
 pub(crate) fn median(mut numbers: Vec<f64>) -> f64 {
     numbers.sort_unstable_by(f64::total_cmp);
-    let at = |place: usize| numbers.get(place).copied().unwrap_or_default();
+    let at = |position: usize| numbers.get(position).copied().unwrap_or_default();
     (at(numbers.len().saturating_sub(1) / 2) + at(numbers.len() / 2)) / 2.0
 }
 
 /// The median of `numbers`, with the smallest and the largest one.
 pub(crate) fn spread(numbers: &[f64], digits: usize) -> String {
-    let least = numbers.iter().copied().fold(f64::INFINITY, f64::min);
-    let most = numbers.iter().copied().fold(0.0, f64::max);
-    format!("{:.digits$} ({least:.digits$} to {most:.digits$})", median(numbers.to_vec()))
+    let min = numbers.iter().copied().fold(f64::INFINITY, f64::min);
+    let max = numbers.iter().copied().fold(0.0, f64::max);
+    format!("{:.digits$} ({min:.digits$} to {max:.digits$})", median(numbers.to_vec()))
 }
 
 /// Divides the results of each round by those of the same round.
@@ -28,8 +28,8 @@ pub(crate) fn ratios(
     ours.iter().filter_map(|our| same(our).map(|their| value(our) / their)).collect()
 }
 
-pub(crate) fn name(system: System, way: ClientMode) -> &'static str {
-    match (system, way) {
+pub(crate) fn name(system: System, client_mode: ClientMode) -> &'static str {
+    match (system, client_mode) {
         (System::Etcd, _) => "etcd",
         (System::Nats, ClientMode::Shared) => "NATS, async",
         (System::Nats, _) => "NATS",
@@ -41,7 +41,7 @@ pub(crate) fn name(system: System, way: ClientMode) -> &'static str {
     }
 }
 
-/// Where a table is shown.
+/// Where a table is printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Medium {
     Terminal,
@@ -49,24 +49,24 @@ pub(crate) enum Medium {
     Page,
 }
 
-fn table(on: Medium, header: &[&str]) -> Table {
+fn table(medium: Medium, header: &[&str]) -> Table {
     let mut table = Table::new();
     table.set_header(header);
-    table.load_style(match on {
+    table.load_style(match medium {
         Medium::Terminal => presets::NOTHING,
         Medium::Page => presets::ASCII_MARKDOWN,
     });
     table
 }
 
-fn of_all(figures: &[&Measurement], field: impl Fn(&Measurement) -> f64) -> f64 {
-    median(figures.iter().map(|measurement| field(measurement)).collect())
+fn median_of(results: &[&Measurement], field: impl Fn(&Measurement) -> f64) -> f64 {
+    median(results.iter().map(|measurement| field(measurement)).collect())
 }
 
 /// Closed loop: each client sends its next request when it has a response.
-pub(crate) fn closed(report: &Report, workloads: &[&Workload], on: Medium) -> Table {
+pub(crate) fn closed(report: &Report, workloads: &[&Workload], medium: Medium) -> Table {
     let mut table = table(
-        on,
+        medium,
         &[
             "work",
             "system",
@@ -81,28 +81,28 @@ pub(crate) fn closed(report: &Report, workloads: &[&Workload], on: Medium) -> Ta
     );
     for work in workloads {
         let etcd = report.of(work.name, System::Etcd, ClientMode::Calls);
-        for (system, way) in work.by {
-            let all = report.of(work.name, *system, *way);
+        for (system, client_mode) in work.by {
+            let all = report.of(work.name, *system, *client_mode);
             if all.is_empty() {
                 continue;
             }
             let [client, leader, follower] = [
-                of_all(&all, |measurement| measurement.client_us),
-                of_all(&all, |measurement| measurement.leader_us),
-                of_all(&all, |measurement| measurement.follower_us),
+                median_of(&all, |measurement| measurement.client_us),
+                median_of(&all, |measurement| measurement.leader_us),
+                median_of(&all, |measurement| measurement.follower_us),
             ];
             // What the kernel counts for PostgreSQL's many processes does not add up.
             let written = match system {
                 System::Postgres => String::new(),
-                _ => format!("{:.1}", of_all(&all, |measurement| measurement.written)),
+                _ => format!("{:.1}", median_of(&all, |measurement| measurement.written)),
             };
             table.add_row([
                 work.name.to_owned(),
-                name(*system, *way).to_owned(),
-                format!("{:.0}", of_all(&all, |measurement| measurement.per_second)),
+                name(*system, *client_mode).to_owned(),
+                format!("{:.0}", median_of(&all, |measurement| measurement.per_second)),
                 spread(&ratios(&all, &etcd, |measurement| measurement.per_second), 2),
-                format!("{:.2}", of_all(&all, |measurement| measurement.latency(0.5))),
-                format!("{:.2}", of_all(&all, |measurement| measurement.latency(0.99))),
+                format!("{:.2}", median_of(&all, |measurement| measurement.latency(0.5))),
+                format!("{:.2}", median_of(&all, |measurement| measurement.latency(0.99))),
                 format!("{client:.0} / {leader:.0} / {follower:.0}"),
                 spread(&ratios(&etcd, &all, Measurement::all_us), 2),
                 written,
@@ -113,11 +113,11 @@ pub(crate) fn closed(report: &Report, workloads: &[&Workload], on: Medium) -> Ta
 }
 
 /// The disk, and the requests that failed, in one line.
-pub(crate) fn note(report: &Report, workloads: &[&Workload]) -> String {
+pub(crate) fn footnote(report: &Report, workloads: &[&Workload]) -> String {
     let of = |measurement: &&Measurement| workloads.iter().any(|work| work.name == measurement.work);
-    let figures: Vec<&Measurement> = report.figures.iter().filter(of).collect();
-    let writes: Vec<f64> = figures.iter().map(|measurement| measurement.durable_write_ms).collect();
-    let failed: u64 = figures.iter().map(|measurement| measurement.failed).sum();
+    let results: Vec<&Measurement> = report.results.iter().filter(of).collect();
+    let writes: Vec<f64> = results.iter().map(|measurement| measurement.durable_write_ms).collect();
+    let failed: u64 = results.iter().map(|measurement| measurement.failed).sum();
     format!("One durable write of 4 KiB on this disk: {} ms. Failed calls: {failed}.", spread(&writes, 2))
 }
 
@@ -132,16 +132,16 @@ pub(crate) fn offered(report: &Report, by: (System, ClientMode)) -> Vec<(f64, Ve
 }
 
 /// The table of the open-loop results.
-pub(crate) fn open(report: &Report, on: Medium) -> Table {
-    let mut table = table(on, &["system", "offered a second", "completed a second", "p50 ms", "p99 ms"]);
+pub(crate) fn open(report: &Report, medium: Medium) -> Table {
+    let mut table = table(medium, &["system", "offered a second", "completed a second", "p50 ms", "p99 ms"]);
     for by in OPEN.by {
         for (rate, all) in offered(report, *by) {
             table.add_row([
                 name(by.0, by.1).to_owned(),
                 format!("{rate:.0}"),
-                format!("{:.0}", of_all(&all, |measurement| measurement.per_second)),
-                format!("{:.2}", of_all(&all, |measurement| measurement.latency(0.5))),
-                format!("{:.2}", of_all(&all, |measurement| measurement.latency(0.99))),
+                format!("{:.0}", median_of(&all, |measurement| measurement.per_second)),
+                format!("{:.2}", median_of(&all, |measurement| measurement.latency(0.5))),
+                format!("{:.2}", median_of(&all, |measurement| measurement.latency(0.99))),
             ]);
         }
     }
@@ -149,15 +149,16 @@ pub(crate) fn open(report: &Report, on: Medium) -> Table {
 }
 
 /// Appends while the leader is killed.
-pub(crate) fn deaths(report: &Report, on: Medium) -> Table {
-    let mut table = table(on, &["system", "write gap in ms", "failed calls"]);
+pub(crate) fn leader_kills(report: &Report, medium: Medium) -> Table {
+    let mut table = table(medium, &["system", "write gap in ms", "failed calls"]);
     for system in [System::Etcd, System::Nats, System::Synod] {
-        let all: Vec<_> = report.deaths.iter().filter(|leader_kill| leader_kill.system == system).collect();
+        let all: Vec<_> =
+            report.leader_kills.iter().filter(|leader_kill| leader_kill.system == system).collect();
         let gaps: Vec<f64> = all.iter().map(|leader_kill| leader_kill.gap_ms).collect();
         let failed: Vec<f64> = all.iter().map(|leader_kill| leader_kill.failed as f64).collect();
-        let way = if system == System::Synod { ClientMode::Shared } else { ClientMode::Calls };
+        let client_mode = if system == System::Synod { ClientMode::Shared } else { ClientMode::Calls };
         if !all.is_empty() {
-            table.add_row([name(system, way).to_owned(), spread(&gaps, 0), spread(&failed, 0)]);
+            table.add_row([name(system, client_mode).to_owned(), spread(&gaps, 0), spread(&failed, 0)]);
         }
     }
     table

@@ -22,7 +22,7 @@ const END: &str = "<!-- end of figures -->\n";
 const SPREAD: &str = "append, 256 clients";
 
 /// Lines of one system have one colour.
-fn line((system, way): (System, ClientMode), points: Vec<(f64, f64)>) -> Line {
+fn line((system, client_mode): (System, ClientMode), points: Vec<(f64, f64)>) -> Line {
     let colour = match system {
         System::Etcd => "#3273a8",
         System::Nats => "#d98200",
@@ -30,9 +30,9 @@ fn line((system, way): (System, ClientMode), points: Vec<(f64, f64)>) -> Line {
         System::Synod => "#b3123f",
     };
     Line {
-        name: name(system, way).to_owned(),
+        name: name(system, client_mode).to_owned(),
         colour,
-        dashed: way == ClientMode::Calls && matches!(system, System::Nats | System::Synod),
+        dashed: client_mode == ClientMode::Calls && matches!(system, System::Nats | System::Synod),
         points,
     }
 }
@@ -82,21 +82,25 @@ fn percentiles(report: &Report) -> anyhow::Result<String> {
 }
 
 /// Responses while the leader is killed, in the round with the median gap.
-fn deaths(report: &Report) -> anyhow::Result<String> {
+fn leader_kills(report: &Report) -> anyhow::Result<String> {
     let mut lines = Vec::new();
     for by in [
         (System::Etcd, ClientMode::Calls),
         (System::Nats, ClientMode::Calls),
         (System::Synod, ClientMode::Shared),
     ] {
-        let mut all: Vec<_> = report.deaths.iter().filter(|leader_kill| leader_kill.system == by.0).collect();
+        let mut all: Vec<_> =
+            report.leader_kills.iter().filter(|leader_kill| leader_kill.system == by.0).collect();
         all.sort_by(|one, other| one.gap_ms.total_cmp(&other.gap_ms));
         let Some(leader_kill) = all.get(all.len() / 2) else { continue };
         let at =
             |number: usize| (leader_kill.from_ms + leader_kill.each_ms * (number as f64 + 0.5)) / 1_000.0;
-        let rate = |answers: u32| f64::from(answers) * 1_000.0 / leader_kill.each_ms;
-        let points =
-            leader_kill.answers.iter().enumerate().map(|(number, answers)| (at(number), rate(*answers)));
+        let rate = |responses: u32| f64::from(responses) * 1_000.0 / leader_kill.each_ms;
+        let points = leader_kill
+            .responses
+            .iter()
+            .enumerate()
+            .map(|(number, responses)| (at(number), rate(*responses)));
         lines.push(line(by, points.collect()));
     }
     let ticks = |numbers: &[i32]| numbers.iter().map(|tick| (f64::from(*tick), tick.to_string())).collect();
@@ -120,22 +124,22 @@ fn tables(report: &Report) -> String {
     for (title, table) in [
         ("Closed loop", table::closed(report, &workloads, table::Medium::Page)),
         ("Open loop", table::open(report, table::Medium::Page)),
-        ("Leader failure", table::deaths(report, table::Medium::Page)),
+        ("Leader failure", table::leader_kills(report, table::Medium::Page)),
     ] {
         text.push_str(&format!("\n## {title}\n\n{}\n", table.trim_fmt()));
     }
-    text.push_str(&format!("\n{}\n", table::note(report, &workloads)));
+    text.push_str(&format!("\n{}\n", table::footnote(report, &workloads)));
     text.push_str(
         "\n## Runs\n\n| figures | commit | date | command | rounds | others on the machine |\n|---|---|---|---|---|---|\n",
     );
     for (name, run) in &report.runs {
-        let figures = || report.figures.iter().filter(|measurement| measurement.work == *name);
-        let rounds = figures()
+        let results = || report.results.iter().filter(|measurement| measurement.work == *name);
+        let rounds = results()
             .map(|measurement| measurement.round)
             .max()
             .map(|last| last.to_string())
             .unwrap_or_default();
-        let elsewhere: Vec<f64> = figures().map(|measurement| measurement.elsewhere * 100.0).collect();
+        let elsewhere: Vec<f64> = results().map(|measurement| measurement.elsewhere * 100.0).collect();
         let others = if elsewhere.is_empty() { String::new() } else { format!("{:.0}%", median(elsewhere)) };
         let Run { commit, date, command, .. } = run;
         text.push_str(&format!("| {name} | {commit} | {date} | `{command}` | {rounds} | {others} |\n"));
@@ -150,10 +154,10 @@ fn tables(report: &Report) -> String {
 fn replace(page: &str, new: impl FnOnce(&str) -> String) -> anyhow::Result<()> {
     let page = Path::new(FOLDER).join(page);
     let text = fs::read_to_string(&page).with_context(|| format!("{} cannot be read", page.display()))?;
-    let (before, rest) = text.split_once(BEGIN).context("the page has no place for the figures")?;
-    let (figures, after) = rest.split_once(END).context("the figures in the page have no end")?;
-    fs::write(&page, format!("{before}{BEGIN}{}{END}{after}", new(figures)))?;
-    println!("{} has the figures", page.display());
+    let (before, rest) = text.split_once(BEGIN).context("the page has no begin marker for the results")?;
+    let (results, after) = rest.split_once(END).context("the page has no end marker for the results")?;
+    fs::write(&page, format!("{before}{BEGIN}{}{END}{after}", new(results)))?;
+    println!("wrote {}", page.display());
     Ok(())
 }
 
@@ -161,16 +165,16 @@ fn replace(page: &str, new: impl FnOnce(&str) -> String) -> anyhow::Result<()> {
 pub(crate) fn run() -> anyhow::Result<()> {
     let report = Report::load()?;
     let folder = Path::new(FOLDER);
-    let has = |work: &str| report.figures.iter().any(|measurement| measurement.work == work);
+    let has = |work: &str| report.results.iter().any(|measurement| measurement.work == work);
     if has(OPEN.name) {
         fs::write(folder.join("throughput.svg"), throughput(&report)?)?;
     }
     if has(SPREAD) {
         fs::write(folder.join("percentiles.svg"), percentiles(&report)?)?;
     }
-    if !report.deaths.is_empty() {
-        fs::write(folder.join("leader-killed.svg"), deaths(&report)?)?;
+    if !report.leader_kills.is_empty() {
+        fs::write(folder.join("leader-killed.svg"), leader_kills(&report)?)?;
     }
-    replace("README.md", |figures| merge::merge(figures, &tables(&report)))?;
+    replace("README.md", |results| merge::merge(results, &tables(&report)))?;
     scale::run(&report)
 }

@@ -28,14 +28,14 @@ struct Machine {
 }
 
 const MACHINE: Machine = Machine { cores: 8.0, network: 25e9 / 8.0, disk: 1e9 };
-/// The part of the leader's processor time that a single thread must spend: the core, which decides one message after the
+/// The part of the leader's CPU time that a single thread must spend: the core, which decides one message after the
 /// other (docs/benchmarks/log.md has the profile).
 const SERIAL: f64 = 0.2;
 /// Bytes that go over the network with each entry, beside its own.
 const FRAME: f64 = 40.0;
 
-fn points(report: &Report, what: Dimension) -> Vec<Point> {
-    let found = report.others.get(&name(what));
+fn points(report: &Report, dimension: Dimension) -> Vec<Point> {
+    let found = report.others.get(&name(dimension));
     found.and_then(|value| serde_json::from_value(value.clone()).ok()).unwrap_or_default()
 }
 
@@ -111,8 +111,8 @@ fn plot(
 ) -> anyhow::Result<String> {
     let lines: Vec<Line> = SWEEPS
         .iter()
-        .map(|(what, unit, colour)| {
-            let all = points(report, *what);
+        .map(|(dimension, unit, colour)| {
+            let all = points(report, *dimension);
             let points = all.iter().filter(|point| value(point) > 0.0);
             let points = points.map(|point| (point.at.max(1.0), value(point))).collect();
             Line { name: (*unit).to_owned(), colour, dashed: false, points }
@@ -125,7 +125,7 @@ fn plot(
     Ok(chart(title, &x_axis, &y_axis, &lines)?)
 }
 
-fn hour(all: &[SoakSample]) -> anyhow::Result<String> {
+fn soak_chart(all: &[SoakSample]) -> anyhow::Result<String> {
     let line = |name: &str, colour, value: fn(&SoakSample) -> f64| Line {
         name: name.to_owned(),
         colour,
@@ -170,14 +170,12 @@ fn hour_table(all: &[SoakSample]) -> Result<String, std::fmt::Error> {
 
 /// Writes the page's results and plots, if the report has all of them.
 pub(super) fn run(report: &Report) -> anyhow::Result<()> {
-    let endured: Vec<SoakSample> = match report.others.get("endured") {
+    let samples: Vec<SoakSample> = match report.others.get("endured") {
         Some(value) => serde_json::from_value(value.clone())?,
         None => Vec::new(),
     };
-    if endured.is_empty() || SWEEPS.iter().any(|(what, ..)| points(report, *what).is_empty()) {
-        println!(
-            "scale.md stays as it is: it needs all figures of `synod-bench scale` and `synod-bench soak`"
-        );
+    if samples.is_empty() || SWEEPS.iter().any(|(dimension, ..)| points(report, *dimension).is_empty()) {
+        println!("scale.md is unchanged: it needs all results of `synod-bench scale` and `synod-bench soak`");
         return Ok(());
     }
     let folder = Path::new(FOLDER);
@@ -187,15 +185,15 @@ pub(super) fn run(report: &Report) -> anyhow::Result<()> {
     let latency =
         plot(report, "Median latency of an append as something grows", "p50 in ms", |one| one.p50_ms)?;
     fs::write(folder.join("scale-latency.svg"), latency)?;
-    fs::write(folder.join("hour.svg"), hour(&endured)?)?;
+    fs::write(folder.join("hour.svg"), soak_chart(&samples)?)?;
     let mut text = String::new();
-    for (what, unit, _) in SWEEPS {
-        write!(text, "\n## {}\n\n{}", title(what), table(unit, &points(report, what))?)?;
+    for (dimension, unit, _) in SWEEPS {
+        write!(text, "\n## {}\n\n{}", title(dimension), table(unit, &points(report, dimension))?)?;
     }
     write!(
         text,
         "\n## An hour of full load\n\n![An hour of full load](hour.svg)\n\n{}",
-        hour_table(&endured)?
+        hour_table(&samples)?
     )?;
     write!(text, "\n## Three machines, on paper\n\n{}\n", model(&points(report, Dimension::Sizes))?)?;
     let run = report.runs.get(&name(Dimension::Clients));
@@ -205,8 +203,8 @@ pub(super) fn run(report: &Report) -> anyhow::Result<()> {
     replace("scale.md", |_| text)
 }
 
-fn title(what: Dimension) -> &'static str {
-    match what {
+fn title(dimension: Dimension) -> &'static str {
+    match dimension {
         Dimension::Clients => "Clients",
         Dimension::Sizes => "Size of an entry",
         Dimension::Members => "Members",

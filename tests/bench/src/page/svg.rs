@@ -44,8 +44,8 @@ impl Axis {
         Axis { title, scale: Scale::Logarithmic, ticks: ticks.collect() }
     }
 
-    /// The place of a value between both ends, from 0 to 1.
-    fn place(&self, value: f64) -> f64 {
+    /// The position of a value between both ends, from 0 to 1.
+    fn position(&self, value: f64) -> f64 {
         let on = |value: f64| match self.scale {
             Scale::Linear => value,
             Scale::Logarithmic => value.log10(),
@@ -63,8 +63,8 @@ pub(super) fn chart(
     lines: &[Line],
 ) -> Result<String, std::fmt::Error> {
     let (left, right, top, bottom) = MARGIN;
-    let x = |value: f64| left + x_axis.place(value) * (WIDTH - left - right);
-    let y = |value: f64| HEIGHT - bottom - y_axis.place(value) * (HEIGHT - top - bottom);
+    let x = |value: f64| left + x_axis.position(value) * (WIDTH - left - right);
+    let y = |value: f64| HEIGHT - bottom - y_axis.position(value) * (HEIGHT - top - bottom);
     let (end, floor) = (WIDTH - right, HEIGHT - bottom);
     let mut svg = format!(
         "<svg xmlns=\"http://www.w3.org/2000/svg\" viewBox=\"0 0 {WIDTH} {HEIGHT}\" font-family=\"sans-serif\" \

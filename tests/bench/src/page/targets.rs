@@ -14,7 +14,7 @@ enum Bound {
 /// One figure with its target.
 struct Target {
     work: &'static str,
-    what: &'static str,
+    metric: &'static str,
     target_bound: Bound,
     /// One value for each round; none where it was not measured.
     values: Vec<f64>,
@@ -47,15 +47,15 @@ impl Measured<'_> {
         self.0.of(work, by.0, by.1).into_iter().map(value).collect()
     }
 
-    /// Numbers of another command, by their place in its JSON.
-    fn other(&self, name: &str, places: &[&str]) -> Vec<f64> {
-        let figures = self.0.others.get(name);
-        places.iter().filter_map(|place| figures?.pointer(place).and_then(Value::as_f64)).collect()
+    /// Results of another command, selected by JSON pointers.
+    fn other(&self, name: &str, pointers: &[&str]) -> Vec<f64> {
+        let results = self.0.others.get(name);
+        pointers.iter().filter_map(|pointer| results?.pointer(pointer).and_then(Value::as_f64)).collect()
     }
 
     /// Entries a second of the batched appends, for each one of etcd's fastest work.
     fn batched(&self, work: &str) -> Vec<f64> {
-        let etcd = self.0.figures.iter().filter(|measurement| measurement.system == System::Etcd);
+        let etcd = self.0.results.iter().filter(|measurement| measurement.system == System::Etcd);
         let appends =
             etcd.filter(|measurement| measurement.work.starts_with("append") && measurement.rate.is_none());
         let best = appends.map(rate).fold(0.0, f64::max);
@@ -71,9 +71,9 @@ impl Measured<'_> {
 
 fn appends(measured: &Measured<'_>) -> Vec<Target> {
     use Bound::{AtLeast, AtMost};
-    let times = |work: &'static str, what, target_bound, ours, theirs, value| {
+    let times = |work: &'static str, metric, target_bound, ours, theirs, value| {
         let values = measured.times(work, ours, theirs, value);
-        Target { work, what, target_bound, values }
+        Target { work, metric, target_bound, values }
     };
     let [one, some, many, most] =
         ["append, 1 client", "append, 64 clients", "append, 256 clients", "append, 1000 clients"];
@@ -83,7 +83,7 @@ fn appends(measured: &Measured<'_>) -> Vec<Target> {
         times(one, "calls, times NATS", AtLeast(1.8), CALLS, NATS, rate),
         Target {
             work: one,
-            what: "p50 in durable writes of the disk",
+            metric: "p50 in durable writes of the disk",
             target_bound: AtMost(2.5),
             values: measured
                 .each(one, CALLS, |measurement| measurement.latency(0.5) / measurement.durable_write_ms),
@@ -98,13 +98,13 @@ fn appends(measured: &Measured<'_>) -> Vec<Target> {
         times(most, "SDK, p99 in times of etcd's", AtMost(0.2), SDK, ETCD, p99),
         Target {
             work: batched,
-            what: "entries a second",
+            metric: "entries a second",
             target_bound: AtLeast(500_000.0),
             values: measured.each(batched, SDK, rate),
         },
         Target {
             work: batched,
-            what: "times etcd's best workload",
+            metric: "times etcd's best workload",
             target_bound: AtLeast(10.0),
             values: measured.batched(batched),
         },
@@ -114,17 +114,17 @@ fn appends(measured: &Measured<'_>) -> Vec<Target> {
 fn all(report: &Report) -> Vec<Target> {
     use Bound::{AtLeast, AtMost};
     let measured = Measured(report);
-    let times = |work: &'static str, what, target_bound, ours| {
+    let times = |work: &'static str, metric, target_bound, ours| {
         let values = measured.times(work, ours, ETCD, rate);
-        Target { work, what, target_bound, values }
+        Target { work, metric, target_bound, values }
     };
-    let other = |work, what, target_bound, name, places: &[&str]| {
-        let values = measured.other(name, places);
-        Target { work, what, target_bound, values }
+    let other = |work, metric, target_bound, name, pointers: &[&str]| {
+        let values = measured.other(name, pointers);
+        Target { work, metric, target_bound, values }
     };
     let written = |work, by, target_bound| {
         let values = measured.each(work, by, |measurement| measurement.written);
-        Target { work, what: "bytes written for each of payload", target_bound, values }
+        Target { work, metric: "bytes written for each of payload", target_bound, values }
     };
     let [read, reads, local] =
         ["linearizable read, 1 client", "linearizable read, 256 clients", "local read, 256 clients"];
@@ -146,13 +146,13 @@ fn all(report: &Report) -> Vec<Target> {
         other("leader killed", "p99 ms without a response", AtMost(300.0), "fail-over", &["/p99_ms"]),
         Target {
             work: at,
-            what: "p50 in times of the leader's",
+            metric: "p50 in times of the leader's",
             target_bound: AtMost(1.25),
             values: ratios(&followers, &leaders, |measurement| measurement.latency(0.5)),
         },
         Target {
             work: "100 subscribers",
-            what: "percent of its rate that the writer loses",
+            metric: "percent of its rate that the writer loses",
             target_bound: AtMost(10.0),
             values: measured.lost(),
         },
@@ -184,7 +184,7 @@ fn all(report: &Report) -> Vec<Target> {
 /// The table of all targets, in Markdown.
 pub(super) fn table(report: &Report) -> String {
     let mut rows = "| work | figure | target | measured | |\n|---|---|---|---|---|\n".to_owned();
-    for Target { work, what, target_bound, values } in all(report) {
+    for Target { work, metric, target_bound, values } in all(report) {
         let middle = median(values.clone());
         let digits = if middle >= 100.0 { 0 } else { 2 };
         let (bound, met) = match target_bound {
@@ -196,7 +196,7 @@ pub(super) fn table(report: &Report) -> String {
             (1, met) => (format!("{middle:.digits$}"), if met { "met" } else { "**missed**" }),
             (_, met) => (spread(&values, digits), if met { "met" } else { "**missed**" }),
         };
-        rows.push_str(&format!("| {work} | {what} | {bound} | {measured} | {verdict} |\n"));
+        rows.push_str(&format!("| {work} | {metric} | {bound} | {measured} | {verdict} |\n"));
     }
     rows
 }

@@ -3,8 +3,8 @@
 mod soak;
 mod sweeps;
 
+use crate::cluster::{Cluster, Setup, Usage};
 use crate::load::{self, AppendOptions, Identity, Load, Mode, Outcome};
-use crate::storage::cluster::{Cluster, Setup, Usage};
 use clap::{Args, ValueEnum};
 use serde::{Deserialize, Serialize};
 pub(crate) use soak::{Options as SoakOptions, SoakSample, run as soak};
@@ -32,7 +32,7 @@ pub(crate) struct Options {
     setup: Setup,
     /// The dimensions to sweep; all by default.
     #[arg(value_enum)]
-    what: Vec<Dimension>,
+    dimension: Vec<Dimension>,
     /// How long each point is measured, in seconds.
     #[arg(long, default_value_t = 3, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=600))]
     seconds: u64,
@@ -47,7 +47,7 @@ pub(crate) struct Point {
     pub(crate) per_second: f64,
     pub(crate) p50_ms: f64,
     pub(crate) p99_ms: f64,
-    /// Microseconds of processor time for an entry.
+    /// Microseconds of CPU time per entry.
     pub(crate) client_us: f64,
     pub(crate) leader_us: f64,
     pub(crate) follower_us: f64,
@@ -64,11 +64,11 @@ pub(crate) struct Point {
 }
 
 impl Point {
-    fn print(&self, what: Dimension) {
+    fn print(&self, dimension: Dimension) {
         let Point { at, per_second, p50_ms, p99_ms, leader_us, resident_mib, .. } = self;
-        let what = format!("{what:?}").to_lowercase();
+        let dimension = format!("{dimension:?}").to_lowercase();
         print!(
-            "{what:<11} {at:>8}: {per_second:>7.0}/s, p50 {p50_ms:.2} ms, p99 {p99_ms:.2} ms, leader {leader_us:.0} us, \
+            "{dimension:<11} {at:>8}: {per_second:>7.0}/s, p50 {p50_ms:.2} ms, p99 {p99_ms:.2} ms, leader {leader_us:.0} us, \
              {resident_mib:.0} MiB"
         );
         if let Some(seconds) = self.start_s {
@@ -82,15 +82,15 @@ impl Point {
 }
 
 /// The name of a measurement in the report.
-pub(crate) fn name(what: Dimension) -> String {
-    format!("scale, {}", format!("{what:?}").to_lowercase())
+pub(crate) fn name(dimension: Dimension) -> String {
+    format!("scale, {}", format!("{dimension:?}").to_lowercase())
 }
 
 /// Measures, prints each point as soon as it is there, and adds them to the report.
 pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
-    let all = if options.what.is_empty() { Dimension::value_variants() } else { &options.what };
-    for what in all {
-        let points = match what {
+    let all = if options.dimension.is_empty() { Dimension::value_variants() } else { &options.dimension };
+    for dimension in all {
+        let points = match dimension {
             Dimension::Clients => sweeps::clients(&options).await?,
             Dimension::Sizes => sweeps::sizes(&options).await?,
             Dimension::Members => sweeps::members(&options).await?,
@@ -98,7 +98,7 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
             Dimension::Subscribers => sweeps::subscribers(&options).await?,
             Dimension::Keys => sweeps::keys(&options).await?,
         };
-        crate::report::note(&name(*what), &points)?;
+        crate::report::record(&name(*dimension), &points)?;
     }
     Ok(())
 }

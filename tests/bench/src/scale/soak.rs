@@ -1,6 +1,6 @@
 //! A soak test: memory, open files and throughput must stay constant under full load.
 
-use crate::storage::cluster::{Cluster, Member, Setup};
+use crate::cluster::{Cluster, Member, Setup};
 use crate::storage::trim::on_disk;
 use clap::Args;
 use serde::{Deserialize, Serialize};
@@ -63,7 +63,7 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
         );
         all.push(endured);
         // Written after each minute, so that an interrupted run keeps its results.
-        crate::report::note("endured", &all)?;
+        crate::report::record("endured", &all)?;
     }
     Ok(())
 }

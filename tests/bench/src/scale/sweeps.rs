@@ -1,22 +1,22 @@
 //! One sweep for each dimension.
 
 use super::{Costs, Dimension, Options, Point, appends};
+use crate::cluster::Cluster;
 use crate::socket::fan_out;
-use crate::storage::cluster::Cluster;
-use crate::storage::load::{Call, fill};
+use crate::storage::load::{Batch, fill};
 use crate::storage::start;
 use futures::{StreamExt, TryStreamExt};
 use synod_client::{AppendOptions, Client, IdempotencyKey, Repeats};
 
-/// Number of clients, unless it is what grows.
+/// Number of clients, unless it is the swept dimension.
 const CLIENTS: u32 = 64;
-/// Bytes of an entry, unless they are what grows.
+/// Bytes of an entry, unless it is the swept dimension.
 const SIZE: u32 = 100;
 /// Maximum number of concurrent appends with a key.
 const IN_FLIGHT: usize = 1_024;
 
-fn record(points: &mut Vec<Point>, what: Dimension, point: Point) {
-    point.print(what);
+fn record(points: &mut Vec<Point>, dimension: Dimension, point: Point) {
+    point.print(dimension);
     points.push(point);
 }
 
@@ -62,7 +62,7 @@ pub(super) async fn entries(options: &Options) -> anyhow::Result<Vec<Point>> {
         // Each point has its own log, since the measurement appends more than the smallest logs hold.
         let mut cluster = Cluster::start(&options.setup).await?;
         let client = cluster.members[cluster.leader().await?].client()?;
-        fill(&client, entries / 100, 16, Call { entry_bytes: SIZE as usize, entries: 100 }).await?;
+        fill(&client, entries / 100, 16, Batch { entry_bytes: SIZE as usize, entries: 100 }).await?;
         cluster.wait_replicated().await?;
         let start_s = start::measure(&mut cluster, entries).await?.follower_seconds;
         let point = appends(&cluster, options, entries as f64, (CLIENTS, SIZE)).await?;
@@ -97,7 +97,7 @@ pub(super) async fn keys(options: &Options) -> anyhow::Result<Vec<Point>> {
     let client = cluster.members[leader].client()?;
     // 990,000 keys leave space for the measurement's own session.
     for keys in [0, 1_000, 10_000, 100_000, 990_000] {
-        remember(&client, has..keys).await?;
+        append_with_keys(&client, has..keys).await?;
         has = keys;
         cluster.wait_replicated().await?;
         record(&mut points, Dimension::Keys, appends(&cluster, options, keys as f64, (CLIENTS, SIZE)).await?);
@@ -106,7 +106,7 @@ pub(super) async fn keys(options: &Options) -> anyhow::Result<Vec<Point>> {
 }
 
 /// Appends an entry with each of these numbers as its key.
-async fn remember(client: &Client, keys: std::ops::Range<u64>) -> anyhow::Result<()> {
+async fn append_with_keys(client: &Client, keys: std::ops::Range<u64>) -> anyhow::Result<()> {
     let append = |key: u64| async move {
         let repeats = Repeats::Key(IdempotencyKey::new(key.to_be_bytes().to_vec()));
         let how = AppendOptions { repeats, ..AppendOptions::default() };

@@ -1,7 +1,7 @@
 //! Measures one writer with many readers.
 
 use super::{Options, cluster, report};
-use crate::storage::cluster::Cluster;
+use crate::cluster::Cluster;
 use bytes::Bytes;
 use futures::StreamExt;
 use serde::Serialize;
@@ -95,5 +95,5 @@ pub(super) async fn run(options: &Options) -> anyhow::Result<()> {
         report("fan-out", &fan)?;
         all.push(fan);
     }
-    crate::report::note("fan-out", &all)
+    crate::report::record("fan-out", &all)
 }

@@ -42,10 +42,10 @@ pub(super) async fn run(options: &Options) -> anyhow::Result<()> {
     let began = Instant::now();
     let ended = cluster.members[leader].terminate(Duration::from_secs(30));
     let stop = began.elapsed().as_secs_f64();
-    let figures = serde_json::json!({
+    let results = serde_json::json!({
         "silent": silent.len(), "unread": unread.len(), "alone": alone, "beside": beside,
         "p99_ratio": beside.p99_ms / alone.p99_ms, "memory_more_mib": after.saturating_sub(before) >> 20,
         "stop_seconds": stop, "stopped": ended,
     });
-    report("hostile", &figures)
+    report("hostile", &results)
 }

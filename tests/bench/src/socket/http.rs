@@ -49,9 +49,9 @@ impl Http {
     /// Sends a request and reads the whole response.
     pub(super) async fn call(&mut self, method: &str, path: &str, body: &[u8]) -> anyhow::Result<Vec<u8>> {
         let length = self.send(method, path, body).await?;
-        let mut answer = vec![0; length];
-        self.stream.read_exact(&mut answer).await?;
-        Ok(answer)
+        let mut response = vec![0; length];
+        self.stream.read_exact(&mut response).await?;
+        Ok(response)
     }
 
     /// Waits for the first event with an entry.

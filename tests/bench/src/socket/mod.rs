@@ -8,7 +8,7 @@ mod order;
 mod retries;
 mod unary;
 
-use crate::storage::cluster::{Cluster, Setup};
+use crate::cluster::{Cluster, Setup};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use std::time::Duration;
@@ -82,7 +82,7 @@ async fn cluster(options: &Options) -> anyhow::Result<Cluster> {
 
 /// The result of several clients over a period.
 #[derive(Debug, Serialize)]
-struct Figures {
+struct LatencyStats {
     calls: usize,
     failed: u64,
     per_second: f64,
@@ -90,14 +90,14 @@ struct Figures {
     p99_ms: f64,
 }
 
-impl Figures {
-    fn of(mut latencies: Vec<u32>, failed: u64, span: Duration) -> Figures {
+impl LatencyStats {
+    fn of(mut latencies: Vec<u32>, failed: u64, span: Duration) -> LatencyStats {
         latencies.sort_unstable();
         let at = |permille: usize| {
             let setup = (latencies.len() * permille / 1_000).min(latencies.len().saturating_sub(1));
             latencies.get(setup).map_or(0.0, |micros| f64::from(*micros) / 1_000.0)
         };
-        Figures {
+        LatencyStats {
             calls: latencies.len(),
             failed,
             per_second: latencies.len() as f64 / span.as_secs_f64(),
@@ -108,8 +108,8 @@ impl Figures {
 }
 
 /// Prints one line of JSON for each result, which both scripts and people can read.
-fn report(what: &str, figures: &impl Serialize) -> anyhow::Result<()> {
-    println!("{}", serde_json::json!({ "what": what, "figures": serde_json::to_value(figures)? }));
+fn report(what: &str, results: &impl Serialize) -> anyhow::Result<()> {
+    println!("{}", serde_json::json!({ "what": what, "figures": serde_json::to_value(results)? }));
     Ok(())
 }
 

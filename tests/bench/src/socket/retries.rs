@@ -30,15 +30,15 @@ pub(super) async fn run(options: &Options) -> anyhow::Result<()> {
     });
     let began = Instant::now();
     let mut tries = Box::pin(tries.buffer_unordered(IN_FLIGHT));
-    let (mut answered, mut repeated, mut unknown, mut changes) = (0_u64, 0_u64, 0_u64, 0_u64);
-    let mut places: HashMap<u64, u64> = HashMap::new();
+    let (mut completed, mut repeated, mut unknown, mut changes) = (0_u64, 0_u64, 0_u64, 0_u64);
+    let mut indexes: HashMap<u64, u64> = HashMap::new();
     let mut next_kill = began + BETWEEN;
     while let Some(outcome) = tries.next().await {
         match outcome {
             Ok(appended) => {
-                answered += 1;
+                completed += 1;
                 repeated += u64::from(appended.repeated);
-                *places.entry(appended.first_index).or_insert(0) += 1;
+                *indexes.entry(appended.first_index).or_insert(0) += 1;
             }
             Err(error) => {
                 unknown += 1;
@@ -59,13 +59,13 @@ pub(super) async fn run(options: &Options) -> anyhow::Result<()> {
         *counts.entry(entry.payload.clone()).or_insert(0) += 1;
     }
     let duplicates = counts.values().filter(|count| **count > 1).count();
-    let figures = serde_json::json!({
-        "retries": retries, "answered": answered, "answered_as_repeats": repeated, "unknown": unknown, "leaders_killed": changes,
+    let results = serde_json::json!({
+        "retries": retries, "answered": completed, "answered_as_repeats": repeated, "unknown": unknown, "leaders_killed": changes,
         "entries": entries.len(), "duplicates": duplicates, "seconds": began.elapsed().as_secs_f64(),
     });
-    report("retries", &figures)?;
-    if duplicates > 0 || places.len() as u64 != KEYS {
-        bail!("{duplicates} duplicates, {} indexes for {KEYS} appends", places.len());
+    report("retries", &results)?;
+    if duplicates > 0 || indexes.len() as u64 != KEYS {
+        bail!("{duplicates} duplicates, {} indexes for {KEYS} appends", indexes.len());
     }
     Ok(())
 }

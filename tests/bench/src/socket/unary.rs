@@ -1,7 +1,7 @@
 //! Measures single requests in a closed loop: each client has one request at a time.
 
 use super::http::Http;
-use super::{Figures, Options, cluster, micros, report};
+use super::{LatencyStats, Options, cluster, micros, report};
 use anyhow::bail;
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -87,7 +87,7 @@ async fn client(mut client: Client, (begin, end): (Instant, Instant)) -> (Vec<u3
     }
 }
 
-async fn measured(all: Vec<Client>, span: Duration) -> Figures {
+async fn measure(all: Vec<Client>, span: Duration) -> LatencyStats {
     let begin = Instant::now() + Duration::from_millis(500);
     let window = (begin, begin + span);
     let mut clients: JoinSet<_> = all.into_iter().map(|one| client(one, window)).collect();
@@ -97,38 +97,38 @@ async fn measured(all: Vec<Client>, span: Duration) -> Figures {
         latencies.extend(more);
         failed += failures;
     }
-    Figures::of(latencies, failed, span)
+    LatencyStats::of(latencies, failed, span)
 }
 
-fn grpc(what: Operation, socket: &Path, count: usize) -> anyhow::Result<Vec<Client>> {
+fn grpc(operation: Operation, socket: &Path, count: usize) -> anyhow::Result<Vec<Client>> {
     let channels: Result<Vec<_>, _> =
         (0..count.div_ceil(SHARED)).map(|_| synod_client::wire::channel(socket)).collect();
     let channels = channels?;
-    Ok((0..count).map(|n| Client::Grpc(what, LogClient::new(channels[n / SHARED].clone()))).collect())
+    Ok((0..count).map(|n| Client::Grpc(operation, LogClient::new(channels[n / SHARED].clone()))).collect())
 }
 
-async fn http(what: Operation, socket: &Path, count: usize) -> anyhow::Result<Vec<Client>> {
+async fn http(operation: Operation, socket: &Path, count: usize) -> anyhow::Result<Vec<Client>> {
     let mut clients = Vec::new();
     for _ in 0..count {
-        clients.push(Client::Http(what, Http::connect(socket).await?, socket.to_owned()));
+        clients.push(Client::Http(operation, Http::connect(socket).await?, socket.to_owned()));
     }
     Ok(clients)
 }
 
 /// The 99th percentile of appends by a few clients, in milliseconds.
-pub(super) async fn appends(socket: &Path, span: Duration) -> anyhow::Result<Figures> {
-    Ok(measured(grpc(Operation::Append, socket, SHARED)?, span).await)
+pub(super) async fn appends(socket: &Path, span: Duration) -> anyhow::Result<LatencyStats> {
+    Ok(measure(grpc(Operation::Append, socket, SHARED)?, span).await)
 }
 
 pub(super) async fn run(options: &Options) -> anyhow::Result<()> {
     let cluster = cluster(options).await?;
     let socket = &cluster.members[cluster.leader().await?].socket;
     synod_client::Client::connect(socket)?.append("the first entry").await?;
-    for what in [Operation::Append, Operation::Read, Operation::Subscribe] {
+    for operation in [Operation::Append, Operation::Read, Operation::Subscribe] {
         for count in &options.clients {
-            let name = |way: &str| format!("{what:?}, {way}, {count} clients").to_lowercase();
-            report(&name("gRPC"), &measured(grpc(what, socket, *count)?, options.span()).await)?;
-            report(&name("HTTP"), &measured(http(what, socket, *count).await?, options.span()).await)?;
+            let name = |protocol: &str| format!("{operation:?}, {protocol}, {count} clients").to_lowercase();
+            report(&name("gRPC"), &measure(grpc(operation, socket, *count)?, options.span()).await)?;
+            report(&name("HTTP"), &measure(http(operation, socket, *count).await?, options.span()).await)?;
         }
     }
     Ok(())

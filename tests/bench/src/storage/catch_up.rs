@@ -1,8 +1,8 @@
 //! Measures how long an empty member needs to fetch a log, and how that affects appends.
 
-use super::cluster::{Cluster, Member, Setup, Usage};
-use super::load::{AppendStats, Call, Load, append_stats, fill_bytes};
+use super::load::{AppendStats, Batch, Load, append_stats, fill_bytes};
 use crate::Format;
+use crate::cluster::{Cluster, Member, Setup, Usage};
 use anyhow::{Context, bail};
 use clap::Args;
 use serde::Serialize;
@@ -14,7 +14,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// Time without progress after which the new member counts as failed.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// The appends in the background.
-const APPEND: Call = Call { entry_bytes: 100, entries: 1 };
+const APPEND: Batch = Batch { entry_bytes: 100, entries: 1 };
 const MIB: f64 = 1_048_576.0;
 
 #[derive(Clone, Debug, Args)]
@@ -45,7 +45,7 @@ pub(crate) struct Options {
     /// How long appends are measured before each such round, in seconds.
     #[arg(long, default_value_t = 5, value_name = "SECONDS")]
     before: u64,
-    /// text for people, json for programs: an object a round.
+    /// Output format. json prints one object per round.
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
     output: Format,
 }
@@ -80,8 +80,8 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
     let leader = cluster.leader().await?;
     let client = cluster.members[leader].client()?;
     let began = Instant::now();
-    let call = Call { entry_bytes: options.size as usize, entries: options.batch as usize };
-    let bytes = fill_bytes(&client, options.log, options.fillers, call).await?;
+    let shape = Batch { entry_bytes: options.size as usize, entries: options.batch as usize };
+    let bytes = fill_bytes(&client, options.log, options.fillers, shape).await?;
     let seconds = began.elapsed().as_secs_f64();
     eprintln!("filled {:.0} MiB in {seconds:.1} s", bytes as f64 / MIB);
     for round in 1..=options.idle + options.loaded {
@@ -120,7 +120,7 @@ async fn measure(
     caught_up?;
     let ended = Instant::now();
     let samples = match load {
-        Some(load) => load.end().await,
+        Some(load) => load.stop().await,
         None => Vec::new(),
     };
     let seconds = (ended - began).as_secs_f64();
@@ -164,7 +164,7 @@ async fn caught_up(member: &Member, target: u64) -> anyhow::Result<()> {
     loop {
         let durable = synod_client::wire::status(&client)
             .await
-            .context("the new member does not answer")?
+            .context("the new member does not respond")?
             .durable_through;
         if durable >= target {
             return Ok(());

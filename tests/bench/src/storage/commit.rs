@@ -1,7 +1,7 @@
-//! Measures redb's ways to commit, with transactions like ours (docs: decisions/0003).
+//! Measures redb's commit modes, with transactions like ours (docs: decisions/0003).
 
-use super::cluster::{directory, written};
 use crate::Format;
+use crate::cluster::{directory, written};
 use clap::Args;
 use redb::{Database, Durability, ReadableDatabase, TableDefinition};
 use serde::Serialize;
@@ -15,7 +15,7 @@ const SEGMENT: u64 = 60 << 20;
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Options {
-    /// Make the files in here; by default where temporary files go.
+    /// Directory for the files; by default the temporary directory.
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// Rows of a transaction; one measurement for each.
@@ -30,7 +30,7 @@ pub(crate) struct Options {
     /// How long each measurement takes, in seconds.
     #[arg(long, default_value_t = 2, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=600))]
     seconds: u64,
-    /// text for people, json for programs: an object a line.
+    /// Output format. json prints one object per line.
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
     output: Format,
 }
@@ -47,9 +47,9 @@ impl Phases {
     const ALL: [Phases; 3] = [Phases::One, Phases::Two, Phases::TwoWithQuickRepair];
 }
 
-/// The result for one way to commit and one number of rows.
+/// The result for one commit mode and one number of rows.
 #[derive(Debug, Serialize)]
-struct Figures {
+struct CommitStats {
     phases: Phases,
     rows: u64,
     commits_per_second: Spread,
@@ -93,14 +93,14 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
         }
         for (phases, rounds) in Phases::ALL.into_iter().zip(rounds) {
             let spread = |of: fn(&Round) -> f64| Spread::of(rounds.iter().map(of).collect());
-            let figures = Figures {
+            let stats = CommitStats {
                 phases,
                 rows,
                 commits_per_second: spread(|round| round.commits),
                 written: spread(|round| round.written),
                 open_ms: spread(|round| round.open),
             };
-            print_result(&figures, options.output)?;
+            print_result(&stats, options.output)?;
         }
     }
     Ok(())
@@ -156,12 +156,12 @@ fn commit(db: &Database, phases: Phases, (next, rows): (&mut u64, u64), value: &
     Ok(())
 }
 
-fn print_result(figures: &Figures, output: Format) -> anyhow::Result<()> {
+fn print_result(stats: &CommitStats, output: Format) -> anyhow::Result<()> {
     if output == Format::Json {
-        println!("{}", serde_json::to_string(figures)?);
+        println!("{}", serde_json::to_string(stats)?);
         return Ok(());
     }
-    let Figures { phases, rows, commits_per_second: commits, written, open_ms } = figures;
+    let CommitStats { phases, rows, commits_per_second: commits, written, open_ms } = stats;
     let phases = match phases {
         Phases::One => "one phase",
         Phases::Two => "two phases",

@@ -24,7 +24,7 @@ pub(crate) struct AppendStats {
 
 /// The content of one request.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Call {
+pub(crate) struct Batch {
     pub(crate) entry_bytes: usize,
     pub(crate) entries: usize,
 }
@@ -36,9 +36,9 @@ pub(crate) struct Load {
 }
 
 impl Load {
-    pub(crate) fn start(client: &Client, clients: u32, call: Call) -> Load {
+    pub(crate) fn start(client: &Client, clients: u32, shape: Batch) -> Load {
         let (stop, mut tasks) = (Arc::new(AtomicBool::new(false)), JoinSet::new());
-        let entries = vec![Bytes::from(vec![b'x'; call.entry_bytes]); call.entries];
+        let entries = vec![Bytes::from(vec![b'x'; shape.entry_bytes]); shape.entries];
         for _ in 0..clients {
             let (client, stop, entries) = (client.clone(), stop.clone(), entries.clone());
             tasks.spawn(async move {
@@ -57,7 +57,7 @@ impl Load {
     }
 
     /// Stops the clients, and returns every completed append.
-    pub(crate) async fn end(self) -> Vec<Sample> {
+    pub(crate) async fn stop(self) -> Vec<Sample> {
         self.stop.store(true, Ordering::Relaxed);
         self.clients.join_all().await.into_iter().flatten().collect()
     }
@@ -83,22 +83,22 @@ pub(crate) fn append_stats(samples: &[Sample], (from, to): (Instant, Instant)) -
 ///
 /// # Errors
 /// If a request would exceed 1 MiB, or an append fails.
-pub(crate) async fn fill_bytes(client: &Client, mib: u64, fillers: u32, call: Call) -> anyhow::Result<u64> {
-    let bytes = call.entry_bytes as u64 * call.entries as u64;
+pub(crate) async fn fill_bytes(client: &Client, mib: u64, fillers: u32, shape: Batch) -> anyhow::Result<u64> {
+    let bytes = shape.entry_bytes as u64 * shape.entries as u64;
     if bytes > 1 << 20 {
         bail!("a request of {bytes} bytes is too large: at most 1 MiB, so use a smaller --batch");
     }
-    let calls = (mib << 20).div_ceil(bytes);
-    fill(client, calls, fillers, call).await?;
-    Ok(calls * bytes)
+    let requests = (mib << 20).div_ceil(bytes);
+    fill(client, requests, fillers, shape).await?;
+    Ok(requests * bytes)
 }
 
 /// Appends with this many requests.
 ///
 /// # Errors
 /// If an append fails.
-pub(crate) async fn fill(client: &Client, calls: u64, fillers: u32, call: Call) -> anyhow::Result<()> {
-    let Call { entry_bytes: size, entries: batch } = call;
+pub(crate) async fn fill(client: &Client, requests: u64, fillers: u32, shape: Batch) -> anyhow::Result<()> {
+    let Batch { entry_bytes: size, entries: batch } = shape;
     let next = Arc::new(AtomicU64::new(0));
     let mut tasks = JoinSet::new();
     for _ in 0..fillers {
@@ -106,7 +106,7 @@ pub(crate) async fn fill(client: &Client, calls: u64, fillers: u32, call: Call) 
         tasks.spawn(async move {
             loop {
                 let number = next.fetch_add(1, Ordering::Relaxed);
-                if number >= calls {
+                if number >= requests {
                     return Ok::<_, anyhow::Error>(());
                 }
                 // Every request has different content, so that no system benefits from repetition.

@@ -1,7 +1,6 @@
 //! Measures the storage of real sidecars.
 
 mod catch_up;
-pub(crate) mod cluster;
 mod commit;
 pub(crate) mod load;
 pub(crate) mod start;
@@ -13,25 +12,24 @@ use clap::Subcommand;
 /// Benchmarks of the storage.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// How fast an empty member gets the log of three others, with and without appends meanwhile.
+    /// Catch-up speed of an empty member, with and without concurrent appends.
     ///
-    /// Starts three sidecars on loopback, fills their log, and lets a fourth, empty one join. Then it removes that one
-    /// again; each round has a new one. The directory goes at the end.
+    /// Starts three sidecars on loopback, fills their log, and lets a fourth, empty one join. Each round adds and removes a new member. The data is deleted at the end.
     CatchUp(catch_up::Options),
-    /// What redb's ways to commit cost: one phase, two, and two with quick repair.
+    /// The cost of redb's commit modes: one-phase, two-phase, and two-phase with quick repair.
     ///
-    /// On transactions like a member's, in a file of its own; no sidecar is started.
+    /// Uses transactions like a member's, in a separate file; no sidecar is started.
     Commit(commit::Options),
-    /// How long a start takes on a long log, and how much memory it holds.
+    /// Startup time and memory with a long log.
     ///
     /// Starts three sidecars on loopback, fills their log, kills them and starts them again.
     Start(start::Options),
-    /// What trimming does to a log's size on disk, and to the appends meanwhile.
+    /// The effect of trimming on disk usage and on concurrent appends.
     ///
     /// Starts three sidecars on loopback, fills their log, and lowers its retention while appends continue. Needs about
     /// four times the log's size on disk.
     Trim(trim::Options),
-    /// How many bytes a member writes for each byte that is appended.
+    /// Write amplification: bytes written to disk per byte appended.
     Written(write_amplification::Options),
 }
 

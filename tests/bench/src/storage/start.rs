@@ -1,8 +1,8 @@
 //! Measures the duration of a start with a long log, and its memory.
 
-use super::cluster::{Cluster, Member, PAUSE, Setup};
-use super::load::{Call, fill};
+use super::load::{Batch, fill};
 use crate::Format;
+use crate::cluster::{Cluster, Member, PAUSE, Setup};
 use clap::Args;
 use serde::Serialize;
 use std::time::Duration;
@@ -28,7 +28,7 @@ pub(crate) struct Options {
     /// How often each start is measured.
     #[arg(long, default_value_t = 5, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: u32,
-    /// text for people, json for programs: an object for the memory, then one a round.
+    /// Output format. json prints one object for the memory, then one per round.
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
     output: Format,
 }
@@ -60,10 +60,10 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
     let mut cluster = Cluster::start(&options.setup).await?;
     let empty_mib = resident(&cluster);
     let leader = cluster.leader().await?;
-    let call = Call { entry_bytes: options.size as usize, entries: options.batch as usize };
+    let shape = Batch { entry_bytes: options.size as usize, entries: options.batch as usize };
     let client = cluster.members[leader].client()?;
-    let calls = options.entries.div_ceil(u64::from(options.batch));
-    fill(&client, calls, options.fillers, call).await?;
+    let requests = options.entries.div_ceil(u64::from(options.batch));
+    fill(&client, requests, options.fillers, shape).await?;
     cluster.wait_replicated().await?;
     let slots = cluster.members[leader].status().await?.chosen_through;
     let memory = Memory { entries: options.entries, slots, empty_mib, filled_mib: resident(&cluster) };
@@ -86,7 +86,7 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
         }
         rounds.push(round);
     }
-    crate::report::note("start", &serde_json::json!({ "memory": memory, "rounds": rounds }))
+    crate::report::record("start", &serde_json::json!({ "memory": memory, "rounds": rounds }))
 }
 
 fn resident(cluster: &Cluster) -> f64 {

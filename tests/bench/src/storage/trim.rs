@@ -1,8 +1,8 @@
 //! Measures how trimming affects the size of a log on disk, and the appends in the meantime.
 
-use super::cluster::{Cluster, Setup};
-use super::load::{AppendStats, Call, Load, append_stats, fill_bytes};
+use super::load::{AppendStats, Batch, Load, append_stats, fill_bytes};
 use crate::Format;
+use crate::cluster::{Cluster, Setup};
 use anyhow::Context;
 use clap::Args;
 use futures::StreamExt;
@@ -41,7 +41,7 @@ pub(crate) struct Options {
     /// How long it is observed after the trim, in seconds.
     #[arg(long, default_value_t = 30, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=3_600))]
     after: u64,
-    /// text for people, json for programs: one object.
+    /// Output format. json prints one object.
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
     output: Format,
 }
@@ -70,12 +70,12 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
     let cluster = Cluster::start(&options.setup).await?;
     let leader = cluster.leader().await?;
     let client = cluster.members[leader].client()?;
-    let call = Call { entry_bytes: options.size as usize, entries: options.batch as usize };
+    let shape = Batch { entry_bytes: options.size as usize, entries: options.batch as usize };
     let began = Instant::now();
-    let bytes = fill_bytes(&client, options.log, options.clients, call).await?;
+    let bytes = fill_bytes(&client, options.log, options.clients, shape).await?;
     eprintln!("filled {:.0} MiB in {:.1} s", bytes as f64 / MIB, began.elapsed().as_secs_f64());
 
-    let load = Load::start(&client, options.clients, call);
+    let load = Load::start(&client, options.clients, shape);
     let (warmed, mut sizes) = (Instant::now(), Vec::new());
     let lowered = warmed + Duration::from_secs(options.before);
     watch(&cluster.members[leader].dir, lowered, lowered, &mut sizes).await?;
@@ -83,16 +83,16 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
     cluster.admin(leader, &["settings", "--retain-bytes", &retain.to_string()])?;
     let end = lowered + Duration::from_secs(options.after);
     watch(&cluster.members[leader].dir, lowered, end, &mut sizes).await?;
-    let samples = load.end().await;
+    let samples = load.stop().await;
 
-    let held = held(&client).await? * u64::from(options.size);
+    let retained = retained(&client).await? * u64::from(options.size);
     let before = append_stats(&samples, (warmed, lowered)).context("no append was acknowledged before")?;
     let meanwhile = append_stats(&samples, (lowered, end)).context("no append was acknowledged meanwhile")?;
     let last = sizes.last().context("nothing was seen")?;
     let trimmed = Trimmed {
         log_mib: bytes as f64 / MIB,
         retain_mib: retain as f64 / MIB,
-        at_the_end: last.disk_mib * MIB / held as f64,
+        at_the_end: last.disk_mib * MIB / retained as f64,
         p99_ratio: meanwhile.p99_ms / before.p99_ms,
         sizes,
         before,
@@ -102,7 +102,7 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
 }
 
 /// Number of entries that the log still has.
-async fn held(client: &Client) -> anyhow::Result<u64> {
+async fn retained(client: &Client) -> anyhow::Result<u64> {
     let one = ReadOptions { limit: Some(1), ..ReadOptions::default() };
     let first = match client.read(1, one).next().await.context("the log is empty")? {
         Ok(entry) => entry.index,
@@ -155,6 +155,6 @@ fn print_result(trimmed: &Trimmed, output: Format) -> anyhow::Result<()> {
             of.entries_per_second, of.p50_ms, of.p99_ms
         );
     }
-    println!("disk at the end: {:.2} x the payload that is held", trimmed.at_the_end);
+    println!("disk at the end: {:.2} x the retained payload", trimmed.at_the_end);
     Ok(())
 }

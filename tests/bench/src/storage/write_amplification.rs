@@ -1,8 +1,8 @@
 //! Measures how much a member writes for each appended byte.
 
-use super::cluster::{Cluster, Member, Setup, Usage};
-use super::load::{Call, Load, append_stats};
+use super::load::{Batch, Load, append_stats};
 use crate::Format;
+use crate::cluster::{Cluster, Member, Setup, Usage};
 use anyhow::Context;
 use clap::Args;
 use serde::Serialize;
@@ -22,7 +22,7 @@ pub(crate) struct Options {
     /// How long each measurement takes, in seconds.
     #[arg(long, default_value_t = 10, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=3_600))]
     seconds: u64,
-    /// text for people, json for programs: an object a measurement.
+    /// Output format. json prints one object per measurement.
     #[arg(short, long, value_enum, default_value_t = Format::Text)]
     output: Format,
 }
@@ -64,12 +64,12 @@ pub(crate) async fn run(options: Options) -> anyhow::Result<()> {
 async fn measure(cluster: &Cluster, options: &Options, clients: u32) -> anyhow::Result<Written> {
     let leader = cluster.leader().await?;
     let client = cluster.members[leader].client()?;
-    let call = Call { entry_bytes: options.size as usize, entries: 1 };
+    let shape = Batch { entry_bytes: options.size as usize, entries: 1 };
     let usage = || cluster.members.iter().map(Member::usage).collect::<Vec<Usage>>();
     let (before, began) = (usage(), Instant::now());
-    let load = Load::start(&client, clients, call);
+    let load = Load::start(&client, clients, shape);
     sleep(Duration::from_secs(options.seconds)).await;
-    let samples = load.end().await;
+    let samples = load.stop().await;
     let ended = Instant::now();
     // What the followers have not written yet belongs to the measurement as well.
     cluster.wait_replicated().await?;

@@ -135,7 +135,7 @@ impl Load {
     /// # Panics
     /// If none is within two minutes.
     pub fn wait_for_rejection(&self, test: &Test, reason: &str) {
-        test.wait(&format!("an append that is refused with {reason}"), 120, || {
+        test.wait(&format!("an append that is rejected with {reason}"), 120, || {
             self.outcome_log.rejections().1.filter(|last| last == reason)
         });
     }
@@ -162,7 +162,7 @@ impl Load {
         self.verify_with(test, pods, |_, _| {})
     }
 
-    /// As [`Load::judge`], and passes the writers' outcomes and the digests of each pod's log to `inspect`.
+    /// As [`Load::verify`], and passes the writers' outcomes and the digests of each pod's log to `inspect`.
     pub(crate) fn verify_with(
         self,
         test: &Test,

@@ -14,19 +14,19 @@ import (
 	"synod.dev/sdk/go/synod"
 )
 
-// turn is the time in which this process may run the command: one leadership of its member.
+// term is one leadership of the local member, during which this process may run the command.
 //
-// The log rejects an append with the fence of an older leadership. So each append that it takes proves that no other member
-// had begun to lead when it was sent, and extends the lease from that moment. The next leader's process waits, after its own
-// first append, for longer than a lease. By then the command here has been killed, also if this process hears of nothing.
-type turn struct {
+// The log rejects an append that is fenced with an older epoch. So a successful append proves that no other member led
+// when it was sent, and extends the lease from that moment. After its first append, the next leader's process waits for
+// longer than a lease. By then the command here has been killed, even if this process is partitioned.
+type term struct {
 	epoch   uint64
 	lease   time.Duration
 	command []string
 }
 
-// take runs the command until the context ends or another member leads.
-func (t turn) take(ctx context.Context, client *synod.Client) {
+// serve runs the command until the context ends or another member leads.
+func (t term) serve(ctx context.Context, client *synod.Client) {
 	for ctx.Err() == nil {
 		err := t.hold(ctx, client)
 		if errors.Is(err, synod.ErrFenced) {
@@ -44,7 +44,7 @@ func (t turn) take(ctx context.Context, client *synod.Client) {
 }
 
 // hold runs the command for as long as the lease is extended.
-func (t turn) hold(ctx context.Context, client *synod.Client) error {
+func (t term) hold(ctx context.Context, client *synod.Client) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	expiry := time.AfterFunc(t.lease, cancel)
@@ -60,7 +60,7 @@ func (t turn) hold(ctx context.Context, client *synod.Client) error {
 	if err := extend(); err != nil {
 		return err
 	}
-	// Half a lease more than the one before needs: for clocks that differ, and for the end of its processes.
+	// Wait out the previous leader's lease, plus half a lease for clock drift and for its processes to exit.
 	free := time.After(t.lease + t.lease/2)
 	due := time.NewTicker(t.lease / 4)
 	defer due.Stop()
@@ -92,8 +92,8 @@ func (t turn) hold(ctx context.Context, client *synod.Client) error {
 }
 
 // run runs the command until it ends, or kills it and what it started when the context ends.
-func (t turn) run(ctx context.Context) error {
-	// The kernel kills the command when the thread ends that started it, also if this process is killed.
+func (t term) run(ctx context.Context) error {
+	// The kernel kills the command when the thread that started it exits, even if this process is killed.
 	runtime.LockOSThread()
 	command := exec.CommandContext(ctx, t.command[0], t.command[1:]...)
 	command.Stdout, command.Stderr = os.Stdout, os.Stderr
@@ -103,7 +103,7 @@ func (t turn) run(ctx context.Context) error {
 	return command.Run()
 }
 
-// exit ends this process as the command ended.
+// exit exits with the command's status.
 func exit(err error) {
 	var status *exec.ExitError
 	if errors.As(err, &status) && status.Exited() {

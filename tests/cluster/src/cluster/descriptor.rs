@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::cluster::Cluster;
+use super::Cluster;
 use crate::config;
 use crate::error::{Error, IoContext, Result};
 use crate::layout::{ClusterConfig, Layout};
@@ -21,8 +21,8 @@ pub(crate) struct Descriptor {
     /// The four addresses of its link with this machine.
     pub link: String,
     /// Its Kubernetes, domain and addresses.
-    #[serde(default)]
-    pub inside: ClusterConfig,
+    #[serde(default, rename = "inside")]
+    pub config: ClusterConfig,
     /// Hash of the configuration and all programs.
     key: String,
 }
@@ -41,7 +41,7 @@ impl Cluster {
             state: layout.state.clone(),
             nodes: self.nodes().len() as u8,
             link: layout.link.cidr(),
-            inside: layout.inside.clone(),
+            config: layout.config.clone(),
             key: self.key(),
         }
     }
@@ -61,12 +61,12 @@ impl Cluster {
     /// # Errors
     /// [`Error::Invalid`] with the command that removes it.
     pub(crate) fn check_kubernetes(&self) -> Result<()> {
-        let Layout { name, inside, .. } = self.layout();
-        match read(self.layout()).map(|about| about.inside.kubernetes) {
-            Some(other) if other != inside.kubernetes => Err(Error::Invalid(format!(
+        let Layout { name, config, .. } = self.layout();
+        match read(self.layout()).map(|stored| stored.config.kubernetes) {
+            Some(other) if other != config.kubernetes => Err(Error::Invalid(format!(
                 "the cluster `{name}` runs Kubernetes {other}, not {}; remove it with `synod-cluster down --name {name}`, \
                  or choose another name",
-                inside.kubernetes
+                config.kubernetes
             ))),
             _ => Ok(()),
         }

@@ -14,20 +14,20 @@ use synod_proto::v1::Role;
 use synod_proto::v1::StatusResponse;
 use tokio::time::{Instant, sleep};
 
-/// What is started, and where.
+/// The sidecar executable and the location of its data.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Setup {
-    /// The sidecar's program.
+    /// The sidecar executable.
     #[arg(long, env = "SYNOD_SIDECAR", value_name = "PATH")]
     sidecar: PathBuf,
-    /// Make the members' directories in here; by default where temporary files go. Bytes written are counted for real
+    /// Parent of the members' data directories; by default the temporary directory. Bytes written are counted for real
     /// disks only.
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
 }
 
 impl Setup {
-    /// The sidecar's program, which also contains the commands.
+    /// The sidecar executable, which also has the admin commands.
     pub(crate) fn program(&self) -> &Path {
         &self.sidecar
     }
@@ -100,15 +100,15 @@ pub(crate) fn usage(process: &str) -> Usage {
     }
 }
 
-/// The same with all processes that it started, those that have ended included.
-pub(crate) fn usage_of_all(process: &str) -> Usage {
+/// As [`usage`], including child processes, both running and exited.
+pub(crate) fn usage_with_children(process: &str) -> Usage {
     let mut all = usage(process);
     let stat = fs::read_to_string(format!("/proc/{process}/stat")).unwrap_or_default();
     let fields = stat.rsplit_once(')').map(|(_, rest)| rest).unwrap_or_default();
     let ended: u64 = fields.split_whitespace().skip(13).take(2).filter_map(|t| t.parse::<u64>().ok()).sum();
     all.cpu += ended as f64 / 100.0;
     let children = fs::read_to_string(format!("/proc/{process}/task/{process}/children")).unwrap_or_default();
-    for child in children.split_whitespace().map(usage_of_all) {
+    for child in children.split_whitespace().map(usage_with_children) {
         all.cpu += child.cpu;
         all.written += child.written;
     }
@@ -140,7 +140,7 @@ impl Member {
         Ok(synod_client::wire::status(&self.client()?).await?)
     }
 
-    /// The number of the process.
+    /// The process id.
     pub(crate) fn process(&self) -> String {
         self.process.id().to_string()
     }
@@ -213,7 +213,7 @@ pub(crate) async fn until<T, F: Future<Output = Option<T>>>(
 
 /// A cluster of processes, in a directory that is removed with it.
 pub(crate) struct Cluster {
-    /// Before the directory, so that the processes end before it goes.
+    /// Declared before the directory, so that the processes are killed before it is removed.
     pub(crate) members: Vec<Member>,
     dir: tempfile::TempDir,
     sidecar: PathBuf,
@@ -227,7 +227,7 @@ impl Cluster {
         Cluster::of(setup, 3).await
     }
 
-    /// Starts and forms a cluster of so many voters.
+    /// Starts and forms a cluster of `voters` members.
     pub(crate) async fn of(setup: &Setup, voters: usize) -> anyhow::Result<Cluster> {
         let dir = directory(setup.dir.as_deref())?;
         let (members, id) = (Vec::new(), uuid::Uuid::new_v4());
@@ -285,7 +285,7 @@ impl Cluster {
         Ok(output)
     }
 
-    /// Number of the leading member.
+    /// The index of the leader.
     pub(crate) async fn leader(&self) -> anyhow::Result<usize> {
         until("a member leads", || async {
             for (number, member) in self.members.iter().enumerate() {

@@ -1,5 +1,7 @@
 //! One cluster: starts it, finds it again, and removes it.
 
+mod descriptor;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -15,7 +17,7 @@ use crate::lock::Lock;
 use crate::process::ProcessGroup;
 use crate::programs::Programs;
 use crate::progress::Progress;
-use crate::{cgroup, config, descriptor, images, machine, network, node, pki, process, run, sysctl};
+use crate::{cgroup, config, images, machine, network, node, pki, process, run, sysctl};
 
 /// Settings of a cluster.
 #[derive(Debug, Clone)]
@@ -29,7 +31,7 @@ pub struct Options {
     /// The four addresses of its link with this machine; `None` to derive them.
     pub link: Option<Link>,
     /// Its Kubernetes, domain and addresses.
-    pub inside: ClusterConfig,
+    pub config: ClusterConfig,
 }
 
 /// The paths and programs of a cluster, whether it runs or not.
@@ -90,9 +92,9 @@ impl Cluster {
                 options.nodes
             )));
         }
-        let layout = Layout::new(&options.root, &options.name, options.link)?.with(&options.inside)?;
+        let layout = Layout::new(&options.root, &options.name, options.link)?.with(&options.config)?;
         let nodes = layout.nodes(options.nodes);
-        Ok(Cluster { layout, nodes, programs: Programs::cached_for(options.inside.kubernetes)? })
+        Ok(Cluster { layout, nodes, programs: Programs::cached_for(options.config.kubernetes)? })
     }
 
     /// The running cluster `name` of the checkout `root`.
@@ -101,13 +103,13 @@ impl Cluster {
     /// [`Error::NotUp`] with `hint`, the command that starts the cluster, if it does not run.
     pub fn attach(root: &Path, name: &str, hint: &str) -> Result<Self> {
         let layout = Layout::new(root, name, None)?;
-        let about = descriptor::read(&layout).filter(|_| layout.kubeconfig().is_file());
-        let Some(about) = about else {
+        let stored = descriptor::read(&layout).filter(|_| layout.kubeconfig().is_file());
+        let Some(stored) = stored else {
             return Err(Error::NotUp { name: name.into(), root: root.into(), hint: hint.into() });
         };
-        let link = Some(Link::parse(&about.link)?);
+        let link = Some(Link::parse(&stored.link)?);
         let root = root.to_path_buf();
-        Cluster::new(&Options { name: name.into(), nodes: about.nodes, root, link, inside: about.inside })
+        Cluster::new(&Options { name: name.into(), nodes: stored.nodes, root, link, config: stored.config })
     }
 
     /// The paths and names of the cluster.
@@ -287,7 +289,7 @@ impl Cluster {
         let file = self.layout.state.join("local-path.json");
         self.link_tools()?;
         fs::write(&file, config::local_path(&self.nodes).to_string()).at("write", &file)?;
-        for manifest in [config::coredns(&self.layout), include_str!("../manifests/storage.yaml").into()] {
+        for manifest in [config::coredns(&self.layout), include_str!("../../manifests/storage.yaml").into()] {
             let mut command = self.kubectl();
             command.args([
                 "apply",
@@ -394,7 +396,7 @@ impl Cluster {
     /// Removes an existing cluster unless it has the same programs and configuration and was started since
     /// the last boot. Any other one cannot be converted.
     fn clear_if_changed(&self, progress: &Progress) -> Result<()> {
-        let known = descriptor::read(&self.layout).is_some_and(|about| about == self.descriptor());
+        let known = descriptor::read(&self.layout).is_some_and(|stored| stored == self.descriptor());
         let certified = self.layout.pki().is_dir();
         if known && certified {
             return Ok(());
