@@ -42,20 +42,20 @@ func work() {
 	runtime.KeepAlive(file)
 }
 
-// news is a line that the command beside a member has printed.
-type news struct {
+// outputLine is a line printed by the command that runs with a member.
+type outputLine struct {
 	member int
 	line   string
 }
 
 // start runs the program beside a member.
-func start(ctx context.Context, t *testing.T, member int, socket, file string, output chan<- news) {
+func start(ctx context.Context, t *testing.T, member int, socket, file string, output chan<- outputLine) {
 	ctx, cancel := context.WithCancel(ctx)
 	program := exec.CommandContext(ctx, os.Args[0], "-lease", "4s", os.Args[0], file)
 	program.Env = append(os.Environ(), "SINGLETON_TEST=program", "SYNOD_SOCKET="+socket)
 	program.Cancel = func() error { return program.Process.Signal(syscall.SIGTERM) }
 	program.Stderr = os.Stderr
-	output, err := program.StdoutPipe()
+	stdout, err := program.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -65,8 +65,8 @@ func start(ctx context.Context, t *testing.T, member int, socket, file string, o
 	ended := make(chan struct{})
 	go func() {
 		defer close(ended)
-		for lines := bufio.NewScanner(output); lines.Scan(); {
-			output <- news{member, lines.Text()}
+		for lines := bufio.NewScanner(stdout); lines.Scan(); {
+			output <- outputLine{member, lines.Text()}
 		}
 		_ = program.Wait()
 	}()
@@ -81,7 +81,7 @@ func TestPausedAndKilledLeader(t *testing.T) {
 	cluster := synodtest.Start(t, 3)
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
-	output := make(chan news, 100)
+	output := make(chan outputLine, 100)
 	file := t.TempDir() + "/lock"
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)
@@ -94,12 +94,12 @@ func TestPausedAndKilledLeader(t *testing.T) {
 		t.Helper()
 		for {
 			select {
-			case news := <-output:
-				if news.line != "runs" {
-					t.Fatalf("member %d: %s", news.member, news.line)
+			case outputLine := <-output:
+				if outputLine.line != "runs" {
+					t.Fatalf("member %d: %s", outputLine.member, outputLine.line)
 				}
-				if news.member != before {
-					return news.member
+				if outputLine.member != before {
+					return outputLine.member
 				}
 			case <-ctx.Done():
 				t.Fatal("the command runs beside no other member")
