@@ -26,7 +26,7 @@ pub const SOCKET_DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/
 pub const ERROR_DESCRIPTORS: &[u8] = tonic_types::pb::FILE_DESCRIPTOR_SET;
 
 /// What applications speak, on the socket.
-#[allow(missing_docs, unreachable_pub, clippy::all)]
+#[allow(missing_docs, unreachable_pub, clippy::all, clippy::too_many_lines)]
 pub mod v1 {
     tonic::include_proto!("synod.v1");
 }
@@ -34,7 +34,7 @@ pub mod v1 {
 /// What the operator and the tools speak, on the admin port and socket.
 pub mod admin {
     /// Version 1.
-    #[allow(missing_docs, unreachable_pub, clippy::all)]
+    #[allow(missing_docs, unreachable_pub, clippy::all, clippy::too_many_lines)]
     pub mod v1 {
         tonic::include_proto!("synod.admin.v1");
     }
@@ -43,7 +43,7 @@ pub mod admin {
 /// What members speak among themselves.
 pub mod peer {
     /// Version 1.
-    #[allow(missing_docs, unreachable_pub, clippy::all)]
+    #[allow(missing_docs, unreachable_pub, clippy::all, clippy::too_many_lines)]
     pub mod v1 {
         tonic::include_proto!("synod.peer.v1");
     }
