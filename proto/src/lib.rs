@@ -7,7 +7,6 @@
 
 pub mod codec;
 mod failure;
-pub mod formerly;
 mod reason;
 pub mod table;
 mod times;

@@ -12,7 +12,6 @@ use synod_proto::admin::v1::{
     ChangeRequest, ChangeSettingsRequest, GenesisMember, InitializeRequest, JoinRequest, PlanRecoveryRequest,
     PlanRecoveryResponse, RecoverRequest, RenewRequest, TransferLeaderRequest,
 };
-use synod_proto::formerly::{AdminClient, Either};
 use synod_proto::v1::{Failure, Reason, StatusRequest};
 use thiserror::Error;
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
@@ -23,6 +22,8 @@ use crate::observation::Report;
 use crate::plan::Change;
 use crate::settings::Settings;
 use crate::tls::Pair;
+
+type AdminClient = synod_proto::admin::v1::admin_client::AdminClient<tonic::transport::Channel>;
 
 /// Time between two signs of life on a connection, and until one without them is broken.
 const ALIVE: Duration = Duration::from_secs(15);
@@ -279,7 +280,7 @@ async fn connect(target: &Target, timeout: Duration) -> Result<AdminClient, Memb
         endpoint = endpoint.tls_config(tls).map_err(|e| unreachable(chain(&e)))?;
     }
     let channel = endpoint.connect().await.map_err(|e| unreachable(chain(&e)))?;
-    Ok(AdminClient::new(Either::new(channel)))
+    Ok(AdminClient::new(channel))
 }
 
 async fn answer(

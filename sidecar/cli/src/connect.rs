@@ -12,8 +12,8 @@ use synod_client::wire::channel;
 use synod_client::{Client, Consistency};
 use synod_member::member::ADMIN_SOCKET;
 use synod_paxos::types::{ClusterId, Digest, MemberId, ParseError};
+use synod_proto::admin::v1::admin_client::AdminClient;
 use synod_proto::admin::v1::local_client::LocalClient;
-use synod_proto::formerly::{AdminClient, Either};
 use tonic::Status;
 use tonic::transport::Channel;
 
@@ -111,8 +111,8 @@ impl DataDir {
         Ok(channel(&self.data_dir.join(ADMIN_SOCKET))?)
     }
 
-    pub(super) fn admin(&self) -> anyhow::Result<AdminClient> {
-        Ok(AdminClient::new(Either::new(self.channel()?)))
+    pub(super) fn admin(&self) -> anyhow::Result<AdminClient<Channel>> {
+        Ok(AdminClient::new(self.channel()?))
     }
 
     pub(super) fn local(&self) -> anyhow::Result<LocalClient<Channel>> {

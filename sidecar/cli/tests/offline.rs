@@ -1,15 +1,11 @@
 //! `inspect`, `verify`, `export` and `recover` on the directories of a stopped cluster.
 
-#[path = "../../member/tests/medium/mod.rs"]
-mod medium;
-
 use bytes::Bytes;
-use medium::{old_state, write_old};
 use serde_json::Value as Json;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::{Command, Output};
-use synod_member::storage::{DIRECTORY, IndexExtent, LEGACY, Options, open, open_with};
+use synod_member::storage::{DIRECTORY, IndexExtent, Options, open, open_with};
 use synod_paxos::value::{self, Append, Fields, Operation, Origin, Value};
 use synod_paxos::{Ballot, ClusterId, Genesis, MemberId, Row, Slot, Storage, SystemState, Write, row};
 use synod_paxos::{Incarnation, Index, RequestId};
@@ -222,22 +218,6 @@ fn every_segment_is_checked_and_damage_is_named() {
     assert!(String::from_utf8(verified.stdout).unwrap().contains(second));
     let exported = String::from_utf8(run(&["export", text(dir.path())]).stderr).unwrap();
     assert!(exported.contains(second) && exported.contains("`synod-sidecar verify "), "{exported}");
-}
-
-/// docs: storage.md, "Format 1": inspecting a directory must not change it, so an old one is
-/// inspected in a copy.
-#[test]
-#[ignore = "suite: process"]
-fn format_1_directory_is_inspected_in_a_copy() {
-    let (dir, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let state = old_state(CLUSTER, batch(4, "four"));
-    write_old(&redb::Database::create(dir.path().join(LEGACY)).unwrap(), &state);
-    let before = std::fs::read(dir.path().join(LEGACY)).unwrap();
-    let rejected = run(&["inspect", text(dir.path())]);
-    assert!(String::from_utf8(rejected.stderr).unwrap().contains("written by an older version"));
-    let printed = json(&run(&["inspect", text(dir.path()), "--copy-to", text(to.path()), "-o", "json"]));
-    assert_eq!((&printed["trim_through"], &printed["rows"]), (&Json::from(3), &Json::from(1)));
-    assert_eq!(std::fs::read(dir.path().join(LEGACY)).unwrap(), before);
 }
 
 /// docs: protocol.md, "Disaster recovery": a dry run first, an attestation for each missing voter, an

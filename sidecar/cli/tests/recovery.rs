@@ -8,15 +8,15 @@ use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 use synod_client::ReadOptions;
+use synod_proto::admin::v1::admin_client::AdminClient;
 use synod_proto::admin::v1::{PlanRecoveryRequest, PlanRecoveryResponse, RecoverRequest, RenewRequest};
-use synod_proto::formerly::{AdminClient, Either};
 use synod_proto::peer::v1::{Greeting, PeerFrame, peer_client::PeerClient, peer_frame::Frame};
 use synod_proto::v1::{MemberState, StatusResponse};
 use tonic::{Code, Status};
 
-fn admin(member: &Member) -> AdminClient {
+fn admin(member: &Member) -> AdminClient<tonic::transport::Channel> {
     let socket = member.data_dir.join("admin.sock");
-    AdminClient::new(Either::new(synod_client::wire::channel(&socket).unwrap()))
+    AdminClient::new(synod_client::wire::channel(&socket).unwrap())
 }
 
 async fn append(member: &Member, entries: std::ops::RangeInclusive<u64>) {

@@ -4,7 +4,6 @@ use crate::common::{Cluster, Member, until};
 use futures::TryStreamExt;
 use std::time::Duration;
 use synod_client::wire::channel;
-use synod_proto::formerly::{self, Under};
 use synod_proto::v1::cluster_client::ClusterClient;
 use synod_proto::v1::consistency::Kind;
 use synod_proto::v1::log_client::LogClient;
@@ -321,22 +320,6 @@ async fn restarted_member_reports_no_role_before_a_leader_is_known() {
     for member in &cluster.members {
         let role = until("it says something", || async { watch(member).await }).await.unwrap();
         assert!(role.fencing_epoch > 0, "{role:?}");
-    }
-}
-
-/// Members and operators of the previous version use the former names.
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "suite: process"]
-async fn the_former_names_are_answered() {
-    let cluster = Cluster::of(1).await;
-    let socket = cluster.members[0].data_dir.join("admin.sock");
-    for is_former in [false, true] {
-        let under = Under::<formerly::Admin>::new(channel(&socket).unwrap(), is_former);
-        let mut admin = synod_proto::admin::v1::admin_client::AdminClient::new(under);
-        assert_eq!(
-            admin.status(v1::StatusRequest {}).await.unwrap().into_inner().state(),
-            MemberState::Active
-        );
     }
 }
 

@@ -33,7 +33,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use supervisor::Supervisor;
 use synod_paxos::{AdminCommand, ClusterId, ElectionSettings};
-use synod_proto::formerly::{self, Formerly};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -295,8 +294,6 @@ impl Member {
         let streams = PeerService::server(context.clone());
         let transfers = PeerCheckpointsService::server(checkpoints.clone());
         let peer = server()
-            .add_service(Formerly::<_, formerly::Peer>::new(streams.clone()))
-            .add_service(Formerly::<_, formerly::PeerCheckpoints>::new(transfers.clone()))
             .add_service(streams)
             .add_service(transfers)
             .add_service(PeerDiskService::server(context.clone()));
@@ -305,8 +302,7 @@ impl Member {
         self.tasks.push(serve(peer, incoming, async move { shared.closed().await }));
         if let Some(address) = self.config.admin_listen {
             let admin = admin.server(Access::for_port(context.tls.as_ref()));
-            let router =
-                server().add_service(Formerly::<_, formerly::Admin>::new(admin.clone())).add_service(admin);
+            let router = server().add_service(admin);
             let shared = self.shared.clone();
             let stopped = async move { shared.stopped().await };
             let incoming = secured(listen::tcp(address).await?, listener_limits.admin);
@@ -319,11 +315,7 @@ impl Member {
         let applications = server::grpc::routes(&service, requests).add_service(health);
         // No check by user id: only the sidecar's own user can open the file.
         let own = admin.server(Access::Listener);
-        let router = applications
-            .clone()
-            .add_service(Formerly::<_, formerly::Admin>::new(own.clone()))
-            .add_service(own)
-            .add_service(admin.local_server());
+        let router = applications.clone().add_service(own).add_service(admin.local_server());
         let path = self.config.data_dir.join(ADMIN_SOCKET);
         let budgets = Budgets::new(server::failure::rejection_status, socket_metrics);
         let options = |allowed: &[u32], http_api| {

@@ -4,12 +4,12 @@
 //! `disk_faults.rs` enumerates the points at which such faults can occur; here each fault occurs
 //! once, with its outcome.
 
-use crate::medium::{Disk, Image, Operation, PageCache};
 use bytes::Bytes;
 use std::time::Duration;
 use synod_member::storage::{Opened, Options, StorageError, open_on};
 use synod_paxos::{Ballot, ClusterId, DurableState, MemberId, Row, Settings, Slot, Storage, Write, row};
 use synod_sim::disk_faults::DiskFault;
+use synod_sim::medium::{Disk, Image, Operation, PageCache};
 use synod_sim::wal::WalDamage;
 
 const CLUSTER: ClusterId = ClusterId([7; 16]);
@@ -48,9 +48,6 @@ impl Life {
         let disk = Disk::default();
         let opened = open(&disk).unwrap();
         let acknowledged = shown(&opened);
-        let mut opened = opened;
-        // A log in which checksums cover complete rows.
-        opened.storage.note_level(2);
         let mut life = Life { disk, opened, acknowledged };
         life.commit(vec![Write::Promised(BALLOT)]).unwrap();
         (1..=ROWS).for_each(|slot| life.append(slot).unwrap());

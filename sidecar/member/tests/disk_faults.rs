@@ -2,16 +2,16 @@
 //! commits, for all files, with every fault (docs: reliability.md, layers of testing, 4; faults 1 to 3, 8,
 //! 13, 14, 35, 37).
 
-use crate::medium::{Disk, Image, Operation, PageCache, old_state, write_old};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use synod_member::storage::{Files, LEGACY, Opened, Options, StorageError, open_on};
+use synod_member::storage::{Files, Opened, Options, StorageError, open_on};
 use synod_paxos::messages::Counters;
 use synod_paxos::{
     Ballot, ClusterId, DurableState, Genesis, Incarnation, MemberId, Row, Slot, SnapshotChunk, Storage,
     Write, WriteCounter, row,
 };
+use synod_sim::medium::{Disk, Image, Operation, PageCache};
 
 const CLUSTER: ClusterId = ClusterId([7; 16]);
 
@@ -89,10 +89,9 @@ struct Acknowledged {
 
 /// Carries out the commits on `disk` until the end or the first error. The background work runs after every
 /// commit whose number is divisible by `every`.
-fn live(disk: &Disk, before: Option<&DurableState>, every: usize) -> Acknowledged {
-    let mut model = before.cloned();
+fn live(disk: &Disk, every: usize) -> Acknowledged {
+    let mut model = None;
     let mut told = Acknowledged { states: Vec::new(), failed: None, next: None, starts: Vec::new() };
-    told.states.extend(model.clone().map(|state| (0, state)));
     for commits in life() {
         told.starts.push(disk.medium().operation_count);
         let mut opened = match open(disk) {
@@ -150,10 +149,10 @@ fn check(image: Image, acknowledged: Option<&DurableState>, in_flight: Option<&D
 }
 
 /// Cuts the power at every point of a sequence that begins with the content of `disk`.
-fn cut_everywhere(name: &str, disk: &Disk, before: Option<&DurableState>, every: usize) {
+fn cut_everywhere(name: &str, disk: &Disk, every: usize) {
     let mut power = PageCache { synced: disk.medium().image.clone(), ..PageCache::default() };
     disk.medium().recorded = Some(Vec::new());
-    let told = live(disk, before, every);
+    let told = live(disk, every);
     assert!(told.failed.is_none());
     let operations = disk.medium().recorded.take().unwrap();
     let mut points = 0;
@@ -173,60 +172,17 @@ fn cut_everywhere(name: &str, disk: &Disk, before: Option<&DurableState>, every:
     assert!(born > 3 && removed > 0, "the life leaves segments, and removes some");
 }
 
-/// A disk in the format before segments, and its state.
-fn old_disk() -> (Disk, DurableState) {
-    let Write::Row(row) = stored(4, 1, 300) else { unreachable!("it is a row") };
-    let (disk, state) = (Disk::default(), old_state(CLUSTER, row));
-    let file = Wrapped(disk.create(LEGACY).unwrap());
-    write_old(&redb::Builder::new().create_with_backend(file).unwrap(), &state);
-    disk.medium().operation_count = 0;
-    (disk, state)
-}
-
-/// A file, as a backend for redb.
-#[derive(Debug)]
-struct Wrapped(Box<dyn redb::StorageBackend>);
-
-impl redb::StorageBackend for Wrapped {
-    fn len(&self) -> std::io::Result<u64> {
-        self.0.len()
-    }
-
-    fn read(&self, offset: u64, out: &mut [u8]) -> std::io::Result<()> {
-        self.0.read(offset, out)
-    }
-
-    fn set_len(&self, len: u64) -> std::io::Result<()> {
-        self.0.set_len(len)
-    }
-
-    fn sync_data(&self) -> std::io::Result<()> {
-        self.0.sync_data()
-    }
-
-    fn write(&self, offset: u64, data: &[u8]) -> std::io::Result<()> {
-        self.0.write(offset, data)
-    }
-}
-
 /// Property: whatever part of the unsynced data is lost, a start finds the last acknowledged state or the
 /// complete one in progress (docs: protocol.md, "Acceptor": "on disk before the answer leaves").
 #[test]
 fn every_cut_leaves_what_was_acknowledged() {
-    cut_everywhere("a life", &Disk::default(), None, 1);
+    cut_everywhere("a life", &Disk::default(), 1);
 }
 
 /// The same with delayed background work, in which segments are closed and removed several commits later.
 #[test]
 fn every_cut_leaves_what_was_acknowledged_when_the_background_is_late() {
-    cut_everywhere("a life with a late background", &Disk::default(), None, 2);
-}
-
-/// The same, beginning with a disk of format 1 (docs: storage.md, "Format 1").
-#[test]
-fn every_cut_of_a_takeover_leaves_what_was_there() {
-    let (disk, before) = old_disk();
-    cut_everywhere("a life taken over from format 1", &disk, Some(&before), 1);
+    cut_everywhere("a life with a late background", &Disk::default(), 2);
 }
 
 /// Property: an error of any operation causes an error of a commit or a start, never an acknowledgement or a
@@ -234,31 +190,19 @@ fn every_cut_of_a_takeover_leaves_what_was_there() {
 /// on the same handle).
 #[test]
 fn every_error_is_told_and_nothing_acknowledged_is_lost() {
-    for (name, make) in [("a life", None), ("a life taken over from format 1", Some(old_disk))] {
-        let fresh = || {
-            make.map_or_else(
-                || (Disk::default(), None),
-                |make| {
-                    let (disk, before) = make();
-                    (disk, Some(before))
-                },
-            )
-        };
-        let (disk, before) = fresh();
-        let whole = live(&disk, before.as_ref(), 1);
-        assert!(whole.failed.is_none());
-        let operations = whole.states.last().unwrap().0;
-        for at in 0..operations {
-            let (disk, before) = fresh();
-            disk.medium().fails_at = Some(at);
-            let told = live(&disk, before.as_ref(), 1);
-            assert!(told.failed.is_some(), "{name}: operation {at} failed and nobody was told");
-            let acknowledged = told.states.last().map(|(_, state)| state);
-            let image = std::mem::take(&mut disk.medium().image);
-            check(image, acknowledged, told.next.as_ref(), &format!("{name}: operation {at} fails"));
-        }
-        println!("{name}: {operations} operations, each failed once");
+    let whole = live(&Disk::default(), 1);
+    assert!(whole.failed.is_none());
+    let operations = whole.states.last().unwrap().0;
+    for at in 0..operations {
+        let disk = Disk::default();
+        disk.medium().fails_at = Some(at);
+        let told = live(&disk, 1);
+        assert!(told.failed.is_some(), "operation {at} failed and no error was returned");
+        let acknowledged = told.states.last().map(|(_, state)| state);
+        let image = std::mem::take(&mut disk.medium().image);
+        check(image, acknowledged, told.next.as_ref(), &format!("operation {at} fails"));
     }
+    println!("{operations} operations, each failed once");
 }
 
 /// Property: after a single failed sync, the process acknowledges no commit, even if the disk works again (docs:
@@ -268,7 +212,7 @@ fn no_commit_succeeds_after_one_failed_sync() {
     for every in [1, 2] {
         let disk = Disk::default();
         disk.medium().recorded = Some(Vec::new());
-        let whole = live(&disk, None, every);
+        let whole = live(&disk, every);
         let operations = disk.medium().recorded.take().unwrap();
         // After its last commit, a process only ends.
         let acknowledged = || whole.states.iter().map(|(by, _)| *by);
@@ -279,7 +223,7 @@ fn no_commit_succeeds_after_one_failed_sync() {
         let is_ignored = |at: &usize| {
             let disk = Disk::default();
             disk.medium().fails_once_at = Some(*at);
-            live(&disk, None, every).states.iter().any(|(by, _)| by > at)
+            live(&disk, every).states.iter().any(|(by, _)| by > at)
         };
         let ignored: Vec<_> = syncs.filter(is_ignored).map(|at| (at, &operations[at])).collect();
         assert!(ignored.is_empty(), "background work every {every} commits: {ignored:?}");

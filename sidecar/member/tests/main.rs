@@ -4,7 +4,6 @@
 mod disk_fault_list;
 mod disk_faults;
 mod instructions;
-mod medium;
 mod outside;
 mod outside_seeds;
 mod pages;

@@ -1,7 +1,6 @@
 //! Damages every page of each of a member's files, one at a time (docs: reliability.md, scorecard 6;
 //! faults 4 to 6).
 
-use crate::medium::{Disk, Image};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -12,6 +11,7 @@ use synod_paxos::{
     Ballot, ClusterId, DurableState, Genesis, Incarnation, Index, MemberId, RequestId, Row, Slot,
     SnapshotChunk, Storage, Time, Write, row,
 };
+use synod_sim::medium::{Disk, Image};
 use synod_sim::panics::SilentPanics;
 
 const CLUSTER: ClusterId = ClusterId([7; 16]);

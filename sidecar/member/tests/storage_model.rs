@@ -1,13 +1,12 @@
 //! Compares the redb storage with the core's own model of a disk, `DurableState::apply`.
 
-use crate::medium::{old_state, write_old};
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
-use synod_member::storage::{DIRECTORY, IndexExtent, LEGACY, Opened, Options, StorageError, open, open_with};
+use synod_member::storage::{DIRECTORY, IndexExtent, Opened, Options, StorageError, open, open_with};
 use synod_paxos::messages::Counters;
 use synod_paxos::value::{Append, Command, Fields, Operation, Origin, Value};
 use synod_paxos::{
@@ -368,29 +367,22 @@ fn a_lost_segment_is_named() {
     assert!(error.to_string().contains("segment-0000000002.redb cannot be read: it is missing"), "{error}");
 }
 
-/// A directory in format 1, as its last version left it.
-fn of_format_1(dir: &Path) -> DurableState {
-    let state = old_state(CLUSTER, batch(4, None, &["four"]));
-    write_old(&redb::Database::create(dir.join(LEGACY)).unwrap(), &state);
-    state
-}
-
-/// docs: storage.md, "Format 1": its file becomes the first segment, with its complete content.
+/// docs: storage.md, "Older formats": neither a start nor an offline tool takes such a directory for an empty one.
 #[test]
-fn a_directory_of_format_1_is_taken_over() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut state = of_format_1(dir.path());
-    let rejected = open(dir.path(), Some(ClusterId([8; 16]))).unwrap_err();
-    assert!(matches!(rejected, StorageError::OtherCluster { .. }), "{rejected}");
-    assert!(dir.path().join(LEGACY).exists(), "nothing was changed");
-    for _ in 0..3 {
-        let opened = open(dir.path(), Some(CLUSTER)).unwrap();
-        state.boot();
-        assert_eq!(shown(&opened), state);
-        assert!(!dir.path().join(LEGACY).exists() && segments(dir.path()) == [1]);
+fn obsolete_directories_are_rejected() {
+    let (one_file, low_level) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    std::fs::write(one_file.path().join("synod.redb"), "a log without segments").unwrap();
+    let mut genesis = Genesis::new(CLUSTER, BTreeMap::from([(MemberId(1), "a".to_owned())]));
+    genesis.settings.format_level = 4;
+    let mut opened = open(low_level.path(), None).unwrap();
+    opened.storage.commit(WriteCounter(1), &mut [Write::Genesis(genesis)].iter()).unwrap();
+    drop(opened);
+    for dir in [one_file.path(), low_level.path()] {
+        for error in [open(dir, None).err(), synod_member::storage::Offline::open(dir, None).err()] {
+            let error = error.expect("the directory is rejected");
+            assert!(matches!(error, StorageError::OldFormat { .. }), "{error}");
+            assert!(error.to_string().contains("export the log with that version"), "{error}");
+        }
     }
-    // An older version that was started here by mistake would create a second member beside the first.
-    of_format_1(dir.path());
-    let error = open(dir.path(), None).unwrap_err();
-    assert!(matches!(error, StorageError::TwoFormats { .. }), "{error}");
+    assert!(!one_file.path().join(DIRECTORY).exists(), "no member was created");
 }

@@ -6,11 +6,7 @@
 //!
 //! | level | since |
 //! |---|---|
-//! | 1 | the first version |
-//! | 2 | stricter bounds on settings; random session ids; keys that are forgotten by age only |
-//! | 3 | fenced appends |
-//! | 4 | headers beside entries, and the time at which entries were proposed; consumer seek and expiry |
-//! | 5 | no new kind: members have a WAL in front of their database, which older versions would not read |
+//! | 5 | the oldest that is supported |
 //! | 6 | no new kind: stricter rules for applying entries (docs: protocol.md, "Format level 6") |
 //!
 //! No function here has a catch-all arm: a new kind does not compile until it has a level.
@@ -20,22 +16,24 @@ use crate::messages::Message;
 use crate::settings::Settings;
 use crate::value::{Operation, Value};
 
+const BASE: u32 = Settings::MIN_FORMAT_LEVEL;
+
 impl Operation {
     /// The level that the log must have before this is proposed.
     pub fn level(&self) -> u32 {
         match self {
-            Operation::Append(append) | Operation::FencedAppend { append, .. } if append.has_fields() => 4,
             Operation::Append(_)
+            | Operation::FencedAppend { .. }
             | Operation::OpenSession
             | Operation::CloseSession { .. }
             | Operation::SetConsumer { .. }
             | Operation::AdvanceConsumer { .. }
             | Operation::RemoveConsumer { .. }
             | Operation::ChangeSettings { .. }
-            | Operation::SaveCheckpoint(_) => 1,
-            Operation::OpenSessionAs { .. } => 2,
-            Operation::FencedAppend { .. } => 3,
-            Operation::SeekConsumer { .. } | Operation::LeaseConsumer { .. } => 4,
+            | Operation::OpenSessionAs { .. }
+            | Operation::SeekConsumer { .. }
+            | Operation::LeaseConsumer { .. }
+            | Operation::SaveCheckpoint(_) => BASE,
         }
     }
 
@@ -52,7 +50,7 @@ impl Change {
     /// The level that the log must have before this is proposed.
     pub fn level(&self) -> u32 {
         match self {
-            Change::AddLearner { .. } | Change::Promote { .. } | Change::Remove { .. } => 1,
+            Change::AddLearner { .. } | Change::Promote { .. } | Change::Remove { .. } => BASE,
         }
     }
 }
@@ -74,10 +72,9 @@ impl Value {
             | Value::LeaderStart { .. }
             | Value::SnapshotPoint
             | Value::Trim { .. }
-            | Value::Recovered { .. } => 1,
-            Value::Batch { fields, commands, .. } => {
-                let commands = commands.iter().map(|command| of(&command.operation)).max().unwrap_or(1);
-                if fields.is_empty() { commands } else { commands.max(Settings::TIMES) }
+            | Value::Recovered { .. } => BASE,
+            Value::Batch { commands, .. } => {
+                commands.iter().map(|command| of(&command.operation)).max().unwrap_or(BASE)
             }
             Value::Configuration(entry) => entry.change.level(),
         }
@@ -113,7 +110,7 @@ impl Message {
             | Message::ReadPointRequest(_)
             | Message::ReadPoint(_)
             | Message::LeaderTransfer(_)
-            | Message::Retire(_) => 1,
+            | Message::Retire(_) => BASE,
         }
     }
 }

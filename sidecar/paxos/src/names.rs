@@ -1,7 +1,6 @@
 //! Validation of user-chosen names of members and consumers.
 //!
-//! It applies to requests only. Stored names are read under the older, wider bounds, since a log may hold
-//! names from before the rule.
+//! It applies to requests only. Decoders check only the length of a name.
 
 use crate::limits;
 use alloc::string::String;

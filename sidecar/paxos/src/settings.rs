@@ -27,7 +27,10 @@ pub(crate) fn read(r: &mut Reader) -> Result<Settings, DecodeError> {
     let bound = |n: u64| (n != u64::MAX).then_some(n);
     let version = r.u64()?;
     let format_level = r.u32()?;
-    if format_level == 0 || format_level > Settings::FORMAT_LEVEL {
+    if format_level < Settings::MIN_FORMAT_LEVEL {
+        return Err(DecodeError::ObsoleteLevel(format_level));
+    }
+    if format_level > Settings::FORMAT_LEVEL {
         return Err(DecodeError::Unknown { what: "format level", found: u64::from(format_level) });
     }
     let heartbeat = Duration::from_nanos(r.u64()?);

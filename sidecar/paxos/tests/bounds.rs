@@ -89,7 +89,6 @@ fn names_are_under_one_rule_everywhere() {
             good,
             "{name:?}"
         );
-        // A consumer that was registered before the rule can still be moved and removed.
         goes_through_if_accepted(Operation::AdvanceConsumer { name: name.clone(), index });
         goes_through_if_accepted(Operation::RemoveConsumer { name: name.clone() });
         let change = Change::AddLearner { member: MemberId(9), name: name.clone() };

@@ -254,7 +254,7 @@ fn an_unknown_field_is_kept() {
     let append = |command: &Command| command.operation.as_append().unwrap().clone();
     let entry = append(&unknown).entries[1].clone();
     assert!(entry.headers().is_empty() && entry.has_fields());
-    assert_eq!((entry.size(), unknown.operation.level()), (6, 4));
+    assert_eq!((entry.size(), unknown.operation.level()), (6, Settings::MIN_FORMAT_LEVEL));
     let digests = [
         append(&known),
         append(&unknown),

@@ -13,8 +13,6 @@ pub(crate) const ROWS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("r
 pub(crate) const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
 /// Member -> the highest counters that were seen of it, and [`peer_checksum`].
 pub(crate) const PEERS: TableDefinition<'_, u64, (u64, u64, u64)> = TableDefinition::new("counters");
-/// [`PEERS`] of format 1.
-pub(crate) const OLD_PEERS: TableDefinition<'_, u64, (u64, u64)> = TableDefinition::new("peers");
 /// First index -> slot, count, and [`extent_checksum`].
 pub(crate) const EXTENTS: TableDefinition<'_, u64, (u64, u32, u64)> = TableDefinition::new("marks");
 /// Slot -> positions in the batch, four bytes each, of calls whose entries were not added.
@@ -24,51 +22,39 @@ pub(crate) const SNAPSHOTS: TableDefinition<'_, u64, &[u8]> = TableDefinition::n
 /// Offset -> a part of the snapshot that is being fetched.
 pub(crate) const FETCHED: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("fetched");
 
-/// Format number of a directory without segments: one file, values without checksums, and trimmed rows
-/// deleted one by one.
-pub(crate) const OLD_FORMAT: u64 = 1;
-
-/// The format of everything in a segment. Its number is the row `format` of the table `meta`, the only one
-/// without a checksum, so that every version can read it. From the third format on, `layout` repeats it with
-/// a checksum.
+/// The format of a segment. Its number is the row `format` of the table `meta`, the only one without a checksum, so
+/// that every version can read it. Except in [`Format::Initial`], the row `layout` repeats it with a checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Format {
-    /// The checksum of a row does not cover its chosen byte.
-    Second,
-    /// The checksum of a row covers its chosen byte.
-    Third,
-    /// There may be a WAL next to the segments, with records that they do not have yet.
-    Fourth,
+    /// The member has no genesis yet, or the segment is only prepared. There is no WAL.
+    Initial = 2,
+    /// The WAL next to the segments may have records that they do not have yet.
+    PlainWal = 4,
     /// The WAL has a header and a checksum in every sector.
-    Fifth,
+    SectorWal = 5,
 }
 
 impl Format {
     /// The newest format.
-    pub(crate) const NEWEST: Format = Format::Fifth;
+    pub(crate) const NEWEST: Format = Format::SectorWal;
 
-    /// Returns the format of segments that begin while the log is at this format level. A member that cannot
-    /// read a format must not meet it as long as the log lets the member participate (docs: decisions/0016).
+    /// Returns the format of segments that begin while the log is at this format level; 0 is an unknown level. A
+    /// member that cannot read a format must not meet it as long as the log lets the member participate (docs:
+    /// decisions/0016).
     pub(crate) fn at_level(level: u32) -> Format {
         match level {
-            ..2 => Format::Second,
-            2..5 => Format::Third,
-            5 => Format::Fourth,
-            6.. => Format::Fifth,
+            ..5 => Format::Initial,
+            5 => Format::PlainWal,
+            6.. => Format::SectorWal,
         }
     }
 
     pub(crate) fn number(self) -> u64 {
-        match self {
-            Format::Second => 2,
-            Format::Third => 3,
-            Format::Fourth => 4,
-            Format::Fifth => 5,
-        }
+        self as u64
     }
 
     pub(crate) fn from_number(number: u64) -> Option<Format> {
-        [Format::Second, Format::Third, Format::Fourth, Format::Fifth]
+        [Format::Initial, Format::PlainWal, Format::SectorWal]
             .into_iter()
             .find(|format| format.number() == number)
     }
@@ -77,7 +63,7 @@ impl Format {
 /// Names of meta rows.
 pub(crate) mod name {
     pub(crate) const FORMAT: &str = "format";
-    /// The format with a checksum; segments of the second format do not have it.
+    /// The format with a checksum; segments of the initial format do not have it.
     pub(crate) const LAYOUT: &str = "layout";
     pub(crate) const MEMBER: &str = "member";
     pub(crate) const INCARNATION: &str = "incarnation";
@@ -119,22 +105,9 @@ pub(crate) mod name {
         SEGMENTS,
         SNAPSHOTS,
     ];
-    /// The lowest format level of the log at which a name may be written, because older versions treat an
-    /// unknown name as damage. `None` if no version writes the name.
-    #[cfg(test)]
-    pub(crate) fn level(name: &str) -> Option<u32> {
-        match name {
-            FORMAT | MEMBER | INCARNATION | WRITTEN | PROMISED | CHOSEN_THROUGH | APPLIED | SYSTEM
-            | GENESIS | JOINED | CONFIRMED | TOMBSTONE | FENCED | TRIM_THROUGH | LEASE | PREPARED
-            | SEGMENTS | SNAPSHOTS => Some(1),
-            LAYOUT => Some(2),
-            PLAIN_WAL => Some(5),
-            WAL | UNDECIDED => Some(6),
-            _ => None,
-        }
-    }
 
-    /// Names that a segment may have. A name in neither list is damage.
+    /// Names that a segment may have. A name in neither list is damage, also to the previous version: a new name must
+    /// not be written before the log is at a new format level.
     pub(crate) const OPTIONAL: [&str; 11] =
         [FORMAT, LAYOUT, SYSTEM, GENESIS, JOINED, CONFIRMED, TOMBSTONE, FENCED, PLAIN_WAL, WAL, UNDECIDED];
 }
@@ -164,12 +137,8 @@ pub(crate) fn unseal<'a>(name: &str, sealed: &'a [u8]) -> Result<&'a [u8], Stora
     }
 }
 
-/// First byte of a snapshot with a checksum. Snapshots of earlier versions have none: they begin with the
-/// version of their encoding, a small number.
+/// First byte of a stored snapshot.
 const SEALED: u8 = 0xff;
-/// Versions of encodings that were stored without a checksum. No flipped bit turns [`SEALED`] into one of
-/// them.
-const BARE: std::ops::RangeInclusive<u8> = 1..=15;
 
 fn snapshot_checksum(slot: u64, state: &[u8]) -> u64 {
     let mut hash = Xxh3::new();
@@ -190,12 +159,7 @@ pub(crate) fn seal_snapshot(slot: u64, state: &[u8]) -> Vec<u8> {
 
 /// Verifies the checksum of a snapshot and returns the snapshot.
 pub(crate) fn unseal_snapshot(slot: u64, stored: &[u8]) -> Result<&[u8], StorageError> {
-    let sealed = match stored.split_first() {
-        Some((&SEALED, sealed)) => sealed.split_first_chunk(),
-        Some((version, _)) if BARE.contains(version) => return Ok(stored),
-        _ => None,
-    };
-    match sealed {
+    match stored.strip_prefix(&[SEALED]).and_then(<[u8]>::split_first_chunk) {
         Some((checksum, state)) if u64::from_le_bytes(*checksum) == snapshot_checksum(slot, state) => {
             Ok(state)
         }
@@ -287,13 +251,8 @@ pub(crate) const ROW_HEAD: usize = 25;
 const CHOSEN: usize = 16;
 
 /// Encodes a row into `space`, which must have `ROW_HEAD` bytes plus the length of the value.
-pub(crate) fn write_row(format: Format, row: &Row, space: &mut [u8]) {
-    let checksum = match format {
-        Format::Second => row.checksum,
-        Format::Third | Format::Fourth | Format::Fifth => {
-            row::mask_checksum(row.checksum, u8::from(row.chosen))
-        }
-    };
+pub(crate) fn write_row(row: &Row, space: &mut [u8]) {
+    let checksum = row::mask_checksum(row.checksum, u8::from(row.chosen));
     space[0..8].copy_from_slice(&row.ballot.round.to_le_bytes());
     space[8..CHOSEN].copy_from_slice(&row.ballot.member.0.to_le_bytes());
     space[CHOSEN] = u8::from(row.chosen);
@@ -303,22 +262,14 @@ pub(crate) fn write_row(format: Format, row: &Row, space: &mut [u8]) {
 
 /// Decodes a stored row. An invalid one is returned with a wrong checksum, because every reader checks that
 /// and can handle a damaged row.
-pub(crate) fn read_row(format: Format, slot: u64, stored: &[u8]) -> Row {
+pub(crate) fn read_row(slot: u64, stored: &[u8]) -> Row {
     let Some((head, value)) = stored.split_at_checked(ROW_HEAD) else { return damaged_row(slot) };
     let number = |from: usize| {
         let mut bytes = [0; 8];
         bytes.copy_from_slice(&head[from..from + 8]);
         u64::from_le_bytes(bytes)
     };
-    let (chosen, stored) = (head[CHOSEN], number(CHOSEN + 1));
-    let (chosen, checksum) = match (format, chosen) {
-        (Format::Second, 0 | 1) => (chosen == 1, stored),
-        // No version writes other values in the second format, so they fail the check like those of the
-        // third.
-        (Format::Second | Format::Third | Format::Fourth | Format::Fifth, _) => {
-            row::unmask_checksum(stored, chosen)
-        }
-    };
+    let (chosen, checksum) = row::unmask_checksum(number(CHOSEN + 1), head[CHOSEN]);
     let ballot = Ballot { round: number(0), member: MemberId(number(8)) };
     Row { slot: Slot(slot), ballot, chosen, checksum, value: Bytes::copy_from_slice(value) }
 }
@@ -326,15 +277,6 @@ pub(crate) fn read_row(format: Format, slot: u64, stored: &[u8]) -> Row {
 /// Returns a row with a wrong checksum, in place of one that cannot be read.
 pub(crate) fn damaged_row(slot: u64) -> Row {
     Row { slot: Slot(slot), ballot: Ballot::ZERO, chosen: false, value: Bytes::new(), checksum: 0 }
-}
-
-/// Converts a row to the format of another segment. A damaged row stays damaged.
-pub(crate) fn convert_row(from: Format, to: Format, slot: u64, stored: &[u8]) -> Vec<u8> {
-    let mut converted = stored.to_vec();
-    if from != to && matches!(stored.get(CHOSEN), Some(0 | 1)) && stored.len() >= ROW_HEAD {
-        write_row(to, &read_row(from, slot, stored), &mut converted);
-    }
-    converted
 }
 
 /// Returns the checksum of an extent and the calls that it skips: a flipped bit must not serve an entry under
@@ -421,8 +363,7 @@ pub(crate) fn encode_positions(skipped: &[u32]) -> Vec<u8> {
 mod tests {
     use super::{name, seal_snapshot, unseal_snapshot};
 
-    /// Property: a sealed snapshot with any flipped bit is rejected (docs: decisions/0016). A flipped bit in
-    /// the first byte once made it look like a snapshot of an earlier version, which has no checksum.
+    /// Property: a sealed snapshot with any flipped bit is rejected (docs: decisions/0016).
     #[test]
     fn a_flipped_bit_anywhere_breaks_the_seal() {
         let sealed = seal_snapshot(7, b"\x03the state");
@@ -433,40 +374,18 @@ mod tests {
             assert!(unseal_snapshot(7, &flipped).is_err(), "bit {bit}");
         }
         assert!(unseal_snapshot(7, b"").is_err());
-        assert_eq!(unseal_snapshot(7, b"\x02bare").ok(), Some(b"\x02bare".as_slice()));
     }
 
-    /// The previous version treats names that are not in this list as damage. So they need a level above 1,
-    /// and are not written before the log is at that level.
+    /// The previous version treats any other name as damage, so it is written only from level 6 on.
     #[test]
-    fn each_name_has_a_level_and_level_1_matches_the_previous_version() {
-        let mut names: Vec<&str> =
-            name::REQUIRED.into_iter().chain(name::OPTIONAL).chain([name::PREPARED]).collect();
+    fn meta_names_of_level_5_are_those_of_the_previous_version() {
+        let all = name::REQUIRED.into_iter().chain(name::OPTIONAL).chain([name::PREPARED]);
+        let mut names: Vec<&str> = all.filter(|name| ![name::WAL, name::UNDECIDED].contains(name)).collect();
         names.sort_unstable();
-        for name in &names {
-            assert!(name::level(name).is_some(), "{name} has no level");
-        }
-        names.retain(|name| name::level(name) == Some(1));
-        let before = [
-            "applied",
-            "chosen_through",
-            "fenced",
-            "format",
-            "genesis",
-            "genesis_confirmed",
-            "incarnation",
-            "joined",
-            "lease",
-            "member",
-            "promised",
-            "segments",
-            "snapshots",
-            "system",
-            "tombstone",
-            "trim_through",
-            "unborn",
-            "written",
-        ];
-        assert_eq!(names, before);
+        assert_eq!(
+            names.join(" "),
+            "applied chosen_through fenced format genesis genesis_confirmed incarnation joined journal layout lease \
+             member promised segments snapshots system tombstone trim_through unborn written"
+        );
     }
 }

@@ -13,12 +13,12 @@ use std::path::{Path, PathBuf};
 
 /// The log's directory inside a data directory. Renaming it moves everything of a member aside at once.
 pub const DIRECTORY: &str = "log";
-/// The only file of format 1, next to [`DIRECTORY`].
-pub const LEGACY: &str = "synod.redb";
+/// The only file of a data directory from before there were segments.
+const OBSOLETE_FILE: &str = "synod.redb";
 /// File that is locked while the directory is open.
 pub(crate) const LOCK: &str = "LOCK";
 
-/// A flat directory of files that one process uses. Names are those of segments, and [`LEGACY`].
+/// A flat directory of files that one process uses.
 ///
 /// Creating, renaming or removing a file is durable only after [`Files::sync`].
 pub trait Files: Debug + Send + Sync {
@@ -78,6 +78,7 @@ impl Directory {
     /// Opens `dir`, creates it and its [`DIRECTORY`] if they are missing, and takes the lock.
     pub(crate) fn open(dir: &Path) -> Result<Directory, StorageError> {
         let explain = |error| explain_io(dir, error);
+        reject_obsolete(dir)?;
         std::fs::create_dir_all(dir.join(DIRECTORY)).map_err(explain)?;
         let log = descriptors::wait("the log", || File::open(dir.join(DIRECTORY))).map_err(explain)?;
         let lock = OFlags::RDWR | OFlags::CREATE;
@@ -96,6 +97,7 @@ impl Directory {
     /// Opens `dir` for inspection: creates nothing, and fails if a process has the directory open.
     pub(crate) fn open_read_only(dir: &Path) -> Result<Directory, StorageError> {
         let explain = |error| explain_io(dir, error);
+        reject_obsolete(dir)?;
         let log =
             if_exists(descriptors::wait("the log", || File::open(dir.join(DIRECTORY)))).map_err(explain)?;
         // A copy of the segments has no lock file, and no process can have it open.
@@ -111,17 +113,20 @@ impl Directory {
         }
     }
 
-    /// The directory that a file is in: the file of format 1 is outside the log's directory.
-    fn parent(&self, name: &str) -> io::Result<File> {
-        match &self.log {
-            _ if name == LEGACY => File::open(&self.dir),
-            Some(log) => log.try_clone(),
-            None => Err(io::ErrorKind::NotFound.into()),
-        }
+    fn log(&self) -> io::Result<&File> {
+        self.log.as_ref().ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
     fn open_file(&self, name: &str, flags: OFlags) -> io::Result<File> {
-        descriptors::wait(name, || open_at(&self.parent(name)?, name, flags))
+        descriptors::wait(name, || open_at(self.log()?, name, flags))
+    }
+}
+
+/// Rejects a directory from before there were segments, which would otherwise pass for an empty one.
+fn reject_obsolete(dir: &Path) -> Result<(), StorageError> {
+    match dir.join(OBSOLETE_FILE).exists() {
+        true => Err(StorageError::OldFormat { dir: dir.to_owned() }),
+        false => Ok(()),
     }
 }
 
@@ -162,21 +167,11 @@ impl Files for Directory {
                 names.extend(entry?.file_name().to_str().ok().map(str::to_owned));
             }
         }
-        if self.dir.join(LEGACY).try_exists()? {
-            names.push(LEGACY.to_owned());
-        }
         Ok(names)
     }
 
     fn open(&self, name: &str, write: bool) -> io::Result<Box<dyn StorageBackend>> {
         let file = self.open_file(name, if write { OFlags::RDWR } else { OFlags::RDONLY })?;
-        if name == LEGACY {
-            // A version that knows only this file locks it instead of the directory.
-            file.try_lock().map_err(|error| match error {
-                TryLockError::WouldBlock => io::Error::from(io::ErrorKind::WouldBlock),
-                TryLockError::Error(error) => error,
-            })?;
-        }
         Ok(Box::new(FileBackend(file)))
     }
 
@@ -185,11 +180,11 @@ impl Files for Directory {
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        descriptors::wait(from, || Ok(renameat(self.parent(from)?, from, self.parent(to)?, to)?))
+        descriptors::wait(from, || Ok(renameat(self.log()?, from, self.log()?, to)?))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        descriptors::wait(name, || Ok(unlinkat(self.parent(name)?, name, AtFlags::empty())?))
+        descriptors::wait(name, || Ok(unlinkat(self.log()?, name, AtFlags::empty())?))
     }
 
     fn sync(&self) -> io::Result<()> {

@@ -1,9 +1,9 @@
 //! Checks of the stored formats, for the fuzz targets and the test over their corpus.
 
 use crate::encoding::{
-    Format, ROW_HEAD, catalog, convert_row, encode_positions, extent_checksum, joined, number, pair,
-    read_catalog, read_extent, read_joined, read_number, read_pair, read_row, read_segments, seal,
-    seal_snapshot, segments, unseal, unseal_snapshot, write_row,
+    ROW_HEAD, catalog, encode_positions, extent_checksum, joined, number, pair, read_catalog, read_extent,
+    read_joined, read_number, read_pair, read_row, read_segments, seal, seal_snapshot, segments, unseal,
+    unseal_snapshot, write_row,
 };
 use crate::snapshot_parts;
 
@@ -14,17 +14,11 @@ use crate::snapshot_parts;
 /// # Panics
 /// Panics if it is not; the fuzz targets and the test over their corpus call this.
 pub fn check_stored(bytes: &[u8]) {
-    for format in [Format::Second, Format::Third] {
-        let row = read_row(format, 7, bytes);
-        if matches!(bytes.get(16), Some(0 | 1)) && bytes.len() >= ROW_HEAD {
-            let mut again = vec![0; ROW_HEAD + row.value.len()];
-            write_row(format, &row, &mut again);
-            assert_eq!(again, bytes, "{row:?}");
-        }
-        // A row that no version writes has a wrong checksum, also after it is copied to a segment of another
-        // format.
-        let moved = read_row(Format::Third, 7, &convert_row(format, Format::Third, 7, bytes));
-        assert_eq!(moved, row);
+    let row = read_row(7, bytes);
+    if matches!(bytes.get(16), Some(0 | 1)) && bytes.len() >= ROW_HEAD {
+        let mut again = vec![0; ROW_HEAD + row.value.len()];
+        write_row(&row, &mut again);
+        assert_eq!(again, bytes, "{row:?}");
     }
     if let Ok(value) = read_number("a number", bytes) {
         assert_eq!(number(value), bytes);
@@ -46,7 +40,7 @@ pub fn check_stored(bytes: &[u8]) {
         assert_eq!(seal("a name", value), bytes);
     }
     if let Ok(state) = unseal_snapshot(7, bytes) {
-        assert!(state == bytes || seal_snapshot(7, state) == bytes);
+        assert_eq!(seal_snapshot(7, state), bytes);
     }
     if let Some(part) = snapshot_parts::decode(7, bytes) {
         assert_eq!(snapshot_parts::encode(&part), bytes);

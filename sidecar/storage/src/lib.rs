@@ -45,7 +45,7 @@ mod wal;
 mod wal_position;
 mod write;
 
-pub use files::{DIRECTORY, Files, LEGACY, is_bad_sector};
+pub use files::{DIRECTORY, Files, is_bad_sector};
 pub use fuzzing::check_stored;
 pub use load::Rows;
 pub use offline::create::{check_empty, create, create_on};
@@ -138,22 +138,13 @@ pub enum StorageError {
         /// The newest format that this program supports.
         known: u64,
     },
-    /// An older version wrote the directory, and an offline reader must not upgrade it.
+    /// The directory has a disk format or a format level that is no longer supported.
     #[error(
-        "{} was written by an older version: start the member once with this one, or look at a copy with --copy-to",
+        "{} was written by an older version, whose format is no longer supported: export the log with that version \
+         (`synod-sidecar export`), and append the entries to a new cluster with empty volumes",
         dir.display()
     )]
     OldFormat {
-        /// The data directory.
-        dir: PathBuf,
-    },
-    /// An older version was started on a directory that this version had upgraded.
-    #[error(
-        "{} holds a log in {DIRECTORY}/ and one in {LEGACY}: an older version made the second after the first was \
-         taken over from it; move {LEGACY} away, whatever it holds is another member",
-        dir.display()
-    )]
-    TwoFormats {
         /// The data directory.
         dir: PathBuf,
     },
@@ -219,7 +210,7 @@ impl StorageError {
 
     fn file(files: &dyn Files, name: &str, why: impl ToString) -> StorageError {
         let dir = files.path().to_owned();
-        let file = if name == LEGACY { dir.join(name) } else { dir.join(DIRECTORY).join(name) };
+        let file = dir.join(DIRECTORY).join(name);
         StorageError::File { dir, file, why: why.to_string() }
     }
 }

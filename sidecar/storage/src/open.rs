@@ -1,8 +1,8 @@
 //! Opening a data directory.
 
-use crate::encoding::{self, Format, META, OLD_PEERS, PEERS, SNAPSHOTS, Summary, name, peer_checksum, seal};
+use crate::encoding::{self, Format, META, Summary, name};
 use crate::fail_stop::FailStop;
-use crate::files::{Directory, Files, LEGACY, explain_io};
+use crate::files::{Directory, Files, explain_io};
 use crate::load::{Loaded, Rows, load};
 use crate::random::mint_member;
 use crate::read::LogReader;
@@ -14,7 +14,7 @@ use crate::segment::rows::stored_format;
 use crate::segment::worker::{Job, SegmentWorker};
 use crate::segment::{
     Db, Segment, SegmentState, Unchecksummed, begin, file_name, in_file, is_unfinished, open_read_only,
-    open_writable, parse_name, prepare, segment_state, summarize, values,
+    open_writable, parse_name, prepare, segment_state, summarize,
 };
 use crate::transaction::{Manifest, copy_member_state, put};
 use crate::wal;
@@ -144,8 +144,8 @@ fn explain(files: &dyn Files, error: StorageError) -> StorageError {
 }
 
 /// Returns the numbers of the existing segments, newest last, and removes files that a killed process left
-/// unfinished. In a directory of format 1, its one file becomes the first segment.
-fn numbers(files: &Arc<dyn Files>, wanted: Option<ClusterId>) -> Result<Vec<u64>, StorageError> {
+/// unfinished.
+fn numbers(files: &dyn Files) -> Result<Vec<u64>, StorageError> {
     let explain = |error| explain_io(files.path(), error);
     let names = files.list().map_err(explain)?;
     // Remove checksums whose file is gone.
@@ -158,22 +158,7 @@ fn numbers(files: &Arc<dyn Files>, wanted: Option<ClusterId>) -> Result<Vec<u64>
     }
     let mut numbers: Vec<u64> = names.iter().filter_map(|name| parse_name(name)).collect();
     numbers.sort_unstable();
-    if !names.iter().any(|name| name == LEGACY) {
-        return Ok(numbers);
-    }
-    if !numbers.is_empty() {
-        return Err(StorageError::TwoFormats { dir: files.path().to_owned() });
-    }
-    // The file is open while it is renamed, so another process that has it open would have been detected.
-    let (database, _) = open_writable(files, LEGACY)?;
-    let segment_state = segment_state(&**files, 1, &database.begin_read()?)?;
-    if !matches!(segment_state, SegmentState::Legacy) {
-        return Err(StorageError::file(&**files, LEGACY, "it is not of the format that has this file"));
-    }
-    check_cluster(&**files, values(&database.begin_read()?.open_table(META)?)?, wanted)?;
-    files.rename(LEGACY, &file_name(1)).map_err(explain)?;
-    files.sync().map_err(explain)?;
-    Ok(vec![1])
+    Ok(numbers)
 }
 
 /// The segment that is written; `None` in an empty directory.
@@ -181,7 +166,7 @@ pub(crate) fn find(
     shared: &Arc<dyn Files>,
     wanted: Option<ClusterId>,
 ) -> Result<Option<Segment>, StorageError> {
-    let mut numbers = numbers(shared, wanted)?;
+    let mut numbers = numbers(&**shared)?;
     let files = &**shared;
     while let Some(number) = numbers.pop() {
         let file = file_name(number);
@@ -198,15 +183,6 @@ pub(crate) fn find(
                 files.remove(&file).map_err(|error| explain_io(files.path(), error))?;
                 continue;
             }
-            SegmentState::Legacy if number == 1 && numbers.is_empty() => {
-                let meta = values(&transaction.open_table(META)?)?;
-                drop(transaction);
-                check_cluster(files, meta, wanted)?;
-                let segment = Segment { number, database, file_state };
-                upgrade(&segment).map_err(|error| explain(files, error))?;
-                return Ok(Some(segment));
-            }
-            SegmentState::Legacy => return Err(StorageError::file(files, &file, "it is of an older format")),
             SegmentState::Active(meta) => meta,
         };
         check_cluster(files, meta, wanted)?;
@@ -233,7 +209,7 @@ fn roll_past_damage(
         return Err(StorageError::file(files, &file, "it is damaged, and says nothing of a member"));
     };
     let level = meta.get(name::GENESIS).and_then(|genesis| Genesis::decode(genesis.clone().into()).ok());
-    let level = level.map_or(1, |genesis| genesis.settings.format_level);
+    let level = level.map_or(0, |genesis| genesis.settings.format_level);
     let (closed, mut older, snapshots) = in_file(files, number, lists(&meta))?;
     check_cluster(files, meta, wanted)?;
     let left = in_file(files, number, summarize_damaged(number, &before, &older))?;
@@ -242,7 +218,7 @@ fn roll_past_damage(
     let transaction = begin(&next.database)?;
     let trim_through = crate::segment::trim_through(&before)?;
     let summary = Summary { number: next.number, ..Summary::default() };
-    let format = Format::Second;
+    let format = Format::Initial;
     let mut manifest = Manifest { summary, format, snapshots, older, trim_through };
     copy_member_state(&before, &transaction, &mut manifest, level)?;
     manifest.list(&mut transaction.open_table(META)?, closed)?;
@@ -271,36 +247,8 @@ fn check_cluster(
     }
 }
 
-/// Converts a segment of format 1 in one transaction: adds the checksums of its values and the list of its
-/// snapshots.
-fn upgrade(segment: &Segment) -> Result<(), StorageError> {
-    let transaction = begin(&segment.database)?;
-    {
-        let mut meta = transaction.open_table(META)?;
-        let found = values(&meta)?;
-        for (name, value) in found.iter().filter(|(name, _)| name.as_str() != name::FORMAT) {
-            meta.insert(name.as_str(), seal(name, value).as_slice())?;
-        }
-        let mut peers = transaction.open_table(PEERS)?;
-        for row in transaction.open_table(OLD_PEERS)?.iter()? {
-            let (member, counters) = row?;
-            let (member, (incarnation, written)) = (member.value(), counters.value());
-            peers.insert(member, (incarnation, written, peer_checksum(member, incarnation, written)))?;
-        }
-        let mut snapshots = BTreeMap::new();
-        for row in transaction.open_table(SNAPSHOTS)?.iter()? {
-            snapshots.insert(row?.0.value(), segment.number);
-        }
-        put(&mut meta, name::SNAPSHOTS, &encoding::catalog(&snapshots))?;
-        fill_required_meta(&mut meta)?;
-    }
-    transaction.delete_table(OLD_PEERS)?;
-    Ok(transaction.commit()?)
-}
-
 /// Adds the values that every written segment must have, where they are missing.
 fn fill_required_meta(meta: &mut redb::Table<'_, &'static str, &'static [u8]>) -> Result<(), StorageError> {
-    meta.insert(name::FORMAT, encoding::number(Format::Second.number()).as_slice())?;
     let zero = encoding::number(0);
     for name in name::REQUIRED {
         if meta.get(name)?.is_some() {
@@ -357,7 +305,7 @@ fn assemble(
     }
     let summary = in_file(&*files, number, summarize(number, &transaction))?;
     drop(transaction);
-    if format >= Format::Third {
+    if format != Format::Initial {
         segment.file_state.store_checksums_on_close();
     }
     let db = Db::Writable(segment.database.clone(), segment.file_state.clone());
@@ -372,7 +320,7 @@ fn assemble(
     }
     let layout = Arc::new(RwLock::new(Arc::new(layout)));
     let manifest = Manifest { summary, format, snapshots, older, trim_through: state.trim_through };
-    let level = state.genesis.as_ref().map_or(1, |genesis| genesis.settings.format_level);
+    let level = state.genesis.as_ref().map_or(0, |genesis| genesis.settings.format_level);
     let wal = [WalLayout::Plain, WalLayout::Sectors].into_iter().find_map(|layout| {
         let name = layout.meta_name();
         Some(encoding::read_pair(name, meta.get(name)?).map(|(key, moved)| WalPosition {

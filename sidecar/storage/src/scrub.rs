@@ -183,7 +183,6 @@ fn scrub_snapshot(layout: &Layout, from: u64) -> Result<ScrubReport, StorageErro
     let intact = match snapshot(layout, *slot, *segment) {
         Ok(state) => {
             found.bytes = state.len() as u64;
-            // Snapshots of earlier versions have no checksum.
             SystemState::decode(state).is_ok()
         }
         Err(error) if error.is_damage() => false,

@@ -4,7 +4,7 @@
 use crate::StorageError;
 use crate::encoding::FETCHED;
 use bytes::Bytes;
-use redb::{ReadOnlyTable, ReadTransaction, ReadableTable, TableError, WriteTransaction};
+use redb::{ReadTransaction, ReadableTable, WriteTransaction};
 use synod_paxos::codec::{DecodeError, Reader, Writer};
 use synod_paxos::{Slot, SnapshotChunk};
 use xxhash_rust::xxh3::Xxh3;
@@ -65,20 +65,10 @@ pub(crate) fn trim(transaction: &WriteTransaction, through: Slot) -> Result<(), 
     Ok(())
 }
 
-/// Returns the table; `None` in a segment of a version that did not have it.
-fn table(transaction: &ReadTransaction) -> Result<Option<ReadOnlyTable<u64, &'static [u8]>>, StorageError> {
-    match transaction.open_table(FETCHED) {
-        Ok(table) => Ok(Some(table)),
-        Err(TableError::TableDoesNotExist(_)) => Ok(None),
-        Err(error) => Err(error.into()),
-    }
-}
-
 /// Returns the consecutive parts from the first byte on.
 pub(crate) fn load(transaction: &ReadTransaction) -> Result<Vec<SnapshotChunk>, StorageError> {
     let mut parts: Vec<SnapshotChunk> = Vec::new();
-    let Some(table) = table(transaction)? else { return Ok(parts) };
-    for row in table.iter()? {
+    for row in transaction.open_table(FETCHED)?.iter()? {
         let (offset, stored) = row?;
         match decode(offset.value(), stored.value()) {
             Some(part) if parts.last().map_or(part.offset == 0, |last| part.follows(last)) => {
@@ -92,9 +82,8 @@ pub(crate) fn load(transaction: &ReadTransaction) -> Result<Vec<SnapshotChunk>, 
 
 /// Copies the parts into the next segment.
 pub(crate) fn carry(before: &ReadTransaction, transaction: &WriteTransaction) -> Result<(), StorageError> {
-    let Some(from) = table(before)? else { return Ok(()) };
     let mut to = transaction.open_table(FETCHED)?;
-    for row in from.iter()? {
+    for row in before.open_table(FETCHED)?.iter()? {
         let (offset, stored) = row?;
         to.insert(offset.value(), stored.value())?;
     }

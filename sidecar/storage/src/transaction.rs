@@ -60,7 +60,7 @@ impl Manifest {
                         none => none.insert(transaction.open_table(ROWS)?),
                     };
                     let mut space = rows.insert_reserve(row.slot.0, ROW_HEAD + row.value.len())?;
-                    encoding::write_row(self.format, row, space.as_mut());
+                    encoding::write_row(row, space.as_mut());
                     self.summary.add_row(row.slot.0);
                     self.summary.bytes += (ROW_HEAD + row.value.len()) as u64;
                 }

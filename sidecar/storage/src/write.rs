@@ -41,7 +41,7 @@ pub(crate) struct RedbStorage {
     pub(crate) roll_early: bool,
     /// Size of the current segment, in bytes, at which the next one is requested again.
     pub(crate) request_at: u64,
-    /// The log's format level, as far as the storage knows it.
+    /// The log's format level, as far as the storage knows it; 0 before the genesis.
     pub(crate) level: u32,
     /// The WAL in front of the database, as the next commit records it.
     pub(crate) wal: Option<WalPosition>,
@@ -72,12 +72,12 @@ impl RedbStorage {
 
     /// Whether the log's format has a WAL.
     pub(crate) fn has_wal(&self) -> bool {
-        self.manifest.format >= Format::Fourth
+        self.manifest.format >= Format::PlainWal
     }
 
     /// The layout of a WAL that begins now.
     pub(crate) fn wal_layout(&self) -> WalLayout {
-        if self.manifest.format >= Format::Fifth { WalLayout::Sectors } else { WalLayout::Plain }
+        if self.manifest.format >= Format::SectorWal { WalLayout::Sectors } else { WalLayout::Plain }
     }
 
     /// Records that the next commit contains the WAL's records up to this one.
@@ -179,7 +179,6 @@ impl RedbStorage {
         let before = self.current.database.begin_read()?;
         let left = Summary { bytes: self.size(), ..manifest.summary };
         manifest.summary = Summary { number, ..Summary::default() };
-        let format = manifest.format;
         copy_member_state(&before, transaction, manifest, self.level)?;
         if damaged {
             // The damaged segment's rows are read from where they are, and lost ones are healed from peers.
@@ -201,7 +200,7 @@ impl RedbStorage {
         for row in before.open_table(ROWS)?.range(trim + 1..)? {
             let (slot, stored) = row?;
             let (slot, stored) = (slot.value(), stored.value());
-            rows.insert(slot, encoding::convert_row(format, manifest.format, slot, stored).as_slice())?;
+            rows.insert(slot, stored)?;
             manifest.summary.add_row(slot);
         }
         let (mut extents, mut skipped) = (transaction.open_table(EXTENTS)?, transaction.open_table(SKIPPED)?);
@@ -240,7 +239,7 @@ impl RedbStorage {
     fn publish(&mut self, manifest: Manifest, next: Option<Segment>) {
         let same = next.is_none() && manifest.older.len() == self.manifest.older.len();
         self.manifest = manifest;
-        if self.manifest.format >= Format::Third {
+        if self.manifest.format != Format::Initial {
             next.as_ref().unwrap_or(&self.current).file_state.store_checksums_on_close();
         }
         if same {

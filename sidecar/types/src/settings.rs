@@ -175,8 +175,8 @@ impl Settings {
     pub const VOID_BY_HIGHEST: u32 = 6;
     /// The newest format level that this program can read.
     pub const FORMAT_LEVEL: u32 = 6;
-    /// The first format level at which entries have times.
-    pub const TIMES: u32 = 4;
+    /// The oldest format level that this program can read.
+    pub const MIN_FORMAT_LEVEL: u32 = 5;
     /// The first format level at which rows are reserved for sessions, and a key's `minted_at` must be in the log.
     pub const SESSION_RESERVE: u32 = 6;
 
@@ -186,19 +186,6 @@ impl Settings {
     /// Returns the first bound that is exceeded.
     pub fn validate(&self) -> Result<(), SettingsError> {
         self.election.validate()?;
-        self.validate_except_election()
-    }
-
-    /// Checks requested settings that replace `current`. Unchanged election timing passes even if it is older
-    /// than the bounds.
-    ///
-    /// # Errors
-    /// Returns the first bound that is exceeded.
-    pub fn validate_change(&self, current: &Settings) -> Result<(), SettingsError> {
-        if self.election == current.election { self.validate_except_election() } else { self.validate() }
-    }
-
-    fn validate_except_election(&self) -> Result<(), SettingsError> {
         self.check_readable()?;
         // The maximum of each type is stored for "no bound", and durations are stored in nanoseconds.
         let Retention { entries, bytes, age } = self.retention;
@@ -239,7 +226,7 @@ impl Settings {
         if !(1..=1 << 20).contains(&self.chain_interval) {
             return Err(SettingsError::ChainInterval);
         }
-        if !(1..=Settings::FORMAT_LEVEL).contains(&self.format_level) {
+        if !(Settings::MIN_FORMAT_LEVEL..=Settings::FORMAT_LEVEL).contains(&self.format_level) {
             return Err(SettingsError::FormatLevel { actual: Settings::FORMAT_LEVEL });
         }
         Ok(())
@@ -254,12 +241,7 @@ impl Settings {
         if expected_version != self.version {
             return Err(SettingsError::VersionMoved { actual: self.version });
         }
-        // At level 1, members decide as the version before these bounds does.
-        if self.format_level >= 2 {
-            next.validate_change(self)?;
-        } else {
-            next.check_readable()?;
-        }
+        next.validate()?;
         if next.format_level != self.format_level && next.format_level != self.format_level + 1 {
             return Err(SettingsError::FormatLevel { actual: self.format_level });
         }

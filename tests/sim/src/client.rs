@@ -10,9 +10,7 @@ use bytes::Bytes;
 use std::time::Duration;
 use synod_paxos::state_machine::sessions::IdentityRejected;
 use synod_paxos::value::{self, Append, Entry};
-use synod_paxos::{
-    Consistency, Digest, Index, Input, MemberId, Rejection, RequestId, SessionId, Settings, limits,
-};
+use synod_paxos::{Consistency, Digest, Index, Input, MemberId, Rejection, RequestId, SessionId, limits};
 
 /// An operation in flight.
 #[derive(Clone, Debug)]
@@ -34,7 +32,7 @@ pub struct PendingCall {
 }
 
 impl PendingCall {
-    fn input(&self, client: usize, drawn: bool) -> Input {
+    fn input(&self, client: usize) -> Input {
         let request = self.request;
         let operation = match &self.operation {
             Operation::Append { number, expected, identity, .. } => {
@@ -53,12 +51,11 @@ impl PendingCall {
                 let entries = self.entries.clone();
                 value::Operation::Append(Append { identity, expected_index: expected.map(Index), entries })
             }
-            // From level 2 on, the driver chooses a random session id.
-            Operation::OpenSession if drawn => {
+            // The driver chooses a random session id.
+            Operation::OpenSession => {
                 let number = self.request.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
                 value::Operation::OpenSessionAs { session: SessionId(number) }
             }
-            Operation::OpenSession => value::Operation::OpenSession,
             Operation::SetConsumer { index } => {
                 // Some names have the maximum length.
                 let long = if client % 3 == 1 { limits::NAME_BYTES } else { 0 };
@@ -87,13 +84,12 @@ impl PendingCall {
     }
 }
 
-/// Returns the entries of an append. Every third append has some entries with headers, if the log supports
-/// them.
-fn entries(client: usize, operation: &Operation, padding: usize, level: u32) -> Vec<Entry> {
+/// Returns the entries of an append. Every third append has some entries with headers.
+fn entries(client: usize, operation: &Operation, padding: usize) -> Vec<Entry> {
     let Operation::Append { number, entries, .. } = operation else { return Vec::new() };
     let entry = |part| {
         let payload = padded(payload(client, *number, part), padding);
-        let headers = if level >= Settings::TIMES && number % 3 == 1 { part % 3 + part / 3 % 2 } else { 0 };
+        let headers = if number % 3 == 1 { part % 3 + part / 3 % 2 } else { 0 };
         let header = |n| (format!("header-{n}"), format!("{client}-{number}-{part}"));
         Entry::new(payload, &(0..headers).map(header).collect()).expect("headers within their bounds")
     };
@@ -168,15 +164,13 @@ impl World {
         if self.members.get(&at).is_none_or(|m| m.node.is_none()) {
             return Ok(false);
         }
-        let system = self.members.get(&at).and_then(|m| m.node.as_ref()?.system());
-        let level = system.map_or(1, |system| system.settings.format_level);
         let mut open = match state.unresolved.take() {
             // For a retry, keep the time of the first attempt.
             Some(earlier) if earlier.operation == *operation => earlier,
             earlier => {
                 state.unresolved = earlier;
                 let (floor, begun) = (self.oracle.floor(), self.now);
-                let entries = entries(client, operation, self.padding, level);
+                let entries = entries(client, operation, self.padding);
                 let operation = operation.clone();
                 PendingCall { at, request, operation, entries, begun, floor, tries: 0 }
             }
@@ -186,7 +180,7 @@ impl World {
         if open.entries.iter().any(Entry::has_fields) {
             self.coverage.rule(Rule::HeadersSent);
         }
-        let input = open.input(client, level >= 2);
+        let input = open.input(client);
         self.trace.step(self.now, 5, client as u64, request.0);
         self.trace.line(self.now, || {
             format!("client {client} at {at:?} {request:?}, try {}: {operation:?}", open.tries)

@@ -63,7 +63,6 @@ impl SimDisk {
                 rows: Rc::default(),
                 damaged: BTreeSet::new(),
                 unread: BTreeMap::new(),
-                rotten: false,
             },
             pending: VecDeque::new(),
             syncing: Vec::new(),
@@ -97,7 +96,6 @@ impl SimDisk {
         self.undo = None;
         if let Some(real) = &mut self.real {
             let actual = real.boot()?;
-            self.image.rotten = real.flipped > 0;
             if std::mem::take(&mut self.wal_damaged) && actual.state.undecided {
                 // The engine may lose its last commits only if it says so.
                 self.image.state = DurableState { rows: BTreeMap::new(), ..actual.state.clone() };
@@ -414,12 +412,7 @@ impl SimDisk {
             next = row.slot.next();
             let expected = image.get(&row.slot);
             let intact = row.is_intact(cluster);
-            let may_differ = |expected: &Row| self.has_bit_rot() && self.image.may_flip_into(expected, row);
-            if intact
-                && expected.is_some_and(|expected| {
-                    expected.is_intact(cluster) && expected != row && !may_differ(expected)
-                })
-            {
+            if intact && expected.is_some_and(|expected| expected.is_intact(cluster) && expected != row) {
                 let evidence = format!("{row:?}, written was {expected:?}");
                 return violation("a row is shown as it was written", evidence);
             }

@@ -21,8 +21,6 @@ pub struct Image {
     /// Snapshots that a start could not read. A later start may read them, if the flipped bit was in a
     /// checksum.
     pub unread: BTreeMap<Slot, Bytes>,
-    /// Whether bits of its files were flipped.
-    pub rotten: bool,
 }
 
 impl Image {
@@ -30,14 +28,6 @@ impl Image {
     pub(crate) fn lose(&mut self, slot: Slot) {
         Rc::make_mut(&mut self.rows).remove(&slot);
         self.damaged.insert(slot);
-    }
-
-    /// Whether a single flipped bit can turn one row into the other without a wrong checksum. This is
-    /// possible for the chosen byte, in files of a log that began at the first format level (docs:
-    /// decisions/0016).
-    pub(crate) fn may_flip_into(&self, expected: &Row, row: &Row) -> bool {
-        let began = self.state.genesis.as_ref().map_or(0, |genesis| genesis.settings.format_level);
-        began < 2 && Row { chosen: row.chosen, ..expected.clone() } == *row
     }
 
     /// Compares a row that the storage engine returned with the model.
@@ -53,10 +43,6 @@ impl Image {
         }
         match self.rows.get(&row.slot) {
             Some(expected) if expected == row => Ok(()),
-            Some(expected) if self.rotten && self.may_flip_into(expected, row) => {
-                Rc::make_mut(&mut self.rows).insert(row.slot, row.clone());
-                Ok(())
-            }
             // A bit that was flipped twice is right again.
             _ if was_damaged => {
                 Rc::make_mut(&mut self.rows).insert(row.slot, row.clone());

@@ -229,7 +229,7 @@ impl World {
         self.trace.line(self.now, || format!("{id:?} applies {:?}", applied.slot));
         if let Some(member) = self.members.get_mut(&id) {
             let level = member.node.as_ref().and_then(|node| node.system());
-            let level = level.map_or(1, |system| system.settings.format_level);
+            let level = level.map_or(0, |system| system.settings.format_level);
             member.disk.applied(applied, level);
             let behind = member.streamed;
             stream::check(member, applied)?;

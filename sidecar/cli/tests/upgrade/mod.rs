@@ -9,13 +9,12 @@ use crate::torture::load::{Load, Report};
 use crate::torture::readers::Readers;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use synod_client::{AppendError, AppendOptions, NewEntry, Reason, Repeats};
 use synod_proto::v1::MemberState;
 
 /// The newest level.
 const LEVEL: u32 = synod_paxos::Settings::FORMAT_LEVEL;
-/// The first level at which entries may have headers.
-const HEADERS: u32 = 4;
+/// The level at which the previous version forms a cluster.
+const PREVIOUS_LEVEL: u32 = 5;
 
 /// The program of the previous version, which is built if it does not exist.
 fn previous() -> PathBuf {
@@ -57,22 +56,6 @@ async fn raise(cluster: &Cluster, level: u32) -> Result<(), String> {
 
 async fn level(cluster: &Cluster, n: usize) -> Option<u32> {
     cluster.members[n].status().await.settings.and_then(|settings| settings.format_level)
-}
-
-/// Tries an append with a header through a follower; an error contains the reason of the rejection.
-async fn append_with_header(cluster: &Cluster) -> Result<(), Option<Reason>> {
-    let member = &cluster.members[(cluster.leader().await + 1) % 3];
-    let entry = NewEntry::new(crate::torture::load::BESIDE).header("traceparent", "00-1-2-01");
-    let how = AppendOptions {
-        timeout: Some(crate::common::TIMEOUT),
-        repeats: Repeats::Untold,
-        ..AppendOptions::default()
-    };
-    let appended = member.client().append_entries(vec![entry], how).await;
-    appended.map(|_| ()).map_err(|error| match error {
-        AppendError::NotAppended(why) => Some(why.reason),
-        _ => None,
-    })
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -118,21 +101,15 @@ async fn a_rolling_upgrade_goes_up_and_back_down_under_load() {
         Ok(())
     })
     .await;
-    let rejected = raise(&cluster, 2).await.unwrap_err();
+    let rejected = raise(&cluster, LEVEL).await.unwrap_err();
     assert!(rejected.contains("run this version on every member") && rejected.contains(&old), "{rejected}");
     check(&mut cluster).await;
 
     roll(&mut cluster, &load, None).await;
     for n in 0..3 {
-        assert_eq!(level(&cluster, n).await, Some(1));
+        assert_eq!(level(&cluster, n).await, Some(PREVIOUS_LEVEL));
     }
-    until("every member has said that it reads the next level", || raise(&cluster, 2)).await;
-    for next in 3..=LEVEL {
-        let appended = append_with_header(&cluster).await;
-        let expected = if next <= HEADERS { Err(Some(Reason::FormatLevel)) } else { Ok(()) };
-        assert_eq!(appended, expected, "headers wait for their level");
-        until("the level rises by one at a time", || raise(&cluster, next)).await;
-    }
+    until("every member has said that it reads the next level", || raise(&cluster, LEVEL)).await;
     load.advance().await;
     for n in 0..3 {
         let here = || async {
@@ -141,7 +118,6 @@ async fn a_rolling_upgrade_goes_up_and_back_down_under_load() {
         };
         until("the level has risen", here).await;
     }
-    append_with_header(&cluster).await.unwrap();
     // They start with the data that they wrote at the new level, and continue.
     roll(&mut cluster, &load, None).await;
 

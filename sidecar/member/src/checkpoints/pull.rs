@@ -7,8 +7,9 @@ use futures::Stream;
 use std::time::Duration;
 use synod_paxos::MemberId;
 use synod_paxos::value::Checkpoint;
-use synod_proto::formerly::{Either, PeerCheckpointsClient};
+use synod_proto::peer::v1::peer_checkpoints_client::PeerCheckpointsClient;
 use synod_proto::peer::v1::{Between, CheckpointChunk, ReadCheckpointRequest};
+use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -22,9 +23,9 @@ impl Checkpoints {
     }
 
     /// Opens a separate connection to `peer`: a large transfer must not delay a heartbeat.
-    pub(super) async fn peer(&self, peer: MemberId) -> Result<PeerCheckpointsClient, Status> {
+    pub(super) async fn peer(&self, peer: MemberId) -> Result<PeerCheckpointsClient<Channel>, Status> {
         let channel = self.0.context.channel(peer).await?;
-        Ok(PeerCheckpointsClient::new(Either::new(channel)))
+        Ok(PeerCheckpointsClient::new(channel))
     }
 
     /// Reachable members that may have a checkpoint: `first`, then the others, with the leader last because

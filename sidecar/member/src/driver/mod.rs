@@ -276,11 +276,10 @@ impl Driver {
         self.drain_outputs()
     }
 
-    /// Gives a new session a number that no one can guess, if the log's format level has such sessions.
-    fn with_random_session_id(&self, operation: Operation) -> Operation {
-        let level = self.node.system().map_or(1, |system| system.settings.format_level);
+    /// Gives a new session a number that no one can guess.
+    fn with_random_session_id(operation: Operation) -> Operation {
         match (operation, clock::seed()) {
-            (Operation::OpenSession, Ok(number)) if level >= 2 && number != 0 => {
+            (Operation::OpenSession, Ok(number)) if number != 0 => {
                 Operation::OpenSessionAs { session: SessionId(number) }
             }
             (operation, _) => operation,
@@ -324,7 +323,7 @@ impl Driver {
                     false
                 };
                 self.pending.insert(request, Pending::Proposal(reply, appends, permit));
-                let operation = self.with_random_session_id(operation);
+                let operation = Self::with_random_session_id(operation);
                 self.handle(Input::Command { request, operation });
             }
             Command::Read(request, consistency, reply) => {
@@ -489,7 +488,7 @@ impl Driver {
     /// refer to slots whose extents are here or were submitted before. Without a write, the extents wait for the next
     /// one.
     fn persist(&mut self, batches: Vec<WriteBatch>) {
-        let level = self.node.system().map_or(1, |system| system.settings.format_level);
+        let level = self.node.system().map_or(0, |system| system.settings.format_level);
         for batch in batches {
             for write in batch.writes() {
                 let cluster = match write {

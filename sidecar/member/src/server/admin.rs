@@ -279,7 +279,7 @@ impl Admin for AdminService {
             return Err(failed(Rejection::Settings(moved).into()));
         }
         let settings = convert::changed_settings(base, &settings.unwrap_or_default());
-        settings.validate_change(&base).map_err(|why| failed(Rejection::Settings(why).into()))?;
+        settings.validate().map_err(|why| failed(Rejection::Settings(why).into()))?;
         let operation = Operation::ChangeSettings { expected_version, settings };
         match handle.propose_and_wait(operation, Some(deadline)).await.map_err(failed)? {
             Reply::SettingsChanged(settings) => {

@@ -19,7 +19,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 use synod_paxos::{Incarnation, MemberId};
-use synod_proto::formerly::{self, Under};
 use synod_proto::peer::v1::peer_client::PeerClient;
 use synod_proto::peer::v1::{Greeting, PeerFrame, peer_frame::Frame};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -72,11 +71,18 @@ enum DialError {
     AlreadyLinked,
     #[error("the peer is fenced, and its address is not on the list")]
     Fenced,
+    #[error(
+        "no peer service at this address: check the port, or replace a member whose version is no longer supported"
+    )]
+    Unsupported,
 }
 
 impl From<Status> for DialError {
     fn from(status: Status) -> Self {
-        DialError::Rpc(Box::new(status))
+        match status.code() {
+            Code::Unimplemented => DialError::Unsupported,
+            _ => DialError::Rpc(Box::new(status)),
+        }
     }
 }
 
@@ -322,14 +328,13 @@ async fn greet(
     (address, listed): (&str, bool),
     kind: StreamKind,
     own: &Identity,
-    is_former: bool,
 ) -> Result<GreetedStream, DialError> {
     let ping_timeout = match kind {
         StreamKind::Control => PING_TIMEOUT,
         StreamKind::Data | StreamKind::Bulk => BULK_PING_TIMEOUT,
     };
     let (channel, remote) = connect_to(context, address, listed, ping_timeout).await?;
-    let mut client = PeerClient::new(Under::<formerly::Peer>::new(channel, is_former));
+    let mut client = PeerClient::new(channel);
     let (greeted, queued) = oneshot::channel();
     let frames = outgoing(context.greeting(own), queued);
     let opening = async {
@@ -355,7 +360,7 @@ struct Peer {
     process: u64,
 }
 
-/// Opens a stream; a peer of the previous version knows the service by its former name (docs/decisions/0027-packages.md).
+/// Opens a stream, and checks the greeting of the peer.
 async fn open(
     context: &Context,
     target: (&str, bool),
@@ -363,13 +368,7 @@ async fn open(
     own: &Identity,
     frames: Frames,
 ) -> Result<(Peer, Streaming<Greeting>), DialError> {
-    let opened = match greet(context, target, kind, own, false).await {
-        Err(DialError::Rpc(status)) if status.code() == Code::Unimplemented => {
-            greet(context, target, kind, own, true).await
-        }
-        opened => opened,
-    };
-    let GreetedStream { greeting, responses, remote, greeted } = opened?;
+    let GreetedStream { greeting, responses, remote, greeted } = greet(context, target, kind, own).await?;
     let greeting = greeting.ok_or(GreetingError::Malformed)?;
     let member = check_greeting(own, context.format_level(), &greeting)?;
     if greeting.fenced && !target.1 {

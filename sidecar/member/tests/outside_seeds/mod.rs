@@ -37,7 +37,7 @@ pub(crate) fn all() -> Vec<Seed> {
             seeds.push(("snapshot", format!("seed-{slot:02}"), state.encode().to_vec()));
         }
     }
-    let single = Genesis::new(CLUSTER, BTreeMap::from([(MemberId(9), "alone".to_owned())]));
+    let single = Genesis { members: BTreeMap::from([(MemberId(9), "alone".to_owned())]), ..genesis() };
     let other = Genesis { alpha: 2, ..genesis() };
     for (at, genesis) in [genesis(), single, other].iter().enumerate() {
         seeds.push(("genesis", format!("seed-{at:02}"), genesis.encode().to_vec()));
@@ -61,8 +61,13 @@ pub(crate) fn all() -> Vec<Seed> {
     seeds
 }
 
+/// A genesis at the oldest level, so that the seeds do not change with a new one.
 fn genesis() -> Genesis {
-    Genesis::new(CLUSTER, (1..=3).map(|n| (MemberId(n), format!("log-{n}"))).collect())
+    let settings = Settings { format_level: Settings::MIN_FORMAT_LEVEL, ..Settings::default() };
+    Genesis {
+        settings,
+        ..Genesis::new(CLUSTER, (1..=3).map(|n| (MemberId(n), format!("log-{n}"))).collect())
+    }
 }
 
 fn call(operation: Operation) -> Command {
@@ -94,7 +99,7 @@ fn operations() -> Vec<Operation> {
         Operation::CloseSession { session: SessionId(1) },
         Operation::SetConsumer { name: "reader".into(), index: Index(2) },
         Operation::RemoveConsumer { name: "reader".into() },
-        Operation::ChangeSettings { expected_version: 1, settings: Settings::default() },
+        Operation::ChangeSettings { expected_version: 1, settings: genesis().settings },
         Operation::AdvanceConsumer { name: "reader".into(), index: Index(3) },
         Operation::LeaseConsumer { name: "leased".into(), index: Index(1), expiry: Duration::from_secs(60) },
         Operation::SeekConsumer { name: "reader".into(), index: Index(1) },

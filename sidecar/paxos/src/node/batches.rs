@@ -3,7 +3,6 @@
 use super::Node;
 use crate::io::Rejection;
 use crate::limits;
-use crate::settings::Settings;
 use crate::types::{Ballot, Instant, RequestId, Slot, Time};
 use crate::value::{Command, Fields, Operation, Origin, Value};
 use alloc::collections::{BTreeSet, VecDeque};
@@ -174,9 +173,6 @@ impl Node {
     /// clock may be behind another or be set back.
     fn next_entry_time(&mut self) -> Option<Time> {
         let system = self.shared.system.as_ref()?;
-        if system.settings.format_level < Settings::TIMES {
-            return None;
-        }
         let proposer = self.proposer.as_mut()?;
         let mut time = self.wall.min(Time::LATEST);
         if !mutant!(EntryTimeGoesBack) {

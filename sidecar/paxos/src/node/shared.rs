@@ -115,7 +115,10 @@ impl Shared {
     pub(super) fn emit(&mut self, to: MemberId, message: impl Into<Message>) {
         let message = message.into();
         let Some(cluster) = self.cluster else { return };
-        let level = self.system.as_ref().map_or(1, |system| system.settings.format_level);
+        let level = self
+            .system
+            .as_ref()
+            .map_or(crate::Settings::MIN_FORMAT_LEVEL, |system| system.settings.format_level);
         debug_assert!(message.level() <= level, "level {level}: {message:?}");
         if !matches!(message, Message::Forward(_)) {
             self.sent += message.value_bytes() as u64;

@@ -4,7 +4,7 @@ use super::{CHAIN_POINTS, LEADERS, SnapshotPoint, SystemState};
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::configuration::ConfigurationHistory;
 use crate::limits;
-use crate::settings::{self, Settings, nanos};
+use crate::settings::{self, nanos};
 use crate::state_machine::sessions::Sessions;
 use crate::types::{Ballot, Index, MemberId, Slot, Time};
 use crate::value::Checkpoint;
@@ -26,9 +26,7 @@ impl SystemState {
         w.u64(self.payload_bytes);
         w.u64(crate::settings::nanos(self.log_time));
         settings::write(&self.settings, &mut w);
-        if self.settings.format_level >= Settings::TIMES {
-            w.u64(self.entry_time.0);
-        }
+        w.u64(self.entry_time.0);
         w.array(&self.chain.to_le_bytes());
         w.length(self.chain_points.len());
         for (slot, chain) in &self.chain_points {
@@ -48,20 +46,18 @@ impl SystemState {
             w.bytes(name.as_bytes());
             w.u64(index.0);
         }
-        if self.settings.format_level >= Settings::TIMES {
-            w.length(self.consumer_expiry.len());
-            for (name, (expiry, heard)) in &self.consumer_expiry {
-                w.bytes(name.as_bytes());
-                w.u64(nanos(*expiry));
-                w.u64(nanos(*heard));
-            }
+        w.length(self.consumer_expiry.len());
+        for (name, (expiry, heard)) in &self.consumer_expiry {
+            w.bytes(name.as_bytes());
+            w.u64(nanos(*expiry));
+            w.u64(nanos(*heard));
         }
         w.length(self.checkpoints.len());
         self.checkpoints.iter().for_each(|checkpoint| checkpoint.write(&mut w));
         self.trim.write(&mut w);
         w.length(self.snapshot_points.len());
         self.snapshot_points.iter().for_each(|point| point.write(&mut w));
-        self.sessions.write(&mut w, self.settings.format_level);
+        self.sessions.write(&mut w);
         w.finish()
     }
 
@@ -78,8 +74,7 @@ impl SystemState {
         let (applied, last_index) = (Slot(r.position("slot")?), Index(r.position("index")?));
         let (payload_bytes, log_time) = (r.position("payload")?, Duration::from_nanos(r.u64()?));
         let settings = settings::read(&mut r)?;
-        let timed = settings.format_level >= Settings::TIMES;
-        let entry_time = Time(if timed { r.position("time")? } else { 0 });
+        let entry_time = Time(r.position("time")?);
         let chain = u128::from_le_bytes(r.array()?);
         let mut chain_points = Vec::new();
         for _ in 0..r.length("chain points", CHAIN_POINTS, 24)? {
@@ -98,8 +93,7 @@ impl SystemState {
             consumers.insert(name, Index(r.u64()?));
         }
         let mut consumer_expiry = BTreeMap::new();
-        let expiring = if timed { r.length("consumers that expire", limits::CONSUMERS, 20)? } else { 0 };
-        for _ in 0..expiring {
+        for _ in 0..r.length("consumers that expire", limits::CONSUMERS, 20)? {
             let name = r.text("consumer", limits::NAME_BYTES)?;
             let (expiry, heard) = (Duration::from_nanos(r.u64()?), Duration::from_nanos(r.u64()?));
             consumer_expiry.insert(name, (expiry, heard));
@@ -113,7 +107,7 @@ impl SystemState {
         for _ in 0..r.length("marks", limits::SNAPSHOT_POINTS, 32)? {
             snapshot_points.push(SnapshotPoint::read(&mut r)?);
         }
-        let sessions = Sessions::read(&mut r, settings.format_level)?;
+        let sessions = Sessions::read(&mut r)?;
         r.end()?;
         let state = SystemState {
             applied,

@@ -56,7 +56,7 @@ pub struct SystemState {
     pub payload_bytes: u64,
     /// Log time: each batch advances it, by no more than the clock of the leader that proposed the batch.
     pub log_time: Duration,
-    /// The time of the newest entry, at levels that have times. Later entries have no earlier time.
+    /// The time of the newest entry. Later entries have no earlier time.
     pub entry_time: Time,
     /// The settings in force.
     pub settings: Settings,
@@ -183,8 +183,7 @@ impl SystemState {
         commands: Vec<Command>,
         outcomes: &mut Writer,
     ) -> Effect {
-        // Levels without times do not store one.
-        if let Some(time) = time.filter(|_| self.settings.format_level >= Settings::TIMES) {
+        if let Some(time) = time {
             self.entry_time = self.entry_time.max(time);
         }
         // Keep log time within the range that is stored, so that a state and its snapshot never differ.
@@ -326,8 +325,7 @@ impl SystemState {
             Operation::SeekConsumer { name, index } => self.seek_consumer(&name, index),
             Operation::LeaseConsumer { name, index, expiry } => {
                 let reply = self.set_consumer(name.clone(), index)?;
-                // Levels without expiry do not store one.
-                match expiry.is_zero() || self.settings.format_level < Settings::TIMES {
+                match expiry.is_zero() {
                     true => self.consumer_expiry.remove(&name),
                     false => self.consumer_expiry.insert(name, (expiry, self.log_time)),
                 };
@@ -340,12 +338,7 @@ impl SystemState {
             }
             Operation::SaveCheckpoint(checkpoint) => self.save_checkpoint(checkpoint),
             Operation::ChangeSettings { expected_version, settings } => {
-                let before = self.settings.format_level;
-                let changed = self.settings.change(expected_version, settings)?;
-                if before < 2 && changed.format_level >= 2 {
-                    self.sessions.start_key_ages(self.log_time);
-                }
-                Ok(Reply::SettingsChanged(changed))
+                Ok(Reply::SettingsChanged(self.settings.change(expected_version, settings)?))
             }
         }
     }
@@ -465,18 +458,16 @@ impl SystemState {
     }
 
     /// Checks a call against the applied state, without changing it. A call that is out of bounds or certain
-    /// to be rejected need not be proposed. A consumer that is already registered passes under its old name.
+    /// to be rejected need not be proposed.
     ///
     /// # Errors
     /// Returns an error if the call is out of bounds or exceeds the limits in force.
     pub fn check_command(&self, command: &Command) -> Result<(), CommandError> {
         match &command.operation {
-            Operation::SetConsumer { name, .. } if self.consumers.contains_key(name) => Ok(()),
             Operation::Append(append) | Operation::FencedAppend { append, .. } => {
                 command.validate()?;
                 check_limits(append, &self.settings).map(|_| ())
             }
-            Operation::ChangeSettings { settings, .. } => Ok(settings.validate_change(&self.settings)?),
             _ => command.validate(),
         }
     }

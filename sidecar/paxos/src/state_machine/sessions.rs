@@ -86,7 +86,7 @@ struct KeyRow {
     key: Bytes,
     /// The last index before the call with this key was applied.
     tail: Index,
-    /// Log time of the key's first use; zero at level 1, where keys have no age.
+    /// Log time of the key's first use.
     used: Duration,
     cached: CachedOutcome,
 }
@@ -104,7 +104,6 @@ pub(crate) enum Lookup {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SessionRules {
     pub(crate) limits: Limits,
-    /// From level 2 on, a key is remembered for as long as a session may be idle, even if the table is full.
     pub(crate) level: u32,
     pub(crate) now: Duration,
 }
@@ -115,12 +114,9 @@ impl SessionRules {
         if self.level >= Settings::SESSION_RESERVE { self.limits.session_rows as usize / 4 } else { 0 }
     }
 
-    fn keys_have_ages(&self) -> bool {
-        self.level >= 2 && !mutant!(IdleKeyEvicted)
-    }
-
+    /// A key is remembered for as long as a session may be idle, even if the table is full.
     fn may_evict(&self, key: &KeyRow) -> bool {
-        !self.keys_have_ages() || self.now.saturating_sub(key.used) > self.limits.session_idle
+        mutant!(IdleKeyEvicted) || self.now.saturating_sub(key.used) > self.limits.session_idle
     }
 }
 
@@ -212,19 +208,11 @@ impl Sessions {
         rules: &SessionRules,
     ) -> Result<(), IdentityRejected> {
         let Identity::Key { .. } = identity else { return Ok(()) };
-        if !rules.keys_have_ages() {
-            return Ok(());
-        }
         self.evict_keys(rules, 1);
         if self.rows >= rules.limits.session_rows as usize {
             return Err(IdentityRejected::TooManyKeys);
         }
         Ok(())
-    }
-
-    /// Starts the age of existing keys at `now`, when the log reaches the level at which keys have ages.
-    pub(crate) fn start_key_ages(&mut self, now: Duration) {
-        self.keys.values_mut().for_each(|row| row.used = now);
     }
 
     pub(crate) fn close(&mut self, id: SessionId) {
@@ -318,11 +306,10 @@ impl Sessions {
             Identity::Key { key, .. } => {
                 self.evict_keys(rules, 1);
                 self.last_key += 1;
-                let used = if rules.level >= 2 { rules.now } else { Duration::ZERO };
                 // Copy the key's bytes: a slice would keep the whole batch in memory.
                 let key = Bytes::copy_from_slice(key);
                 self.numbers.insert(key.clone(), self.last_key);
-                self.keys.insert(self.last_key, KeyRow { key, tail, used, cached });
+                self.keys.insert(self.last_key, KeyRow { key, tail, used: rules.now, cached });
                 self.rows += 1;
             }
         }
@@ -342,8 +329,8 @@ impl Sessions {
         }
     }
 
-    /// Encodes the table for `level`. Ages of keys were added in level 2.
-    pub(crate) fn write(&self, w: &mut Writer, level: u32) {
+    /// Encodes the table.
+    pub(crate) fn write(&self, w: &mut Writer) {
         w.u64(self.last_id);
         w.u64(self.last_key);
         w.u64(self.horizon.0);
@@ -363,16 +350,14 @@ impl Sessions {
             w.u64(*number);
             w.bytes(&row.key);
             w.u64(row.tail.0);
-            if level >= 2 {
-                w.u64(crate::settings::nanos(row.used));
-            }
+            w.u64(crate::settings::nanos(row.used));
             row.cached.write(w);
         }
     }
 
     /// Decodes the table. Rows out of order and repeated numbers are detected by the caller, since a system
     /// state has only one encoding.
-    pub(crate) fn read(r: &mut Reader, level: u32) -> Result<Sessions, DecodeError> {
+    pub(crate) fn read(r: &mut Reader) -> Result<Sessions, DecodeError> {
         let mut sessions = Sessions {
             last_id: r.position("session")?,
             last_key: r.position("key")?,
@@ -394,7 +379,7 @@ impl Sessions {
             let number = r.u64()?;
             let key = Bytes::copy_from_slice(&r.bytes("key", limits::KEY_BYTES)?);
             let tail = Index(r.u64()?);
-            let used = if level >= 2 { Duration::from_nanos(r.u64()?) } else { Duration::ZERO };
+            let used = Duration::from_nanos(r.u64()?);
             let cached = CachedOutcome::read(r)?;
             if sessions.numbers.insert(key.clone(), number).is_some() {
                 return Err(DecodeError::OutOfOrder);

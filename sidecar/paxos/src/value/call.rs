@@ -39,7 +39,7 @@ pub struct Command {
 pub enum Operation {
     /// Appends entries.
     Append(Append),
-    /// Appends entries, unless a later leadership than `fence` has started; since level 3.
+    /// Appends entries, unless a later leadership than `fence` has started.
     FencedAppend {
         /// The fencing epoch of the leadership that the caller relies on. In the log: the slot of its LeaderStart.
         fence: Slot,
@@ -48,8 +48,7 @@ pub enum Operation {
     },
     /// Opens a session under an id that the log assigns.
     OpenSession,
-    /// Opens a session under a random id from the member that took the call, so that it cannot be guessed;
-    /// since level 2.
+    /// Opens a session under a random id from the member that took the call, so that it cannot be guessed.
     OpenSessionAs {
         /// The session's id, never 0.
         session: SessionId,
@@ -73,7 +72,7 @@ pub enum Operation {
         /// The last index that its owner has processed.
         index: Index,
     },
-    /// Moves a registered consumer to any index in the log, also back; since level 4.
+    /// Moves a registered consumer to any index in the log, also back.
     SeekConsumer {
         /// Its name.
         name: String,
@@ -81,7 +80,7 @@ pub enum Operation {
         index: Index,
     },
     /// Like [`Operation::SetConsumer`], and removes the consumer when its owner was silent for `expiry` of log
-    /// time. Since level 4.
+    /// time.
     LeaseConsumer {
         /// Its name.
         name: String,
@@ -124,7 +123,7 @@ pub struct Append {
     pub identity: Identity,
     /// The last index that the client expects before the call, if any; checked at apply.
     pub expected_index: Option<Index>,
-    /// At least one entry. Entries may have headers since level 4.
+    /// At least one entry.
     pub entries: Vec<Entry>,
 }
 

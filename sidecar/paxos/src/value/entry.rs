@@ -28,8 +28,8 @@ pub struct Entry {
 /// An entry as it is read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogEntry {
-    /// When the entry was proposed, never before the preceding entry. `None` if it is older than the format
-    /// level that has times.
+    /// When the entry was proposed, never before the preceding entry. `None` if the leader had no wall
+    /// clock.
     pub time: Option<Time>,
     /// The entry as it was appended.
     pub entry: Entry,
@@ -179,7 +179,7 @@ fn read_headers(bytes: Bytes) -> Result<BTreeMap<String, String>, DecodeError> {
 }
 
 impl Fields {
-    /// Returns the fields of a batch whose entries have this time; no fields if the log has no times yet.
+    /// Returns the fields of a batch whose entries have this time; no fields without a time.
     pub fn timed(time: Option<Time>) -> Fields {
         let Some(time) = time.filter(|time| *time > Time(0)) else { return Fields::NONE };
         let mut w = Writer::default();

@@ -1,8 +1,8 @@
 //! Optional fields of a batch and of an entry: each has a tag, a length and bytes.
 //!
 //! An unknown field from a later version is kept unchanged and skipped, so a new field needs no new encoding.
-//! If no decision that members must make alike depends on it, any entry may have it from the level of the
-//! first field on (docs: decisions/0040). In every version its bytes count against the limits, and, except
+//! If no decision that members must make alike depends on it, it needs no new format level
+//! (docs: decisions/0040). In every version its bytes count against the limits, and, except
 //! for a trace, when content is compared.
 
 use crate::codec::{DecodeError, Reader, Writer};

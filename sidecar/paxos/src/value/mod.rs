@@ -53,7 +53,7 @@ pub enum Value {
         /// How far the batch advances log time: the leader's clock since its previous batch. For its first
         /// batch, the time since it saw an earlier leader's last one applied, or 0.
         advance: Duration,
-        /// Optional fields, see [`Value::time`]; since level 4.
+        /// Optional fields, see [`Value::time`].
         fields: Fields,
         /// The calls.
         commands: Vec<Command>,
@@ -173,7 +173,7 @@ impl Value {
         Ok(value)
     }
 
-    /// Decodes the rest of a value of the first version.
+    /// Decodes the rest of a value without optional fields.
     fn read(r: &mut Reader) -> Result<Value, DecodeError> {
         Ok(match r.u8()? {
             NO_OP => Value::NoOp,

@@ -3,23 +3,27 @@
 use super::{append, texts};
 use crate::common::lab::{CLUSTER, Lab, m};
 use std::time::Duration;
+use synod_paxos::codec::DecodeError;
 use synod_paxos::configuration::Change;
 use synod_paxos::settings::SettingsError;
 use synod_paxos::status::MemberState;
-use synod_paxos::value::{Append, Entry, Operation};
+use synod_paxos::value::Operation;
 use synod_paxos::{
-    AdminCommand, DurableState, Input, MemberId, Output, Rejection, Reply, RequestId, Settings, SystemState,
-    Time,
+    AdminCommand, DurableState, Genesis, Input, MemberId, Output, Rejection, Reply, RequestId, Settings,
+    SystemState, Time,
 };
 
-/// Returns three members of a log at level 1. Those in `old` run a version that cannot read a higher level.
+const OLD: u32 = Settings::MIN_FORMAT_LEVEL;
+const NEW: u32 = OLD + 1;
+
+/// Returns three members of a log at the oldest level. Those in `old` run a version that cannot read a higher level.
 fn lab(old: &[u64]) -> Lab {
     let mut lab = Lab::new(3, |_, disk| {
         if let Some(genesis) = &mut disk.genesis {
-            genesis.settings.format_level = 1;
+            genesis.settings.format_level = OLD;
         }
     });
-    old.iter().for_each(|n| lab.seat(*n).node.set_readable_level(1));
+    old.iter().for_each(|n| lab.seat(*n).node.set_readable_level(OLD));
     lab.campaign(1);
     lab.settle();
     beat(&mut lab);
@@ -59,28 +63,28 @@ fn level(lab: &mut Lab, n: u64) -> u32 {
 #[test]
 fn the_level_rises_when_every_member_reads_the_next() {
     let mut lab = lab(&[3]);
-    let behind = Rejection::NotEveryMember { member: m(3), level: 2 };
-    assert_eq!(raise(&mut lab, 1, 2), Some(Err(behind.clone())));
+    let behind = Rejection::NotEveryMember { member: m(3), level: NEW };
+    assert_eq!(raise(&mut lab, 1, NEW), Some(Err(behind.clone())));
     // A member that is down may return with its old version.
     lab.crash(3);
-    assert_eq!(raise(&mut lab, 1, 2), Some(Err(behind.clone())));
+    assert_eq!(raise(&mut lab, 1, NEW), Some(Err(behind.clone())));
     lab.restart(3);
     beat(&mut lab);
-    assert_eq!(raise(&mut lab, 2, 2), Some(Err(Rejection::NotLeader { leader: m(1) })));
+    assert_eq!(raise(&mut lab, 2, NEW), Some(Err(Rejection::NotLeader { leader: m(1) })));
     assert_eq!(
         raise(&mut lab, 1, Settings::FORMAT_LEVEL + 1),
         Some(Err(Rejection::Invalid(SettingsError::FormatLevel { actual: Settings::FORMAT_LEVEL }.into())))
     );
-    assert_eq!(raise(&mut lab, 1, 2), Some(Ok(2)));
+    assert_eq!(raise(&mut lab, 1, NEW), Some(Ok(NEW)));
     lab.input(1, append(1, None, "after"));
     beat(&mut lab);
     for n in 1..=3 {
-        assert_eq!((level(&mut lab, n), lab.status(n).state), (2, MemberState::Active));
+        assert_eq!((level(&mut lab, n), lab.status(n).state), (NEW, MemberState::Active));
         assert_eq!(texts(&mut lab, n), ["after"]);
     }
     assert_eq!(
-        raise(&mut lab, 1, 1),
-        Some(Err(Rejection::Settings(SettingsError::FormatLevel { actual: 2 })))
+        raise(&mut lab, 1, OLD),
+        Some(Err(Rejection::Settings(SettingsError::FormatLevel { actual: NEW })))
     );
 }
 
@@ -94,8 +98,8 @@ fn a_silent_member_holds_the_level_back() {
         lab.pass(Duration::from_millis(100));
         lab.settle_without(3);
     }
-    assert_eq!(raise(&mut lab, 1, 2), Some(Err(Rejection::NotEveryMember { member: m(3), level: 2 })));
-    assert_eq!(level(&mut lab, 1), 1);
+    assert_eq!(raise(&mut lab, 1, NEW), Some(Err(Rejection::NotEveryMember { member: m(3), level: NEW })));
+    assert_eq!(level(&mut lab, 1), OLD);
 }
 
 fn change(lab: &mut Lab, operation: u8, change: Change) -> Result<(), Rejection> {
@@ -121,45 +125,15 @@ fn join(lab: &mut Lab, member: MemberId, reads: u32) {
     lab.connect(member.0);
 }
 
-fn append_with_headers(lab: &mut Lab, n: u64) -> Result<Reply, Rejection> {
-    let headers = [("traceparent".to_owned(), "00-1-2-01".to_owned())].into();
-    let entries = vec![Entry::new("headed".into(), &headers).expect("within its bounds")];
-    let append = Append { entries, ..Append::plain(Vec::new()) };
-    lab.seat(n).other.clear();
-    lab.input(n, Input::Command { request: RequestId(701), operation: Operation::Append(append) });
-    beat(lab);
-    let answer = lab.seat(n).other.iter().find_map(|output| match output {
-        Output::CommandReply { request: RequestId(701), outcome } => Some(outcome.clone()),
-        _ => None,
-    });
-    answer.expect("every call is answered")
-}
-
-/// Headers and times need their level. Below it, an append with headers is rejected, and never accepted
-/// without them.
+/// A member that holds or receives the genesis of such a log gets this error.
 #[test]
-fn headers_and_times_begin_with_their_level() {
-    let mut lab = lab(&[]);
-    for n in 1..=3 {
-        lab.seat(n).node.set_wall_clock(Time(1_000));
-    }
-    for level in 1..Settings::TIMES {
-        let rejected = Err(Rejection::FormatLevel { needed: Settings::TIMES, actual: level });
-        assert_eq!(append_with_headers(&mut lab, 1), rejected);
-        assert_eq!(append_with_headers(&mut lab, 2), rejected, "where it is not the leader's");
-        lab.input(1, append(u64::from(level), None, "plain"));
-        beat(&mut lab);
-        assert_eq!(raise(&mut lab, 1, level + 1), Some(Ok(level + 1)));
-    }
-    beat(&mut lab);
-    assert!(append_with_headers(&mut lab, 2).is_ok());
-    for n in 1..=3 {
-        let entries = lab.seat(n).applied.iter().flat_map(|a| a.entries.iter().map(|e| (e.clone(), a.time)));
-        let entries: Vec<_> = entries.collect();
-        let times: Vec<_> = entries.iter().map(|(_, time)| *time).collect();
-        assert_eq!(times, [None, None, None, Some(Time(1_000))]);
-        assert_eq!(entries[3].0.headers().len(), 1);
-    }
+fn a_level_below_the_oldest_is_rejected() {
+    let mut genesis = crate::common::lab::genesis(3);
+    genesis.settings.format_level = OLD - 1;
+    assert!(genesis.validate().is_err());
+    let error = Genesis::decode(genesis.encode()).unwrap_err();
+    assert_eq!(error, DecodeError::ObsoleteLevel(OLD - 1));
+    assert!(error.to_string().contains("export the log with the version that wrote it"), "{error}");
 }
 
 /// Times of entries never decrease, even if a clock is set back or the next leader's clock is behind.
@@ -196,7 +170,7 @@ fn a_learner_of_an_older_version_is_not_promoted() {
     let mut lab = Lab::new(3, |_, _| {});
     lab.campaign(1);
     lab.settle();
-    join(&mut lab, m(4), 1);
+    join(&mut lab, m(4), OLD);
     assert_eq!(change(&mut lab, 1, Change::AddLearner { member: m(4), name: "log-3".into() }), Ok(()));
     for _ in 0..10 {
         beat(&mut lab);
@@ -214,11 +188,11 @@ fn a_learner_of_an_older_version_is_not_promoted() {
 #[test]
 fn a_learner_holds_the_level_back_until_it_says_that_it_reads_the_next() {
     let mut lab = lab(&[]);
-    join(&mut lab, m(4), 1);
+    join(&mut lab, m(4), OLD);
     assert_eq!(change(&mut lab, 1, Change::AddLearner { member: m(4), name: "log-3".into() }), Ok(()));
     for _ in 0..10 {
         beat(&mut lab);
     }
-    assert_eq!(raise(&mut lab, 1, 2), Some(Err(Rejection::NotEveryMember { member: m(4), level: 2 })));
+    assert_eq!(raise(&mut lab, 1, NEW), Some(Err(Rejection::NotEveryMember { member: m(4), level: NEW })));
     assert_eq!(lab.status(4).state, MemberState::Active);
 }

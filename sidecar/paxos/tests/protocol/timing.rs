@@ -22,9 +22,9 @@ fn change(expected_version: u64, settings: Settings) -> Operation {
     Operation::ChangeSettings { expected_version, settings }
 }
 
-fn genesis(format_level: u32, election: ElectionSettings) -> Genesis {
+fn genesis(election: ElectionSettings) -> Genesis {
     let base = crate::common::lab::genesis(3);
-    Genesis { settings: Settings { format_level, election, ..base.settings }, ..base }
+    Genesis { settings: Settings { election, ..base.settings }, ..base }
 }
 
 #[test]
@@ -39,40 +39,24 @@ fn election_timing_has_bounds_that_a_slow_disk_survives() {
         (6_000, 60_001, false),
         (1, 5, false),
     ] {
-        let founding = genesis(2, timing(heartbeat, timeout));
+        let founding = genesis(timing(heartbeat, timeout));
         let rejected = Err(GenesisError::Settings(SettingsError::Election));
         assert_eq!(founding.validate(), if good { Ok(()) } else { rejected }, "{heartbeat} {timeout}");
-        // A genesis from before the bounds can still be read.
+        // Decoders have wider bounds than requests.
         assert_eq!(Genesis::decode(founding.encode()), Ok(founding));
     }
 }
 
-/// At level 1, an entry is applied under the older bounds, as in the previous version.
 #[test]
-fn the_bounds_are_judged_at_apply_from_level_2_on() {
-    let unwise = timing(1, 5);
-    for (level, applied) in [(1, Ok(unwise)), (2, Err(ApplyError::Settings(SettingsError::Election)))] {
-        let mut state = SystemState::new(&genesis(level, ElectionSettings::default()));
-        let settings = Settings { election: unwise, ..state.settings };
-        let origin = Origin { member: m(1), incarnation: Incarnation(1), request: RequestId(1) };
-        let commands = vec![Command { origin, operation: change(1, settings) }];
-        let value =
-            Value::Batch { ballot: Ballot::ZERO, advance: Duration::ZERO, fields: Fields::NONE, commands };
-        let effect = state.apply(Slot(1), &value.encode()).expect("both versions read it");
-        let Effect::Batch { commands, .. } = effect else { panic!("{effect:?}") };
-        let rejected = commands[0].result.clone().err();
-        assert_eq!(rejected.map_or(Ok(state.settings.election), Err), applied);
-    }
-}
-
-/// Timing from before the bounds may stay while other settings change.
-#[test]
-fn unwise_timing_may_stay_but_not_come() {
-    let now = Settings { election: timing(1, 5), ..Settings::default() };
-    assert_eq!(Settings { leases: true, ..now }.validate_change(&now), Ok(()));
-    let other = Settings { election: timing(1, 6), ..now };
-    assert_eq!(other.validate_change(&now), Err(SettingsError::Election));
-    assert_eq!(Settings::default().validate_change(&now), Ok(()));
+fn election_bounds_are_checked_at_apply() {
+    let mut state = SystemState::new(&genesis(ElectionSettings::default()));
+    let settings = Settings { election: timing(1, 5), ..state.settings };
+    let origin = Origin { member: m(1), incarnation: Incarnation(1), request: RequestId(1) };
+    let commands = vec![Command { origin, operation: change(1, settings) }];
+    let value =
+        Value::Batch { ballot: Ballot::ZERO, advance: Duration::ZERO, fields: Fields::NONE, commands };
+    let Ok(Effect::Batch { commands, .. }) = state.apply(Slot(1), &value.encode()) else { panic!("a batch") };
+    assert_eq!(commands[0].result, Err(ApplyError::Settings(SettingsError::Election)));
 }
 
 /// A log whose own timing lets no member lead can have a leader with an override, and then its settings are
@@ -80,7 +64,7 @@ fn unwise_timing_may_stay_but_not_come() {
 #[test]
 fn a_log_that_is_stuck_is_led_under_an_override() {
     let stuck = timing(100, 3_600_000);
-    let mut lab = Lab::new(3, |_, disk| disk.genesis = Some(genesis(2, stuck)));
+    let mut lab = Lab::new(3, |_, disk| disk.genesis = Some(genesis(stuck)));
     lab.campaign(1);
     lab.settle();
     assert_ne!(lab.status(1).role, Role::Leader);
@@ -91,7 +75,7 @@ fn a_log_that_is_stuck_is_led_under_an_override() {
     lab.campaign(1);
     lab.settle();
     assert_eq!(lab.status(1).role, Role::Leader);
-    let settings = Settings { election: ElectionSettings::default(), ..genesis(2, stuck).settings };
+    let settings = Settings { election: ElectionSettings::default(), ..genesis(stuck).settings };
     lab.input(1, Input::Command { request: RequestId(1), operation: change(1, settings) });
     lab.settle();
     let in_force = lab.status(1).settings.map(|settings| settings.election);

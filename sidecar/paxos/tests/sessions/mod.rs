@@ -156,7 +156,7 @@ fn idle_sessions_expire_by_log_time() {
     assert_eq!(command(&mut state, append(numbered(used, 1), None, "a")).0, at(1, true));
 }
 
-/// From level 2 on, a key is evicted only by age. A full table rejects new keys and sessions before
+/// A key is evicted only by age. A full table rejects new keys and sessions before
 /// anything is appended for them.
 #[test]
 fn a_key_is_never_forgotten_within_its_horizon() {
@@ -231,26 +231,18 @@ fn minted_at_beyond_the_end_of_the_log_is_rejected() {
     assert_eq!(command(&mut state_at(5, Limits::default()), operation(1)), (at(1, false), 1));
 }
 
-/// Level 1 decides as the previous version does. The age of keys from that level starts when the level rises.
+/// Found by fuzzing: the tables of such a state would be inconsistent.
 #[test]
-fn keys_have_ages_from_level_2_on() {
-    let limits = Limits { session_rows: 16, session_idle: Duration::from_secs(10), ..Limits::default() };
-    let mut state = state_at(1, limits);
-    let key = |n: u64| append(keyed(&n.to_string(), None), None, "a");
-    for n in 0..17 {
-        assert_eq!(command(&mut state, key(n)).0, at(n + 1, false));
+fn a_snapshot_with_a_session_twice_is_rejected() {
+    let mut state = state(Limits::default());
+    let ids = [0x1111_1111_1111_1111, 0x2222_2222_2222_2222_u64];
+    for id in ids {
+        command(&mut state, Operation::OpenSessionAs { session: SessionId(id) }).0.unwrap();
     }
-    assert_eq!(command(&mut state, key(0)).0, at(18, false), "it was forgotten at once");
-    let decoded = SystemState::decode(state.encode());
-    assert_eq!(decoded.as_ref(), Ok(&state));
-    let settings = Settings { format_level: 2, ..state.settings };
-    let raise = Operation::ChangeSettings { expected_version: state.settings.version, settings };
-    let (raised, _) = apply(&mut state, Duration::from_secs(90), raise);
-    assert!(raised.is_ok());
-    assert_eq!(command(&mut state, key(99)).0, rejected(IdentityRejected::TooManyKeys));
-    assert_eq!(command(&mut state, key(16)).0, at(17, true));
-    let decoded = SystemState::decode(state.encode());
-    assert_eq!(decoded.as_ref(), Ok(&state));
+    let mut bytes = state.encode().to_vec();
+    let second = bytes.windows(8).position(|window| window == ids[1].to_le_bytes()).unwrap();
+    bytes[second..second + 8].copy_from_slice(&ids[0].to_le_bytes());
+    assert_eq!(SystemState::decode(bytes.into()), Err(synod_paxos::codec::DecodeError::OutOfOrder));
 }
 
 /// A session's id is drawn at random by its member, so it cannot be guessed from another one.
@@ -274,11 +266,11 @@ fn a_session_has_the_number_that_was_drawn_for_it() {
 /// minted, a retry below the eviction horizon answers `key expired`" (reliability.md, fault 40).
 #[test]
 fn an_evicted_key_is_rejected_where_it_was_minted_before() {
-    // At level 1 keys of any age are evicted.
-    let mut state = state_at(1, Limits { session_rows: 16, ..Limits::default() });
+    let mut state =
+        state(Limits { session_rows: 16, session_idle: Duration::from_secs(1), ..Limits::default() });
     assert_eq!(command(&mut state, append(keyed("first", Some(0)), None, "a")).0, at(1, false));
     for n in 0..16 {
-        let _ = command(&mut state, append(keyed(&n.to_string(), None), None, "b"));
+        let _ = apply(&mut state, Duration::from_secs(1), append(keyed(&n.to_string(), None), None, "b"));
     }
     assert_eq!(state.sessions.rows(), 16);
     let expired = rejected(IdentityRejected::KeyExpired);

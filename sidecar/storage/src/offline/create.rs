@@ -1,7 +1,7 @@
 //! Writing a complete state into an empty data directory.
 
 use crate::encoding::{self, META, name};
-use crate::files::{Directory, Files, LEGACY, explain_io};
+use crate::files::{Directory, Files, explain_io};
 use crate::load::Rows;
 use crate::open::open_store;
 use crate::segment::{begin, parse_name};
@@ -29,7 +29,7 @@ pub fn check_empty(dir: &Path) -> Result<(), StorageError> {
 
 fn reject_member(files: &dyn Files) -> Result<(), StorageError> {
     let names = files.list().map_err(|error| explain_io(files.path(), error))?;
-    match names.iter().any(|name| name == LEGACY || parse_name(name).is_some()) {
+    match names.iter().any(|name| parse_name(name).is_some()) {
         true => Err(StorageError::NotEmpty { dir: files.path().to_owned() }),
         false => Ok(()),
     }

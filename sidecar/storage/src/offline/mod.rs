@@ -3,10 +3,11 @@
 pub(crate) mod create;
 pub(crate) mod replace;
 
+use crate::StorageError;
 use crate::encoding::{self, EXTENTS, ROW_HEAD, ROWS, SKIPPED, Summary, name};
-use crate::files::{DIRECTORY, Directory, Files, LEGACY, explain_io};
+use crate::files::{DIRECTORY, Directory, Files, explain_io};
 use crate::load::{Loaded, Rows, load};
-use crate::open::{find, open_on, replay_wal};
+use crate::open::{find, replay_wal};
 use crate::read::LogReader;
 use crate::segment::checksums::checksummed;
 use crate::segment::contents::{lists, trimmed_files};
@@ -18,7 +19,6 @@ use crate::segment::{
 };
 use crate::view::View;
 use crate::wal;
-use crate::{Options, StorageError};
 use bytes::Bytes;
 use create::check_empty;
 use redb::{ReadTransaction, ReadableTable, ReadableTableMetadata};
@@ -70,7 +70,7 @@ impl Offline {
     pub fn open(dir: &Path, copy_to: Option<&Path>) -> Result<Offline, StorageError> {
         let source = Directory::open_read_only(dir)?;
         let names = source.list().map_err(|error| explain_io(dir, error))?;
-        if !names.iter().any(|name| name == LEGACY || parse_name(name).is_some()) {
+        if !names.iter().any(|name| parse_name(name).is_some()) {
             return Err(StorageError::Missing { dir: dir.to_owned() });
         }
         let Some(to) = copy_to else { return open_segments(Arc::new(source), names) };
@@ -320,19 +320,12 @@ impl Offline {
 fn open_segments(files: Arc<dyn Files>, names: Vec<String>) -> Result<Offline, StorageError> {
     let dir = || files.path().to_owned();
     let mut numbers: Vec<u64> = names.iter().filter_map(|name| parse_name(name)).collect();
-    if names.iter().any(|name| name == LEGACY) {
-        return Err(match numbers.is_empty() {
-            true => StorageError::OldFormat { dir: dir() },
-            false => StorageError::TwoFormats { dir: dir() },
-        });
-    }
     numbers.sort_unstable();
     while let Some(number) = numbers.pop() {
         let db: Db = open_read_only(&*files, &file_name(number), Unchecksummed::KeepInMemory)?;
         let transaction = in_file(&*files, number, db.begin_read().map_err(Into::into))?;
         let meta = match in_file(&*files, number, segment_state(&*files, number, &transaction))? {
             SegmentState::Prepared => continue,
-            SegmentState::Legacy => return Err(StorageError::OldFormat { dir: dir() }),
             SegmentState::Active(meta) => meta,
         };
         if meta.contains_key(name::PLAIN_WAL) || meta.contains_key(name::WAL) {
@@ -433,19 +426,16 @@ fn open_dir(dir: &Path) -> Result<Offline, StorageError> {
     open_segments(Arc::new(found), names)
 }
 
-/// Copies a log into an empty directory and lets redb repair the copy. A log of format 1 is upgraded there.
+/// Copies a log into an empty directory and lets redb repair the copy.
 fn copy(source: &Directory, names: &[String], to: &Path) -> Result<(), StorageError> {
     let unwritable = |error| explain_io(to, error);
     let target = Directory::open(to)?;
     let is_ours = |name: &str| {
         let checksummed = checksummed(name).is_some_and(|of| parse_name(of).is_some());
-        name == LEGACY || parse_name(name).is_some() || checksummed || wal::is_name(name)
+        parse_name(name).is_some() || checksummed || wal::is_name(name)
     };
     for name in names.iter().filter(|name| is_ours(name)) {
-        let path_in = |dir: &Path| match name == LEGACY {
-            true => dir.join(name),
-            false => dir.join(DIRECTORY).join(name),
-        };
+        let path_in = |dir: &Path| dir.join(DIRECTORY).join(name);
         std::fs::copy(path_in(source.path()), path_in(to)).map_err(unwritable)?;
     }
     let target: Arc<dyn Files> = Arc::new(target);
@@ -455,10 +445,6 @@ fn copy(source: &Directory, names: &[String], to: &Path) -> Result<(), StorageEr
             Err(error) if error.is_damage() => tracing::warn!(%error, "a segment cannot be repaired"),
             repaired => repaired?,
         }
-    }
-    if names.iter().any(|name| name == LEGACY) {
-        // This is a start of the copy, so its incarnation is one higher than that of the original.
-        drop(open_on(target, None, Options::default())?);
     }
     Ok(())
 }

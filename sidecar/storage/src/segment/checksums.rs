@@ -5,7 +5,7 @@
 //! [`FileState::is_damaged`] before they conclude that a row does not exist (docs: decisions/0016).
 //!
 //! While a file is written its checksums are in memory; when it is closed they are stored in a file next to
-//! it. A file without them comes from an earlier version or a killed process. redb's own checks verify it
+//! it. A file without them comes from a killed process. redb's own checks verify it
 //! when it is opened, and then it gets checksums.
 
 use crate::StorageError;

@@ -9,7 +9,7 @@ pub(crate) mod worker;
 
 use crate::StorageError;
 use crate::encoding::{self, Format, META, PEERS, ROWS, Summary, name};
-use crate::files::{Files, LEGACY, explain_io, is_shortage};
+use crate::files::{Files, explain_io, is_shortage};
 use checksums::{ChecksummedFile, FileState};
 use redb::{
     Builder, Database, DatabaseError, ReadOnlyDatabase, ReadTransaction, ReadableDatabase, ReadableTable,
@@ -18,7 +18,8 @@ use redb::{
 use rows::format_of;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use synod_paxos::Slot;
+use synod_paxos::codec::DecodeError;
+use synod_paxos::{Genesis, Slot};
 
 /// Page cache of the segment that is written, in bytes. Rows are written once and are mostly read back for
 /// members that catch up.
@@ -142,7 +143,7 @@ pub(crate) fn open_writable(
     let file = open_file(&**files, name, true)?;
     let unusable = |error| explain_io(files.path(), error);
     let (file, file_state) = ChecksummedFile::writable(files, name, file).map_err(unusable)?;
-    // A file without checksums was written by a killed process or an earlier version: redb verifies all of it, and then it
+    // A file without checksums was written by a killed process: redb verifies all of it, and then it
     // gets them.
     let is_checksummed = file_state.has_checksums();
     let database = Builder::new()
@@ -150,8 +151,7 @@ pub(crate) fn open_writable(
         .set_check_integrity_on_open(!is_checksummed)
         .create_with_backend(file)
         .map_err(|error| explain_open(&**files, name, error))?;
-    // The file of format 1 is locked as long as it is open. It is opened again under its new name.
-    if !is_checksummed && name != LEGACY {
+    if !is_checksummed {
         files.open(name, false).and_then(|file| file_state.fill(&*file)).map_err(unusable)?;
     }
     Ok((Arc::new(database), file_state))
@@ -270,7 +270,7 @@ fn create_segment(files: &Arc<dyn Files>, number: u64) -> Result<Segment, Storag
         transaction.open_table(encoding::FETCHED)?;
         let mut meta = transaction.open_table(META)?;
         // The first write to the segment raises the format if the log's level allows it.
-        meta.insert(name::FORMAT, encoding::number(Format::Second.number()).as_slice())?;
+        meta.insert(name::FORMAT, encoding::number(Format::Initial.number()).as_slice())?;
         let prepared = encoding::seal(name::PREPARED, &encoding::number(number));
         meta.insert(name::PREPARED, prepared.as_slice())?;
     }
@@ -321,8 +321,6 @@ pub(crate) fn summarize(number: u64, transaction: &ReadTransaction) -> Result<Su
 pub(crate) enum SegmentState {
     /// It was prepared, but never written.
     Prepared,
-    /// A file of format 1.
-    Legacy,
     /// A member's segment, with its meta values by name.
     Active(BTreeMap<String, Vec<u8>>),
 }
@@ -348,21 +346,19 @@ pub(crate) fn segment_state(
     let mut found = values(&transaction.open_table(META)?)?;
     let format =
         found.get(name::FORMAT).ok_or_else(|| StorageError::damaged("the format", "it is missing"))?;
-    match encoding::read_number("the format version", format)? {
-        // Segments of later formats always have one of these lists.
-        encoding::OLD_FORMAT
-            if !found.contains_key(name::SEGMENTS) && !found.contains_key(name::PREPARED) =>
-        {
-            return Ok(SegmentState::Legacy);
-        }
-        number if Format::from_number(number).is_some() || number == encoding::OLD_FORMAT => {
-            format_of(&found)?;
-        }
-        number => {
-            let (dir, known) = (files.path().to_owned(), Format::NEWEST.number());
-            return Err(StorageError::UnknownFormat { dir, found: number, known });
-        }
+    let (format, known) = (encoding::read_number("the format version", format)?, Format::NEWEST.number());
+    let dir = || files.path().to_owned();
+    if !(1..=known).contains(&format) {
+        return Err(StorageError::UnknownFormat { dir: dir(), found: format, known });
     }
+    // The genesis decides: a log whose level was raised may still have segments of older formats.
+    let genesis = found.get(name::GENESIS).and_then(|sealed| encoding::unseal(name::GENESIS, sealed).ok());
+    if let Some(Err(DecodeError::ObsoleteLevel(_))) =
+        genesis.map(|bytes| Genesis::decode(bytes.to_vec().into()))
+    {
+        return Err(StorageError::OldFormat { dir: dir() });
+    }
+    format_of(&found)?;
     if let Some(prepared) = found.get(name::PREPARED) {
         let own = encoding::read_number(name::PREPARED, encoding::unseal(name::PREPARED, prepared)?)?;
         if own != number || found.len() != 2 {

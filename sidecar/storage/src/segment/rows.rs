@@ -1,4 +1,4 @@
-//! The rows of one segment, decoded according to its format.
+//! The rows and the format of one segment.
 
 use crate::StorageError;
 use crate::encoding::{self, Format, META, ROWS, name};
@@ -6,31 +6,29 @@ use redb::{OwnedRange, ReadOnlyTable, ReadTransaction, ReadableTable};
 use std::collections::BTreeMap;
 use synod_paxos::Row;
 
-/// The table of rows and the format of its rows.
+/// The table of rows.
 pub(crate) struct RowTable {
     table: ReadOnlyTable<u64, &'static [u8]>,
-    format: Format,
 }
 
 impl RowTable {
     pub(crate) fn open(transaction: &ReadTransaction) -> Result<RowTable, StorageError> {
-        let format = stored_format(&transaction.open_table(META)?)?;
-        Ok(RowTable { table: transaction.open_table(ROWS)?, format })
+        stored_format(&transaction.open_table(META)?)?;
+        Ok(RowTable { table: transaction.open_table(ROWS)? })
     }
 
     pub(crate) fn get(&self, slot: u64) -> Result<Option<Row>, StorageError> {
-        Ok(self.table.get(slot)?.map(|stored| encoding::read_row(self.format, slot, stored.value())))
+        Ok(self.table.get(slot)?.map(|stored| encoding::read_row(slot, stored.value())))
     }
 
     pub(crate) fn from(&self, slot: u64) -> Result<RowsFrom, StorageError> {
-        Ok(RowsFrom { range: self.table.range_owned(slot..)?, format: self.format })
+        Ok(RowsFrom { range: self.table.range_owned(slot..)? })
     }
 }
 
 /// Iterates over rows in ascending order of slots.
 pub(crate) struct RowsFrom {
     range: OwnedRange<u64, &'static [u8]>,
-    format: Format,
 }
 
 impl Iterator for RowsFrom {
@@ -38,7 +36,7 @@ impl Iterator for RowsFrom {
 
     fn next(&mut self) -> Option<Self::Item> {
         Some(match self.range.next()? {
-            Ok((slot, stored)) => Ok(encoding::read_row(self.format, slot.value(), stored.value())),
+            Ok((slot, stored)) => Ok(encoding::read_row(slot.value(), stored.value())),
             Err(error) => Err(error.into()),
         })
     }
@@ -58,20 +56,16 @@ pub(crate) fn format_of(meta: &BTreeMap<String, Vec<u8>>) -> Result<Format, Stor
     segment_format(meta.get(name::FORMAT).map(Vec::as_slice), meta.get(name::LAYOUT).map(Vec::as_slice))
 }
 
-/// Validates a segment's format. All versions read `format`; from the third format on, `layout` repeats it
-/// with a checksum.
+/// Validates a segment's format. All versions read `format`; except in the initial format, `layout`
+/// repeats it with a checksum.
 fn segment_format(format: Option<&[u8]>, layout: Option<&[u8]>) -> Result<Format, StorageError> {
     let what = "the format version";
     let format = format.ok_or_else(|| StorageError::damaged(what, "it is missing"))?;
     let format = encoding::read_number(what, format)?;
     let sealed = layout.map(|sealed| encoding::read_number(what, encoding::unseal(name::LAYOUT, sealed)?));
     match (Format::from_number(format), sealed.transpose()?) {
-        (Some(Format::Second), None) => Ok(Format::Second),
-        (Some(found @ (Format::Third | Format::Fourth | Format::Fifth)), Some(layout))
-            if layout == format =>
-        {
-            Ok(found)
-        }
+        (Some(Format::Initial), None) => Ok(Format::Initial),
+        (Some(found), Some(layout)) if layout == format && found != Format::Initial => Ok(found),
         _ => Err(StorageError::damaged(
             what,
             format!("{format} is not the one that the segment was written with"),

@@ -190,7 +190,8 @@ impl Swarm {
             if padding > 0 { one_of(random, &[None, Some(1_000), Some(4_000), Some(16_000)]) } else { None };
         // Every burst of faults ends eventually, and none is shorter than about a heartbeat interval.
         let fault_interval = one_of(random, &[(1, 10), (1, 15), (5, 40)]);
-        let format_level = one_of(random, &[Settings::FORMAT_LEVEL, Settings::FORMAT_LEVEL, 1]);
+        let format_level =
+            one_of(random, &[Settings::FORMAT_LEVEL, Settings::FORMAT_LEVEL, Settings::MIN_FORMAT_LEVEL]);
         let swarm = Swarm {
             mode: if random.chance(700) { Mode::Bounded } else { Mode::Unbounded },
             bootstrap_members: one_of(random, &[3, 3, 3, 3, 4, 5, 5, 7]),
@@ -220,7 +221,10 @@ impl Swarm {
             bound: one_of(random, &[0, 500, 1_000]),
             transition_faults: one_of(random, &[0, 0, 20, 60]),
             releases: one_of(random, &[0, 300, 700]),
-            settings: one_of(random, if format_level == 1 { &[20, 40] } else { &[0, 0, 6, 20] }),
+            settings: one_of(
+                random,
+                if format_level < Settings::FORMAT_LEVEL { &[20, 40] } else { &[0, 0, 6, 20] },
+            ),
             checkpoints: one_of(random, &[0, 0, 20]),
             deletes: one_of(random, &[700, 700, 100]),
             padding,

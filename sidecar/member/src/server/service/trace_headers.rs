@@ -6,11 +6,11 @@ use synod_paxos::{Settings, limits};
 use synod_proto::v1::SubscribeResponse;
 
 /// Adds the trace of an append to each of its entries. An entry keeps its own trace if it has one. Nothing is
-/// added if the trace is not sampled, the log does not support headers yet, or it would exceed a size limit: an append is
+/// added if the trace is not sampled or it would exceed a size limit: an append is
 /// never rejected because of its trace.
 pub(super) fn inject(operation: Operation, trace: Option<&Trace>, settings: Option<&Settings>) -> Operation {
     let (Some(trace), Some(settings)) = (trace, settings) else { return operation };
-    if settings.format_level < Settings::TIMES || !trace.is_sampled() {
+    if !trace.is_sampled() {
         return operation;
     }
     match operation {
@@ -70,23 +70,22 @@ mod tests {
 
     #[test]
     fn trace_is_added_within_the_size_limits() {
-        let level = |format_level| Settings { format_level, ..Settings::default() };
+        let settings = Settings::default();
         let with = |headers: &[(&str, &str)], bytes| {
             let headers = headers.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
             Entry::new(vec![0; bytes].into(), &headers.collect()).unwrap()
         };
         let sampled = Some(SAMPLED.to_owned());
-        assert_eq!(found(with(&[], 1), SAMPLED, &level(4)), sampled);
-        assert_eq!(found(with(&[("a", "b")], 1), SAMPLED, &level(4)), sampled);
-        assert_eq!(found(with(&[(TRACE, "own")], 1), SAMPLED, &level(4)).as_deref(), Some("own"));
-        assert_eq!(found(with(&[], 1), SAMPLED, &level(3)), None);
+        assert_eq!(found(with(&[], 1), SAMPLED, &settings), sampled);
+        assert_eq!(found(with(&[("a", "b")], 1), SAMPLED, &settings), sampled);
+        assert_eq!(found(with(&[(TRACE, "own")], 1), SAMPLED, &settings).as_deref(), Some("own"));
         for unsampled in [&SAMPLED.replace("-01", "-00"), "", "01", "00-0-0-01"] {
-            assert_eq!(found(with(&[], 1), unsampled, &level(4)), None, "{unsampled}");
+            assert_eq!(found(with(&[], 1), unsampled, &settings), None, "{unsampled}");
         }
         let largest = Settings::default().limits.entry_bytes as usize;
-        assert_eq!(found(with(&[], largest), SAMPLED, &level(4)), None);
+        assert_eq!(found(with(&[], largest), SAMPLED, &settings), None);
         let many: BTreeMap<String, String> =
             (0..limits::HEADERS).map(|number| (format!("h{number}"), String::new())).collect();
-        assert_eq!(found(Entry::new("x".into(), &many).unwrap(), SAMPLED, &level(4)), None);
+        assert_eq!(found(Entry::new("x".into(), &many).unwrap(), SAMPLED, &settings), None);
     }
 }
