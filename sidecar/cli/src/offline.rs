@@ -281,8 +281,9 @@ fn system_at_chosen(state: &DurableState) -> Option<SystemState> {
 fn verify_checkpoints(offline: &Offline, dir: &Path) -> anyhow::Result<CheckpointReport> {
     let mut report = CheckpointReport::default();
     let Some(system) = system_at_chosen(&offline.state(Rows::AboveApplied)?) else { return Ok(report) };
-    let progress = status::bytes_bar(system.checkpoints.iter().map(|checkpoint| checkpoint.length).sum())?;
-    for checkpoint in &system.checkpoints {
+    let progress =
+        status::bytes_bar(system.checkpoints.as_slice().iter().map(|checkpoint| checkpoint.length).sum())?;
+    for checkpoint in system.checkpoints.as_slice() {
         progress.set_message(format!("checkpoint {}", checkpoint.index));
         match checkpoints::verify(dir, checkpoint, |read| progress.inc(read)) {
             Integrity::Intact => report.intact += 1,

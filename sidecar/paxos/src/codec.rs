@@ -144,6 +144,17 @@ impl Reader {
         self.check_length(what, found, bound, item_bytes)
     }
 
+    /// Reads a [`Reader::length`], and that many items with `item`.
+    pub fn list<T, C: FromIterator<T>>(
+        &mut self,
+        what: &'static str,
+        bound: usize,
+        item_bytes: usize,
+        mut item: impl FnMut(&mut Reader) -> Result<T, DecodeError>,
+    ) -> Result<C, DecodeError> {
+        (0..self.length(what, bound, item_bytes)?).map(|_| item(self)).collect()
+    }
+
     /// Like [`Reader::length`], but the length is encoded as for [`Reader::varint`].
     pub fn short_length(
         &mut self,
@@ -255,6 +266,17 @@ impl Writer {
     /// Writes a length. Lengths are bounded where values are made, far below 32 bits.
     pub fn length(&mut self, length: usize) {
         self.u32(u32::try_from(length).expect("lengths are bounded where values are made"));
+    }
+
+    /// Writes the number of items, then each with `item`.
+    pub fn list<I: IntoIterator<IntoIter: ExactSizeIterator>>(
+        &mut self,
+        items: I,
+        mut item: impl FnMut(&mut Writer, I::Item),
+    ) {
+        let items = items.into_iter();
+        self.length(items.len());
+        items.for_each(|each| item(self, each));
     }
 
     /// Writes the length of the bytes, then the bytes.

@@ -9,7 +9,8 @@
 //! | 5 | the oldest that is supported |
 //! | 6 | no new kind: stricter rules for applying entries (docs: protocol.md, "Format level 6") |
 //!
-//! No function here has a catch-all arm: a new kind does not compile until it has a level.
+//! Operations state their levels in `state_machine`. No such function has a catch-all arm: a new kind does not
+//! compile until it has a level.
 
 use crate::configuration::Change;
 use crate::messages::Message;
@@ -19,24 +20,6 @@ use crate::value::{Operation, Value};
 const BASE: u32 = Settings::MIN_FORMAT_LEVEL;
 
 impl Operation {
-    /// The level that the log must have before this is proposed.
-    pub fn level(&self) -> u32 {
-        match self {
-            Operation::Append(_)
-            | Operation::FencedAppend { .. }
-            | Operation::OpenSession
-            | Operation::CloseSession { .. }
-            | Operation::SetConsumer { .. }
-            | Operation::AdvanceConsumer { .. }
-            | Operation::RemoveConsumer { .. }
-            | Operation::ChangeSettings { .. }
-            | Operation::OpenSessionAs { .. }
-            | Operation::SeekConsumer { .. }
-            | Operation::LeaseConsumer { .. }
-            | Operation::SaveCheckpoint(_) => BASE,
-        }
-    }
-
     /// The level that a member must support to read this. An entry that raises the level needs the new one.
     fn level_to_read(&self) -> u32 {
         match self {

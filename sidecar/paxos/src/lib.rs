@@ -38,6 +38,7 @@ macro_rules! mutant {
 
 pub mod codec;
 pub mod configuration;
+mod entry;
 pub mod genesis;
 pub mod io;
 mod levels;
@@ -54,7 +55,6 @@ pub mod space;
 pub mod state_machine;
 pub mod status;
 pub mod storage;
-pub mod value;
 
 pub use genesis::Genesis;
 pub use io::{AdminCommand, AdminOutcome, Applied, Consistency, Input, Notice, Output, Rejection};
@@ -62,7 +62,7 @@ pub use messages::{Incoming, Message, Outgoing, SnapshotChunk};
 pub use node::Node;
 pub use row::Row;
 pub use settings::{ElectionSettings, Settings};
-pub use state_machine::{ApplyError, Reply, SystemState};
+pub use state_machine::{ApplyError, Reply, SystemState, value};
 pub use status::Status;
 pub use storage::{Completed, DurableState, Storage, Write, WriteBatch};
 pub use synod_types as types;

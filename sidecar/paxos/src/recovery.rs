@@ -188,7 +188,7 @@ pub fn plan_with(survivors: &[DurableState], choices: &RecoveryOptions) -> Resul
         kept_through,
         chosen_through: base.chosen_through.min(kept_through),
         last_index: state.last_index,
-        checkpoints: state.checkpoints.clone(),
+        checkpoints: state.checkpoints.as_slice().to_vec(),
         skipped: skipped.clone(),
         lost,
         later,

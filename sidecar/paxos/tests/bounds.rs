@@ -10,7 +10,8 @@ use synod_paxos::configuration::{Change, ConfigurationEntry};
 use synod_paxos::settings::{ElectionSettings, Limits, Retention};
 use synod_paxos::state_machine::SystemState;
 use synod_paxos::value::{
-    Append, Checkpoint, Command, Entry, Fields, HeaderError, Identity, Operation, Origin, Value,
+    Append, Checkpoint, Command, ConsumerOperation, Entry, Fields, HeaderError, Identity, Operation, Origin,
+    SessionOperation, Value,
 };
 use synod_paxos::{
     Ballot, ClusterId, Digest, Genesis, Incarnation, Index, MemberId, RequestId, SessionId, Settings, Slot,
@@ -85,12 +86,18 @@ fn names_are_under_one_rule_everywhere() {
         assert_eq!(names::check(&name).is_ok(), good, "{name:?}");
         let index = Index(0);
         assert_eq!(
-            goes_through_if_accepted(Operation::SetConsumer { name: name.clone(), index }),
+            goes_through_if_accepted(Operation::Consumer(ConsumerOperation::Set {
+                name: name.clone(),
+                index
+            })),
             good,
             "{name:?}"
         );
-        goes_through_if_accepted(Operation::AdvanceConsumer { name: name.clone(), index });
-        goes_through_if_accepted(Operation::RemoveConsumer { name: name.clone() });
+        goes_through_if_accepted(Operation::Consumer(ConsumerOperation::Advance {
+            name: name.clone(),
+            index,
+        }));
+        goes_through_if_accepted(Operation::Consumer(ConsumerOperation::Remove { name: name.clone() }));
         let change = Change::AddLearner { member: MemberId(9), name: name.clone() };
         let entry = ConfigurationEntry { expected_version: 1, operation: [1; 16], change };
         assert_eq!(entry.validate().is_ok(), good, "{name:?}");
@@ -232,10 +239,19 @@ fn any_time_goes_through_within_the_calendar() {
 fn consumers_sessions_and_checkpoints_take_any_number() {
     for number in around(&[]) {
         let (index, name) = (Index(number), || "c".to_owned());
-        assert!(goes_through_if_accepted(Operation::SetConsumer { name: name(), index }));
-        assert!(goes_through_if_accepted(Operation::AdvanceConsumer { name: name(), index }));
-        assert!(goes_through_if_accepted(Operation::SeekConsumer { name: name(), index }));
-        let lease = |expiry| Operation::LeaseConsumer { name: name(), index, expiry };
+        assert!(goes_through_if_accepted(Operation::Consumer(ConsumerOperation::Set {
+            name: name(),
+            index
+        })));
+        assert!(goes_through_if_accepted(Operation::Consumer(ConsumerOperation::Advance {
+            name: name(),
+            index
+        })));
+        assert!(goes_through_if_accepted(Operation::Consumer(ConsumerOperation::Seek {
+            name: name(),
+            index
+        })));
+        let lease = |expiry| Operation::Consumer(ConsumerOperation::Lease { name: name(), index, expiry });
         let bounds = limits::CONSUMER_EXPIRY;
         let nanosecond = Duration::from_nanos(1);
         for (expiry, good) in [
@@ -248,13 +264,17 @@ fn consumers_sessions_and_checkpoints_take_any_number() {
         ] {
             assert_eq!(goes_through_if_accepted(lease(expiry)), good, "{expiry:?}");
         }
-        assert!(goes_through_if_accepted(Operation::OpenSessionAs { session: SessionId(number) }));
-        assert!(goes_through_if_accepted(Operation::CloseSession { session: SessionId(number) }));
+        assert!(goes_through_if_accepted(Operation::Session(SessionOperation::OpenAs {
+            session: SessionId(number)
+        })));
+        assert!(goes_through_if_accepted(Operation::Session(SessionOperation::Close {
+            session: SessionId(number)
+        })));
         let checkpoint = Checkpoint { index, length: number, digest: Digest([0xff; 32]) };
         assert!(goes_through_if_accepted(Operation::SaveCheckpoint(checkpoint)));
     }
-    assert!(goes_through_if_accepted(Operation::OpenSession));
-    assert!(goes_through_if_accepted(Operation::RemoveConsumer { name: "c".into() }));
+    assert!(goes_through_if_accepted(Operation::Session(SessionOperation::Open)));
+    assert!(goes_through_if_accepted(Operation::Consumer(ConsumerOperation::Remove { name: "c".into() })));
 }
 
 /// Sets one setting after the other to every number around its bounds.
@@ -323,7 +343,7 @@ fn a_full_batch_with_the_longest_names_goes_through() {
         vec![command(Operation::Append(Append::plain(vec![vec![7; limits::BATCH_BYTES].into()])))];
     commands.resize(
         limits::BATCH_ENTRIES,
-        command(Operation::SetConsumer { name: name.clone(), index: Index(u64::MAX) }),
+        command(Operation::Consumer(ConsumerOperation::Set { name: name.clone(), index: Index(u64::MAX) })),
     );
     goes_through(&Value::Batch {
         ballot: BALLOT,
@@ -339,7 +359,7 @@ proptest! {
     #[test]
     fn any_name_that_is_accepted_goes_through(name in ".{0,260}") {
         let index = Index(0);
-        prop_assert_eq!(goes_through_if_accepted(Operation::SetConsumer { name: name.clone(), index }), names::check(&name).is_ok());
+        prop_assert_eq!(goes_through_if_accepted(Operation::Consumer(ConsumerOperation::Set { name: name.clone(), index })), names::check(&name).is_ok());
     }
 }
 
@@ -365,12 +385,13 @@ fn full_tables_take_more_after_a_removal() {
         (0..state.configurations.alpha()).for_each(|_| apply(state, &Value::NoOp));
     }
     let state = &mut SystemState::new(&genesis());
-    let register = |n: usize| Operation::SetConsumer { name: n.to_string(), index: Index(0) };
+    let register =
+        |n: usize| Operation::Consumer(ConsumerOperation::Set { name: n.to_string(), index: Index(0) });
     (0..=limits::CONSUMERS).for_each(|n| run(state, register(n)));
-    assert_eq!(state.consumers.len(), limits::CONSUMERS);
-    run(state, Operation::RemoveConsumer { name: "0".into() });
+    assert_eq!(state.consumers.positions.len(), limits::CONSUMERS);
+    run(state, Operation::Consumer(ConsumerOperation::Remove { name: "0".into() }));
     run(state, register(limits::CONSUMERS));
-    assert!(state.consumers.contains_key(&limits::CONSUMERS.to_string()));
+    assert!(state.consumers.positions.contains_key(&limits::CONSUMERS.to_string()));
 
     let add = |n: u64| Change::AddLearner { member: MemberId(n), name: "learner".into() };
     (4..=40).for_each(|n| change(state, add(n)));
@@ -384,5 +405,8 @@ fn full_tables_take_more_after_a_removal() {
         let checkpoint = Checkpoint { index: Index(index), length: 0, digest: Digest([0; 32]) };
         run(state, Operation::SaveCheckpoint(checkpoint));
     }
-    assert_eq!((state.checkpoints.len(), state.checkpoints[0].index), (limits::CHECKPOINTS, Index(2)));
+    assert_eq!(
+        (state.checkpoints.as_slice().len(), state.checkpoints.as_slice()[0].index),
+        (limits::CHECKPOINTS, Index(2))
+    );
 }

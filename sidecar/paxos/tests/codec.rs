@@ -8,7 +8,10 @@ use std::time::Duration;
 use synod_paxos::configuration::{Change, ConfigurationEntry};
 use synod_paxos::settings::{Limits, Retention};
 use synod_paxos::state_machine::SystemState;
-use synod_paxos::value::{Append, Checkpoint, Command, Entry, Fields, Identity, Operation, Origin, Value};
+use synod_paxos::value::{
+    Append, Checkpoint, Command, ConsumerOperation, Entry, Fields, Identity, Operation, Origin,
+    SessionOperation, Value,
+};
 use synod_paxos::{
     Ballot, ClusterId, Digest, Genesis, Incarnation, Index, MemberId, RequestId, SessionId, Settings, Slot,
     Time, limits, row,
@@ -63,20 +66,20 @@ fn operation() -> impl Strategy<Value = Operation> {
         4 => append().prop_map(Operation::Append),
         2 => (any::<u64>(), append())
             .prop_map(|(fence, append)| Operation::FencedAppend { fence: Slot(fence), append }),
-        1 => Just(Operation::OpenSession),
-        1 => any::<u64>().prop_map(|id| Operation::CloseSession { session: SessionId(id) }),
+        1 => Just(Operation::Session(SessionOperation::Open)),
+        1 => any::<u64>().prop_map(|id| Operation::Session(SessionOperation::Close { session: SessionId(id) })),
         1 => ("[a-z0-9-]{1,40}", any::<u64>())
-            .prop_map(|(name, index)| Operation::SetConsumer { name, index: Index(index) }),
+            .prop_map(|(name, index)| Operation::Consumer(ConsumerOperation::Set { name, index: Index(index) })),
         1 => ("[a-z0-9-]{1,40}", any::<u64>())
-            .prop_map(|(name, index)| Operation::AdvanceConsumer { name, index: Index(index) }),
+            .prop_map(|(name, index)| Operation::Consumer(ConsumerOperation::Advance { name, index: Index(index) })),
         1 => ("[a-z0-9-]{1,40}", any::<u64>())
-            .prop_map(|(name, index)| Operation::SeekConsumer { name, index: Index(index) }),
-        1 => ("[a-z]", 0..4_u64, 0..40_u64).prop_map(|(name, index, seconds)| Operation::LeaseConsumer {
+            .prop_map(|(name, index)| Operation::Consumer(ConsumerOperation::Seek { name, index: Index(index) })),
+        1 => ("[a-z]", 0..4_u64, 0..40_u64).prop_map(|(name, index, seconds)| Operation::Consumer(ConsumerOperation::Lease {
             name,
             index: Index(index),
             expiry: Duration::from_secs(seconds),
-        }),
-        1 => "[a-z0-9-]{1,40}".prop_map(|name| Operation::RemoveConsumer { name }),
+        })),
+        1 => "[a-z0-9-]{1,40}".prop_map(|name| Operation::Consumer(ConsumerOperation::Remove { name })),
         1 => (any::<[u64; 2]>(), any::<[u8; 32]>()).prop_map(|([index, length], digest)| {
             Operation::SaveCheckpoint(Checkpoint { index: Index(index), length, digest: Digest(digest) })
         }),

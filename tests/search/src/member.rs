@@ -323,7 +323,7 @@ impl Member {
             }
         }
         if let Some(system) = self.node.system() {
-            self.disk.facts.applied = Some((system.applied, system.chain));
+            self.disk.facts.applied = Some((system.applied, system.chain.head));
         }
         answers.into_iter().for_each(|answer| self.input(answer));
     }

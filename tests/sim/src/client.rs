@@ -54,12 +54,15 @@ impl PendingCall {
             // The driver chooses a random session id.
             Operation::OpenSession => {
                 let number = self.request.0.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-                value::Operation::OpenSessionAs { session: SessionId(number) }
+                value::Operation::Session(value::SessionOperation::OpenAs { session: SessionId(number) })
             }
             Operation::SetConsumer { index } => {
                 // Some names have the maximum length.
                 let long = if client % 3 == 1 { limits::NAME_BYTES } else { 0 };
-                value::Operation::SetConsumer { name: format!("{client:0>long$}"), index: Index(*index) }
+                value::Operation::Consumer(value::ConsumerOperation::Set {
+                    name: format!("{client:0>long$}"),
+                    index: Index(*index),
+                })
             }
             Operation::SaveCheckpoint { index } => value::Operation::SaveCheckpoint(value::Checkpoint {
                 index: Index(*index),

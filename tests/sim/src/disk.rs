@@ -299,7 +299,7 @@ impl SimDisk {
     pub fn diverge(&mut self) -> bool {
         let state = &mut self.image.state;
         let Ok(mut system) = SystemState::decode(state.system.clone()) else { return false };
-        system.chain = !system.chain;
+        system.chain.head = !system.chain.head;
         state.system = system.encode();
         true
     }

@@ -291,7 +291,7 @@ impl World {
 
     fn is_void(&self, id: MemberId, slot: Slot, taken: synod_paxos::Ballot) -> bool {
         let system = self.node(id).and_then(|n| n.system());
-        system.is_some_and(|s| s.leaders.iter().any(|(at, ballot)| *at < slot && taken < *ballot))
+        system.is_some_and(|s| s.leaders.as_slice().iter().any(|(at, ballot)| *at < slot && taken < *ballot))
     }
 
     fn check_notice(&mut self, id: MemberId, notice: &Notice) -> Result<(), Violation> {

@@ -203,7 +203,7 @@ impl Director {
         let configuration = system.configurations.latest();
         let next = system.applied.next();
         // A member whose state differs must have been detected by now.
-        let newest = system.chain_points.last();
+        let newest = system.chain.points.last();
         let differs = |o: &SystemState| {
             newest.is_some_and(|(slot, chain)| o.chain_at(*slot).is_some_and(|other| other != *chain))
         };

@@ -37,7 +37,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 use synod_paxos::codec::DecodeError;
 use synod_paxos::state_machine::SystemState;
-use synod_paxos::value::{Checkpoint, Operation};
+use synod_paxos::value::{Checkpoint, Operation, SessionOperation};
 use synod_paxos::{
     Applied, ElectionSettings, Incoming, Input, Instant, MemberId, Node, Notice, Output, RequestId,
     SessionId, Slot, Write, WriteBatch,
@@ -158,7 +158,8 @@ impl Driver {
             node.override_election(clock::now(), election);
         }
         let cache = Arc::new(EntryCache::new(position, node.status(clock::now()).first_index));
-        let checkpoints = node.system().map(|system| system.checkpoints.clone()).unwrap_or_default();
+        let checkpoints =
+            node.system().map(|system| system.checkpoints.as_slice().to_vec()).unwrap_or_default();
         let checkpoints = watch::Sender::new(checkpoints);
         let summary = watch::Sender::new(StatusSummary::of(&node));
         let healed = watch::Sender::new(0);
@@ -279,8 +280,8 @@ impl Driver {
     /// Gives a new session a number that no one can guess.
     fn with_random_session_id(operation: Operation) -> Operation {
         match (operation, clock::seed()) {
-            (Operation::OpenSession, Ok(number)) if number != 0 => {
-                Operation::OpenSessionAs { session: SessionId(number) }
+            (Operation::Session(SessionOperation::Open), Ok(number)) if number != 0 => {
+                Operation::Session(SessionOperation::OpenAs { session: SessionId(number) })
             }
             (operation, _) => operation,
         }

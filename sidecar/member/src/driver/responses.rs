@@ -73,13 +73,13 @@ impl Driver {
             return ApplicationState { first_index, last_index, ..ApplicationState::default() };
         };
         ApplicationState {
-            consumers: system.consumers.clone(),
+            consumers: system.consumers.positions.clone(),
             consumer_expiry: system
-                .consumer_expiry
-                .iter()
-                .map(|(name, (expiry, _))| (name.clone(), *expiry))
+                .consumers
+                .expiries()
+                .map(|(name, expiry)| (name.clone(), expiry))
                 .collect(),
-            checkpoints: system.checkpoints.clone(),
+            checkpoints: system.checkpoints.as_slice().to_vec(),
             configuration: Some(system.configurations.latest().clone()),
             first_index,
             last_index,

@@ -7,7 +7,10 @@ use std::time::Duration;
 use synod_paxos::configuration::{Change, ConfigurationEntry};
 use synod_paxos::settings::{ElectionSettings, Limits, Retention};
 use synod_paxos::state_machine::SystemState;
-use synod_paxos::value::{Append, Checkpoint, Command, Entry, Fields, Identity, Operation, Origin, Value};
+use synod_paxos::value::{
+    Append, Checkpoint, Command, ConsumerOperation, Entry, Fields, Identity, Operation, Origin,
+    SessionOperation, Value,
+};
 use synod_paxos::{
     Ballot, ClusterId, Digest, Genesis, Incarnation, Index, MemberId, RequestId, SessionId, Settings, Time,
 };
@@ -121,18 +124,26 @@ impl RequestGenerator {
 
     fn operation(&mut self, settings: Settings) -> Operation {
         match self.byte() % 11 {
-            0 if self.byte().is_multiple_of(2) => Operation::OpenSession,
-            0 => Operation::OpenSessionAs { session: SessionId(self.number()) },
-            1 => Operation::CloseSession { session: SessionId(self.number()) },
-            2 => Operation::SetConsumer { name: self.name(), index: Index(self.number()) },
-            3 => Operation::AdvanceConsumer { name: self.name(), index: Index(self.number()) },
-            9 => Operation::SeekConsumer { name: self.name(), index: Index(self.number()) },
-            10 => Operation::LeaseConsumer {
+            0 if self.byte().is_multiple_of(2) => Operation::Session(SessionOperation::Open),
+            0 => Operation::Session(SessionOperation::OpenAs { session: SessionId(self.number()) }),
+            1 => Operation::Session(SessionOperation::Close { session: SessionId(self.number()) }),
+            2 => {
+                Operation::Consumer(ConsumerOperation::Set { name: self.name(), index: Index(self.number()) })
+            }
+            3 => Operation::Consumer(ConsumerOperation::Advance {
+                name: self.name(),
+                index: Index(self.number()),
+            }),
+            9 => Operation::Consumer(ConsumerOperation::Seek {
+                name: self.name(),
+                index: Index(self.number()),
+            }),
+            10 => Operation::Consumer(ConsumerOperation::Lease {
                 name: self.name(),
                 index: Index(self.number()),
                 expiry: Duration::from_millis(self.number()),
-            },
-            4 => Operation::RemoveConsumer { name: self.name() },
+            }),
+            4 => Operation::Consumer(ConsumerOperation::Remove { name: self.name() }),
             5 => {
                 let (expected_version, settings) = (self.number(), self.settings(settings));
                 Operation::ChangeSettings { expected_version, settings }

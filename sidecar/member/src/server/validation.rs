@@ -3,7 +3,7 @@
 use super::admin::genesis;
 use super::convert;
 use prost::Message as _;
-use synod_paxos::value::{Command, Operation, Origin};
+use synod_paxos::value::{Command, ConsumerOperation, Operation, Origin};
 use synod_paxos::{Genesis, Incarnation, Index, MemberId, RequestId, Settings};
 use synod_proto::admin::v1::{ChangeSettingsRequest, InitializeRequest};
 use synod_proto::v1;
@@ -22,7 +22,7 @@ pub(crate) fn check_request(bytes: &[u8]) {
         check_call(operation);
     }
     if let Ok(v1::AdvanceConsumerRequest { name, index }) = v1::AdvanceConsumerRequest::decode(bytes) {
-        check_call(Operation::SetConsumer { name, index: Index(index) });
+        check_call(Operation::Consumer(ConsumerOperation::Set { name, index: Index(index) }));
     }
     if let Ok(request) = v1::ResumeRequest::decode(bytes)
         && let Some(checkpoint) = crate::checkpoints::from_proto(request.checkpoint)

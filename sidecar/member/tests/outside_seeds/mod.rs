@@ -8,7 +8,9 @@ use std::time::Duration;
 use synod_paxos::configuration::{Change, ConfigurationEntry};
 use synod_paxos::settings::Settings;
 use synod_paxos::state_machine::SystemState;
-use synod_paxos::value::{Append, Command, Entry, Fields, Identity, Operation, Origin, Value};
+use synod_paxos::value::{
+    Append, Command, ConsumerOperation, Entry, Fields, Identity, Operation, Origin, SessionOperation, Value,
+};
 use synod_paxos::{
     AdminCommand, Ballot, ClusterId, DurableState, Genesis, Incarnation, Index, Input, Instant, MemberId,
     Node, Output, RequestId, SessionId, Slot, Time, WriteBatch,
@@ -95,14 +97,18 @@ fn operations() -> Vec<Operation> {
         append(Identity::Session { session: SessionId(1), sequence: 1, acknowledged: 0 }, None),
         append(Identity::Key { key: key.clone(), minted_at: None }, None),
         append(Identity::Key { key, minted_at: Some(Index(1)) }, Some(Index(0))),
-        Operation::OpenSession,
-        Operation::CloseSession { session: SessionId(1) },
-        Operation::SetConsumer { name: "reader".into(), index: Index(2) },
-        Operation::RemoveConsumer { name: "reader".into() },
+        Operation::Session(SessionOperation::Open),
+        Operation::Session(SessionOperation::Close { session: SessionId(1) }),
+        Operation::Consumer(ConsumerOperation::Set { name: "reader".into(), index: Index(2) }),
+        Operation::Consumer(ConsumerOperation::Remove { name: "reader".into() }),
         Operation::ChangeSettings { expected_version: 1, settings: genesis().settings },
-        Operation::AdvanceConsumer { name: "reader".into(), index: Index(3) },
-        Operation::LeaseConsumer { name: "leased".into(), index: Index(1), expiry: Duration::from_secs(60) },
-        Operation::SeekConsumer { name: "reader".into(), index: Index(1) },
+        Operation::Consumer(ConsumerOperation::Advance { name: "reader".into(), index: Index(3) }),
+        Operation::Consumer(ConsumerOperation::Lease {
+            name: "leased".into(),
+            index: Index(1),
+            expiry: Duration::from_secs(60),
+        }),
+        Operation::Consumer(ConsumerOperation::Seek { name: "reader".into(), index: Index(1) }),
         Operation::FencedAppend { fence: Slot(2), append: headed.clone() },
         Operation::Append(headed),
     ]

@@ -23,7 +23,7 @@ pub(super) struct Chains {
 impl Chains {
     /// Records the chain of a state that was loaded, installed, or advanced by a slot.
     pub(super) fn record(&mut self, system: &SystemState) {
-        let point = ChainPoint { slot: system.applied, chain: system.chain };
+        let point = ChainPoint { slot: system.applied, chain: system.chain.head };
         if self.recent.back().is_some_and(|(last, _)| last.slot.next() != point.slot) {
             self.recent.clear();
         }

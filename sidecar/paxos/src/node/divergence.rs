@@ -22,21 +22,22 @@ impl Node {
         if proposer.diverged_since.is_none() {
             proposer.probe.take_if(|(picked, _)| now.since(*picked) >= timeout);
         }
-        let (_, probe) =
-            *proposer.probe.get_or_insert((now, ChainPoint { slot: system.applied, chain: system.chain }));
-        let newer = system.chain_points.last().filter(|(slot, _)| *slot > probe.slot);
+        let (_, probe) = *proposer
+            .probe
+            .get_or_insert((now, ChainPoint { slot: system.applied, chain: system.chain.head }));
+        let newer = system.chain.points.last().filter(|(slot, _)| *slot > probe.slot);
         Some(newer.map_or(probe, |&(slot, chain)| ChainPoint { slot, chain }))
     }
 
     /// This member's chain at a recent slot or at a replicated chain point.
     fn chain_at(&self, slot: Slot) -> Option<u128> {
         let recent = self.shared.chains.at(slot).map(|point| point.chain);
-        recent.or_else(|| self.shared.system.as_ref()?.chain_at(slot))
+        recent.or_else(|| self.shared.system.as_ref()?.chain.at(slot))
     }
 
     /// The response to a heartbeat's chain point: this member's chain there, or at its newest earlier point.
     pub(super) fn chain_point_for(&self, requested: Option<ChainPoint>) -> Option<ChainPoint> {
-        let points = &self.shared.system.as_ref()?.chain_points;
+        let points = &self.shared.system.as_ref()?.chain.points;
         let requested = requested?.slot;
         let earlier = points.iter().rev().find(|(slot, _)| *slot <= requested);
         self.shared.chains.at(requested).or(earlier.map(|&(slot, chain)| ChainPoint { slot, chain }))

@@ -36,8 +36,8 @@ impl Node {
             reads_under_lease: self.reads.under_lease(),
             snapshot_through: self.snapshots.durable_through(),
             session_rows: system.map_or(0, |s| s.sessions.rows()),
-            snapshot_points: system.map_or(0, |s| s.snapshot_points.len()),
-            chain: system.map_or(0, |s| s.chain),
+            snapshot_points: system.map_or(0, |s| s.trimming.points.len()),
+            chain: system.map_or(0, |s| s.chain.head),
             caught_up_once: self.catch_up.caught_up_once()
                 || self.proposer.as_ref().is_some_and(|p| p.is_serving()),
             damaged: self.row_repair.slots().union(self.rows.damaged()).copied().collect(),
@@ -54,8 +54,8 @@ impl Node {
     fn first_index(&self) -> Index {
         let Some(system) = &self.shared.system else { return Index(1) };
         // An installed snapshot is at a snapshot point; the trim to it is applied a few slots later.
-        let point = system.snapshot_points.iter().find(|point| point.slot == self.shared.trim_through);
-        point.map_or(system.trim.index, |point| point.index).next()
+        let point = system.trimming.point_at(self.shared.trim_through);
+        point.map_or(system.trimming.base.index, |point| point.index).next()
     }
 
     /// The end of the prefix that is on disk and durably known to be chosen. Cheaper than [`Node::status`].

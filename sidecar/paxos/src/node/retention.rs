@@ -69,7 +69,7 @@ impl TrimContext<'_> {
         let beyond = |point: &&SnapshotPoint| exceeds_retention(system, point, 1);
         let limit = system.trim_limit();
         let consumed = |point: &&SnapshotPoint| limit >= point.index || mutant!(TrimPastConsumer);
-        let mut snapshot_points = system.snapshot_points.iter().filter(beyond).filter(consumed);
+        let mut snapshot_points = system.trimming.points.iter().filter(beyond).filter(consumed);
         snapshot_points
             .rfind(|point| self.is_on_quorum(shared, point.slot) && !self.is_pinned(shared, point))
             .copied()
@@ -132,14 +132,16 @@ fn exceeds_retention(system: &SystemState, point: &SnapshotPoint, times: u64) ->
 /// size: each is half as far again from the start of the log as the one before, so they last until the log is far
 /// larger than its volume (docs: decisions/0108).
 fn is_snapshot_point_due(system: &SystemState, volume: u64) -> bool {
-    let many = system.snapshot_points.len() >= crate::limits::SNAPSHOT_POINTS / 2;
-    if system.snapshot_points.len() >= crate::limits::SNAPSHOT_POINTS || many && mutant!(MarksUsedUp) {
+    let many = system.trimming.points.len() >= crate::limits::SNAPSHOT_POINTS / 2;
+    if system.trimming.points.len() >= crate::limits::SNAPSHOT_POINTS || many && mutant!(MarksUsedUp) {
         return false;
     }
-    let last = system.snapshot_points.last().copied().unwrap_or(system.trim);
+    let last = system.trimming.points.last().copied().unwrap_or(system.trimming.base);
     let min_distance =
         if volume == 0 { MIN_DISTANCE_BYTES } else { MIN_DISTANCE_BYTES.min(volume / VOLUME_PARTS) };
-    if bytes_after(system, &last) >= min_distance.max(bytes_after(system, &system.trim) / WHOLE_LOG_PARTS) {
+    if bytes_after(system, &last)
+        >= min_distance.max(bytes_after(system, &system.trimming.base) / WHOLE_LOG_PARTS)
+    {
         return true;
     }
     if many || system.last_index == last.index {
@@ -160,7 +162,7 @@ impl Proposer {
     pub(super) fn advance(&mut self, now: Instant, system: &SystemState) -> Duration {
         let passed =
             self.last_batch_at.replace(now).map_or(Duration::ZERO, |last_batch_at| now.since(last_batch_at));
-        let expiry = system.consumer_expiry.values().map(|(expiry, _)| *expiry).min();
+        let expiry = system.consumers.shortest_expiry();
         expiry.map_or(passed, |expiry| passed.min(2 * (expiry / AGE_PARTS).max(MIN_BATCH_INTERVAL)))
     }
 
@@ -168,8 +170,8 @@ impl Proposer {
     /// now and then if entries are retained by age, as long as there are any to delete, or if a consumer
     /// expires.
     fn due_empty_batch(&mut self, now: Instant, system: &SystemState) -> Option<Value> {
-        let age = system.settings.retention.age.filter(|_| system.last_index != system.trim.index);
-        let expiry = system.consumer_expiry.values().map(|(expiry, _)| *expiry).min();
+        let age = system.settings.retention.age.filter(|_| system.last_index != system.trimming.base.index);
+        let expiry = system.consumers.shortest_expiry();
         let span = age.into_iter().chain(expiry).min()?;
         let pause = (span / AGE_PARTS).max(MIN_BATCH_INTERVAL);
         if !self.queue.is_empty()

@@ -124,7 +124,7 @@ impl Node {
         if !self.is_spent() || mutant!(SpentMemberIgnoresTrims) {
             return;
         }
-        let point = self.shared.state().snapshot_points.iter().find(|point| point.slot == through).copied();
+        let point = self.shared.state().trimming.point_at(through);
         if let Some(point) = point {
             self.snapshots.trim(&mut self.shared, point);
         }

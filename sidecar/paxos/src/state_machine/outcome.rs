@@ -1,15 +1,32 @@
-//! The result of applying a slot: the responses to its calls, and its effect.
+//! The outcomes of commands, which all machines share: replies, errors, and their part in the chain.
 
 use crate::codec::Writer;
-use crate::configuration::{ChangeRejected, Configuration, OperationId};
+use crate::entry::HeaderError;
 use crate::limits;
+use crate::names::NameError;
 use crate::settings::{Settings, SettingsError};
-use crate::state_machine::SnapshotPoint;
-use crate::state_machine::sessions::IdentityRejected;
-use crate::types::{Ballot, Index, SessionId, Slot, Time};
-use crate::value::{CommandError, Entry, Origin};
+use crate::types::{Incarnation, Index, MemberId, RequestId, SessionId, Slot};
 use alloc::string::String;
-use alloc::vec::Vec;
+
+/// The member and request that a call came from. That member answers the client when the call is applied.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Origin {
+    /// The member that took the call from the client.
+    pub member: MemberId,
+    /// The member's incarnation at that time: request ids start over with each.
+    pub incarnation: Incarnation,
+    /// The id of the request at that member.
+    pub request: RequestId,
+}
+
+/// The outcome of one call of an applied slot.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CommandOutcome {
+    /// The member and request that answer the call.
+    pub origin: Origin,
+    /// The response.
+    pub result: Result<Reply, ApplyError>,
+}
 
 /// The response to an applied call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,51 +105,95 @@ pub enum ApplyError {
     },
 }
 
-/// The outcome of one call of an applied slot.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CommandOutcome {
-    /// The member and request that answer the call.
-    pub origin: Origin,
-    /// The response.
-    pub result: Result<Reply, ApplyError>,
+/// Why a call with an identity was rejected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum IdentityRejected {
+    /// The session expired, was closed, or never existed.
+    #[error("the session is not known (any more): what it had in flight may or may not have been appended")]
+    SessionExpired,
+    /// An earlier call of the session is missing.
+    #[error("the session's next call has number {expected}: send that one first")]
+    SequenceGap {
+        /// The next expected number.
+        expected: u64,
+    },
+    /// The outcome was forgotten: the client had confirmed that it has it, or the session had too many.
+    #[error("the outcome of this call is not remembered any more")]
+    SequenceForgotten,
+    /// The same key or number was used with other content.
+    #[error("this key or sequence number was used with other content: choose a new one")]
+    Reused,
+    /// The key may have been used and evicted since.
+    #[error(
+        "this key may have been used already and forgotten: read the log before appending under a new one"
+    )]
+    KeyExpired,
+    /// The table is full of sessions in use and of keys that are too young to be forgotten.
+    #[error(
+        "the table of sessions and keys is full, and no key in it is old enough to be forgotten: \
+         try again later, or raise the limit of session rows"
+    )]
+    TooManyKeys,
+    /// The table is full of sessions in use.
+    #[error("the session table is full: close sessions, or raise the limit of session rows")]
+    TooManySessions,
 }
 
-/// The effect of applying a slot.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Effect {
-    /// No visible effect.
-    None,
-    /// A leader may serve requests under this ballot.
-    LeaderStart(Ballot),
-    /// The calls of a batch were applied.
-    Batch {
-        /// The index of the first added entry.
-        first: Index,
-        /// When the entries were proposed, if the log says so.
-        time: Option<Time>,
-        /// The added entries.
-        entries: Vec<Entry>,
-        /// Positions in the batch, from 0, of calls whose entries were not added.
-        skipped: Vec<u32>,
-        /// One outcome for each call.
-        commands: Vec<CommandOutcome>,
+/// Why a call is rejected before it reaches the log.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum CommandError {
+    /// The call has no entries.
+    #[error("a call needs at least one entry (an empty entry is fine)")]
+    Empty,
+    /// An entry is too large.
+    #[error(
+        "an entry of {bytes} bytes is over the limit of {limit}: keep large data elsewhere and log where it is"
+    )]
+    EntryTooLarge {
+        /// Its size in bytes.
+        bytes: usize,
+        /// The limit in force, in bytes.
+        limit: usize,
     },
-    /// A configuration entry was applied.
-    Configuration {
-        /// The operation of the entry.
-        operation: OperationId,
-        /// The configuration that it created, or why it has no effect.
-        result: Result<Configuration, ChangeRejected>,
+    /// The call is too large.
+    #[error(
+        "the call is over its limits, {} entries and {limit} bytes, with {entries} and {bytes}: split it into several requests",
+        limits::BATCH_ENTRIES
+    )]
+    TooLarge {
+        /// Its size in bytes.
+        bytes: usize,
+        /// Its number of entries.
+        entries: usize,
+        /// The limit in force, in bytes.
+        limit: usize,
     },
-    /// Every member takes a snapshot at this slot.
-    SnapshotPoint,
-    /// The log now begins after this snapshot point.
-    Trim(SnapshotPoint),
+    /// The idempotency key is empty or too long.
+    #[error("an idempotency key has 1 to {} bytes, not {bytes}", limits::KEY_BYTES)]
+    Key {
+        /// Its length in bytes.
+        bytes: usize,
+    },
+    /// The sequence number is 0; a session's calls are numbered from 1.
+    #[error("the calls of a session are numbered from 1")]
+    Sequence,
+    /// The headers exceed a limit.
+    #[error(transparent)]
+    Header(#[from] HeaderError),
+    /// The expiry of a consumer is out of bounds.
+    #[error("a consumer expires after 10 s to 100 years in which nothing is heard of it")]
+    Expiry,
+    /// The settings are out of bounds.
+    #[error(transparent)]
+    Settings(#[from] SettingsError),
+    /// The name of a consumer breaks the rule for names.
+    #[error(transparent)]
+    Name(#[from] NameError),
 }
 
 /// Adds an outcome to the input of the chain: enough to make the chains of members differ if they decided
 /// differently.
-pub(super) fn note_outcome(result: &Result<Reply, ApplyError>, w: &mut Writer) {
+pub(super) fn write_for_chain(result: &Result<Reply, ApplyError>, w: &mut Writer) {
     match result {
         Ok(Reply::Appended { first, last, duplicate }) => {
             w.u8(0);
@@ -176,8 +237,8 @@ pub(super) fn note_outcome(result: &Result<Reply, ApplyError>, w: &mut Writer) {
         }
         Err(ApplyError::Fenced { epoch }) => {
             w.u8(8);
-            // Older versions chain the slot alone.
-            w.u64(super::epoch::slot_of(*epoch).0);
+            // The previous version chains the slot alone.
+            w.u64(super::leaders::slot_of(*epoch).0);
         }
         Err(
             ApplyError::Invalid(_)

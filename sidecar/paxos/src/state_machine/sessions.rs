@@ -1,22 +1,94 @@
-//! Exactly-once calls: the table of sessions and keys, with the outcomes of calls that may be retried (docs:
-//! protocol.md, "Sessions: exactly once"; the shape of a session's rows follows Ongaro's thesis, section
-//! 6.3).
-//!
-//! It is part of the replicated state: everything is decided when a slot is applied, only from what was
-//! applied before.
+//! Sessions and idempotency keys: the table of outcomes that makes a retried append take effect exactly once (docs:
+//! protocol.md, "Sessions: exactly once"; Ongaro's thesis, section 6.3).
 
+pub use super::outcome::IdentityRejected;
+
+use super::Context;
+use super::outcome::{ApplyError, Reply};
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::limits;
-use crate::settings::{Limits, Settings};
+use crate::settings::{Limits, Settings, nanos};
 use crate::types::{Index, SessionId};
-use crate::value::{Append, Identity};
 use alloc::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use core::time::Duration;
 
+const OPEN: u8 = 1;
+const CLOSE: u8 = 2;
+const OPEN_AS: u8 = 8;
+
+/// An operation on a session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SessionOperation {
+    /// Opens a session under an id that the log assigns.
+    Open,
+    /// Opens a session under a random id from the client's member, so that it cannot be guessed.
+    OpenAs {
+        /// The session's id, never 0.
+        session: SessionId,
+    },
+    /// Closes a session.
+    Close {
+        /// The session to close.
+        session: SessionId,
+    },
+}
+
+impl SessionOperation {
+    pub(super) fn level(self) -> u32 {
+        match self {
+            Self::Open | Self::OpenAs { .. } | Self::Close { .. } => Settings::MIN_FORMAT_LEVEL,
+        }
+    }
+
+    pub(super) fn write(self, w: &mut Writer) {
+        let (tag, session) = match self {
+            Self::Open => return w.u8(OPEN),
+            Self::OpenAs { session } => (OPEN_AS, session),
+            Self::Close { session } => (CLOSE, session),
+        };
+        w.u8(tag);
+        w.u64(session.0);
+    }
+
+    pub(super) fn read(tag: u8, r: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(match tag {
+            OPEN => Self::Open,
+            OPEN_AS => Self::OpenAs { session: SessionId(r.u64()?) },
+            CLOSE => Self::Close { session: SessionId(r.u64()?) },
+            _ => return Err(DecodeError::Unknown { what: "operation", found: tag.into() }),
+        })
+    }
+}
+
+/// How duplicate calls are detected (docs: protocol.md, "Sessions: exactly once").
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum Identity {
+    /// A duplicate cannot be detected, so Synod never sends such a call again.
+    #[default]
+    None,
+    /// By its sequence number in a session.
+    Session {
+        /// The session.
+        session: SessionId,
+        /// 1 for the session's first call, raised by 1 with each.
+        sequence: u64,
+        /// The client has the outcomes of all calls up to this one, so they may be forgotten.
+        acknowledged: u64,
+    },
+    /// By a key that the client chose.
+    Key {
+        /// The key, 1 to [`limits::KEY_BYTES`] bytes.
+        key: Bytes,
+        /// An index that the client had seen when it chose the key. With it, a retry after the key was
+        /// evicted is rejected rather than appended again.
+        minted_at: Option<Index>,
+    },
+}
+
 /// The outcome of an append, remembered if the call has an identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub(super) enum Outcome {
     /// The entries were appended at these indexes.
     Appended {
         /// The index of the first entry.
@@ -29,40 +101,6 @@ pub enum Outcome {
         /// The actual last index.
         tail: Index,
     },
-}
-
-/// Why a call with an identity was rejected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum IdentityRejected {
-    /// The session expired, was closed, or never existed.
-    #[error("the session is not known (any more): what it had in flight may or may not have been appended")]
-    SessionExpired,
-    /// An earlier call of the session is missing.
-    #[error("the session's next call has number {expected}: send that one first")]
-    SequenceGap {
-        /// The next expected number.
-        expected: u64,
-    },
-    /// The outcome was forgotten: the client had confirmed that it has it, or the session had too many.
-    #[error("the outcome of this call is not remembered any more")]
-    SequenceForgotten,
-    /// The same key or number was used with other content.
-    #[error("this key or sequence number was used with other content: choose a new one")]
-    Reused,
-    /// The key may have been used and evicted since.
-    #[error(
-        "this key may have been used already and forgotten: read the log before appending under a new one"
-    )]
-    KeyExpired,
-    /// The table is full of sessions in use and of keys that are too young to be forgotten.
-    #[error(
-        "the table of sessions and keys is full, and no key in it is old enough to be forgotten: \
-         try again later, or raise the limit of session rows"
-    )]
-    TooManyKeys,
-    /// The table is full of sessions in use.
-    #[error("the session table is full: close sessions, or raise the limit of session rows")]
-    TooManySessions,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,31 +131,11 @@ struct KeyRow {
 
 /// The result of a lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Lookup {
+pub(super) enum Lookup {
     /// The call was not applied before, and may be applied.
     New,
     /// The call was applied before, with this outcome.
     Duplicate(Outcome),
-}
-
-/// The replicated inputs of the table's decisions: the settings in force and log time.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct SessionRules {
-    pub(crate) limits: Limits,
-    pub(crate) level: u32,
-    pub(crate) now: Duration,
-}
-
-impl SessionRules {
-    /// Rows that sessions and their outcomes may use however many keys there are.
-    fn session_reserve(&self) -> usize {
-        if self.level >= Settings::SESSION_RESERVE { self.limits.session_rows as usize / 4 } else { 0 }
-    }
-
-    /// A key is remembered for as long as a session may be idle, even if the table is full.
-    fn may_evict(&self, key: &KeyRow) -> bool {
-        mutant!(IdleKeyEvicted) || self.now.saturating_sub(key.used) > self.limits.session_idle
-    }
 }
 
 /// The table of sessions and keys. Invariant: `rows` counts sessions, their calls and keys. Old keys are
@@ -161,9 +179,9 @@ impl Sessions {
     }
 
     /// Whether sessions may use `more` further rows.
-    fn sessions_fit(&self, more: usize, rules: &SessionRules) -> bool {
-        self.rows + more <= rules.limits.session_rows as usize
-            || self.rows - self.keys.len() + more <= rules.session_reserve()
+    fn sessions_fit(&self, more: usize, context: &Context) -> bool {
+        self.rows + more <= context.limits.session_rows as usize
+            || self.rows - self.keys.len() + more <= session_reserve(context)
     }
 
     /// Number of open sessions.
@@ -179,50 +197,61 @@ impl Sessions {
         }
     }
 
+    pub(super) fn apply(
+        &mut self,
+        operation: SessionOperation,
+        context: &Context,
+    ) -> Result<Reply, ApplyError> {
+        Ok(match operation {
+            SessionOperation::Open => Reply::SessionOpened(self.open(None, context)?),
+            SessionOperation::OpenAs { session } => Reply::SessionOpened(self.open(Some(session), context)?),
+            SessionOperation::Close { session } => {
+                self.close(session);
+                Reply::SessionClosed
+            }
+        })
+    }
+
     /// Opens a session under `wanted`, a random number from the member that took the call, or else under the
     /// next number.
-    pub(crate) fn open(
-        &mut self,
-        wanted: Option<SessionId>,
-        rules: &SessionRules,
-    ) -> Result<SessionId, IdentityRejected> {
-        self.evict_keys(rules, 1);
+    fn open(&mut self, wanted: Option<SessionId>, context: &Context) -> Result<SessionId, IdentityRejected> {
+        self.evict_keys(context, 1);
         let id = wanted.unwrap_or(SessionId(self.last_id + 1));
         // Drawing the same random number twice is as unlikely as guessing one.
-        if !self.sessions_fit(1, rules) || self.open.contains_key(&id) {
+        if !self.sessions_fit(1, context) || self.open.contains_key(&id) {
             return Err(IdentityRejected::TooManySessions);
         }
         if wanted.is_none() {
             self.last_id = id.0;
         }
-        self.open.insert(id, Session { used: rules.now, last: 0, commands: BTreeMap::new() });
-        self.by_use.insert((rules.now, id));
+        self.open.insert(id, Session { used: context.now, last: 0, commands: BTreeMap::new() });
+        self.by_use.insert((context.now, id));
         self.rows += 1;
         Ok(id)
     }
 
-    /// Makes room for a new key before anything is appended with it.
-    pub(crate) fn reserve_row(
+    /// Frees a row for a new key before anything is appended with it.
+    pub(super) fn reserve_row(
         &mut self,
         identity: &Identity,
-        rules: &SessionRules,
+        context: &Context,
     ) -> Result<(), IdentityRejected> {
         let Identity::Key { .. } = identity else { return Ok(()) };
-        self.evict_keys(rules, 1);
-        if self.rows >= rules.limits.session_rows as usize {
+        self.evict_keys(context, 1);
+        if self.rows >= context.limits.session_rows as usize {
             return Err(IdentityRejected::TooManyKeys);
         }
         Ok(())
     }
 
-    pub(crate) fn close(&mut self, id: SessionId) {
+    fn close(&mut self, id: SessionId) {
         let Some(session) = self.open.remove(&id) else { return };
         self.by_use.remove(&(session.used, id));
         self.rows -= 1 + session.commands.len();
     }
 
     /// Closes the sessions that were idle for too long at log time `now`.
-    pub(crate) fn expire(&mut self, now: Duration, limits: &Limits) {
+    pub(super) fn expire(&mut self, now: Duration, limits: &Limits) {
         while let Some((used, id)) = self.by_use.first().copied() {
             if now.saturating_sub(used) <= limits.session_idle {
                 break;
@@ -232,8 +261,8 @@ impl Sessions {
     }
 
     /// Looks up a call in the table, without changing it.
-    pub(crate) fn lookup(&self, append: &Append, digest: u128) -> Result<Lookup, IdentityRejected> {
-        let found = match &append.identity {
+    pub(super) fn lookup(&self, identity: &Identity, digest: u128) -> Result<Lookup, IdentityRejected> {
+        let found = match identity {
             Identity::None => return Ok(Lookup::New),
             Identity::Session { session, sequence, .. } => {
                 let session = self.open.get(session).ok_or(IdentityRejected::SessionExpired)?;
@@ -265,7 +294,7 @@ impl Sessions {
     }
 
     /// Records that a session is in use, and which outcomes its client has.
-    pub(crate) fn touch(&mut self, identity: &Identity, now: Duration) {
+    pub(super) fn touch(&mut self, identity: &Identity, now: Duration) {
         let Identity::Session { session: id, acknowledged, .. } = identity else { return };
         let Some(session) = self.open.get_mut(id) else { return };
         self.by_use.remove(&(session.used, *id));
@@ -276,22 +305,21 @@ impl Sessions {
         session.commands = unacknowledged;
     }
 
-    /// Records the outcome of a call that [`Sessions::lookup`] found new. `tail` is the last index before
-    /// the call.
-    pub(crate) fn remember(
+    /// Records the outcome of a call that [`Sessions::lookup`] found new. `context` is the state before the
+    /// append.
+    pub(super) fn remember(
         &mut self,
         identity: &Identity,
         digest: u128,
         outcome: Outcome,
-        tail: Index,
-        rules: &SessionRules,
+        context: &Context,
     ) {
         let cached = CachedOutcome { digest, outcome };
         match identity {
             Identity::None => {}
             Identity::Session { session, sequence, .. } => {
-                self.evict_keys(rules, 1);
-                let full = !self.sessions_fit(1, rules);
+                self.evict_keys(context, 1);
+                let full = !self.sessions_fit(1, context);
                 let Some(session) = self.open.get_mut(session) else { return };
                 session.last = *sequence;
                 session.commands.insert(*sequence, cached);
@@ -304,21 +332,25 @@ impl Sessions {
                 }
             }
             Identity::Key { key, .. } => {
-                self.evict_keys(rules, 1);
+                self.evict_keys(context, 1);
                 self.last_key += 1;
                 // Copy the key's bytes: a slice would keep the whole batch in memory.
                 let key = Bytes::copy_from_slice(key);
                 self.numbers.insert(key.clone(), self.last_key);
-                self.keys.insert(self.last_key, KeyRow { key, tail, used: rules.now, cached });
+                self.keys.insert(
+                    self.last_key,
+                    KeyRow { key, tail: context.last_index, used: context.now, cached },
+                );
                 self.rows += 1;
             }
         }
     }
 
-    /// Makes room for `wanted` rows by evicting the oldest keys, as long as they are old enough.
-    fn evict_keys(&mut self, rules: &SessionRules, wanted: usize) {
-        while self.rows + wanted > rules.limits.session_rows as usize {
-            let Some(oldest) = self.keys.first_entry().filter(|oldest| rules.may_evict(oldest.get())) else {
+    /// Frees `wanted` rows by evicting the oldest keys, as long as they are old enough.
+    fn evict_keys(&mut self, context: &Context, wanted: usize) {
+        while self.rows + wanted > context.limits.session_rows as usize {
+            let Some(oldest) = self.keys.first_entry().filter(|oldest| may_evict(oldest.get(), context))
+            else {
                 return;
             };
             let row = oldest.remove();
@@ -330,14 +362,14 @@ impl Sessions {
     }
 
     /// Encodes the table.
-    pub(crate) fn write(&self, w: &mut Writer) {
+    pub(super) fn write(&self, w: &mut Writer) {
         w.u64(self.last_id);
         w.u64(self.last_key);
         w.u64(self.horizon.0);
         w.length(self.open.len());
         for (id, session) in &self.open {
             w.u64(id.0);
-            w.u64(crate::settings::nanos(session.used));
+            w.u64(nanos(session.used));
             w.u64(session.last);
             w.length(session.commands.len());
             for (sequence, cached) in &session.commands {
@@ -350,14 +382,14 @@ impl Sessions {
             w.u64(*number);
             w.bytes(&row.key);
             w.u64(row.tail.0);
-            w.u64(crate::settings::nanos(row.used));
+            w.u64(nanos(row.used));
             row.cached.write(w);
         }
     }
 
     /// Decodes the table. Rows out of order and repeated numbers are detected by the caller, since a system
     /// state has only one encoding.
-    pub(crate) fn read(r: &mut Reader) -> Result<Sessions, DecodeError> {
+    pub(super) fn read(r: &mut Reader) -> Result<Sessions, DecodeError> {
         let mut sessions = Sessions {
             last_id: r.position("session")?,
             last_key: r.position("key")?,
@@ -391,6 +423,16 @@ impl Sessions {
     }
 }
 
+/// Rows that sessions and their outcomes may use however many keys there are.
+fn session_reserve(context: &Context) -> usize {
+    if context.level >= Settings::SESSION_RESERVE { context.limits.session_rows as usize / 4 } else { 0 }
+}
+
+/// A key is remembered for as long as a session may be idle, even if the table is full.
+fn may_evict(key: &KeyRow, context: &Context) -> bool {
+    mutant!(IdleKeyEvicted) || context.now.saturating_sub(key.used) > context.limits.session_idle
+}
+
 impl CachedOutcome {
     fn write(&self, w: &mut Writer) {
         w.array(&self.digest.to_le_bytes());
@@ -403,7 +445,14 @@ impl CachedOutcome {
 }
 
 impl Outcome {
-    pub(crate) fn write(&self, w: &mut Writer) {
+    pub(super) fn reply(self, duplicate: bool) -> Result<Reply, ApplyError> {
+        match self {
+            Outcome::Appended { first, last } => Ok(Reply::Appended { first, last, duplicate }),
+            Outcome::UnexpectedIndex { tail } => Err(ApplyError::UnexpectedIndex { tail }),
+        }
+    }
+
+    pub(super) fn write(&self, w: &mut Writer) {
         match self {
             Outcome::Appended { first, last } => {
                 w.u8(0);
@@ -418,7 +467,7 @@ impl Outcome {
         }
     }
 
-    pub(crate) fn read(r: &mut Reader) -> Result<Outcome, DecodeError> {
+    pub(super) fn read(r: &mut Reader) -> Result<Outcome, DecodeError> {
         match (r.u8()?, r.u64()?, r.u64()?) {
             (0, first, last) => Ok(Outcome::Appended { first: Index(first), last: Index(last) }),
             (1, tail, 0) => Ok(Outcome::UnexpectedIndex { tail: Index(tail) }),

@@ -158,6 +158,6 @@ fn a_replica_behind_the_log_takes_a_snapshot_and_the_rest() {
     assert_eq!(follower.promised, promised);
     assert!(lab.log.iter().any(|line| line.contains("SnapshotChunk")), "by a snapshot");
     let chains: Vec<u128> =
-        [1, 3].map(|n| lab.seat(n).node.system().expect("a founder").chain).into_iter().collect();
+        [1, 3].map(|n| lab.seat(n).node.system().expect("a founder").chain.head).into_iter().collect();
     assert_eq!(chains[0], chains[1], "and its state is the same");
 }

@@ -25,7 +25,7 @@ fn lab(members: u64, differing: &[u64]) -> Lab {
         // A bug or a faulty disk could leave such a state, which was not produced from this log.
         let mut disk = lab.seat(*n).disk.clone();
         let mut state = SystemState::decode(disk.system.clone()).expect("it was written by a member");
-        state.chain ^= 1;
+        state.chain.head ^= 1;
         disk.system = state.encode();
         lab.crash(*n);
         lab.seat(*n).disk = disk;
@@ -86,7 +86,7 @@ fn members_that_agree_are_left_alone() {
     for n in 1..=3 {
         assert_eq!(lab.status(n).state, MemberState::Active);
     }
-    assert!(lab.seat(1).node.system().unwrap().chain_points.len() > 1);
+    assert!(lab.seat(1).node.system().unwrap().chain.points.len() > 1);
 }
 
 /// Member 1 alone has chosen the entries 2 and 3, which a quorum has forgotten and replaced. It has restarted and

@@ -4,7 +4,7 @@ use super::snapshots::{beat, fill, trimming};
 use crate::common::lab::{Lab, m, tell};
 use bytes::Bytes;
 use synod_paxos::messages::{SnapshotChunk, SnapshotRequest};
-use synod_paxos::value::Operation;
+use synod_paxos::value::{ConsumerOperation, Operation};
 use synod_paxos::{Input, Message, Notice, Output, RequestId, Slot};
 
 /// docs: storage.md, "The scrubber": a snapshot that is found damaged is rewritten from memory.
@@ -33,7 +33,10 @@ fn a_damaged_snapshot_is_written_again() {
 fn a_damaged_snapshot_that_is_not_served_heals_from_a_peer() {
     let mut lab = trimming();
     fill(&mut lab, 1..10, None);
-    let consumer = Operation::SetConsumer { name: "forgotten".into(), index: lab.status(1).first_index };
+    let consumer = Operation::Consumer(ConsumerOperation::Set {
+        name: "forgotten".into(),
+        index: lab.status(1).first_index,
+    });
     lab.input(1, Input::Command { request: RequestId(90), operation: consumer });
     lab.settle();
     fill(&mut lab, 100..140, None);

@@ -8,7 +8,7 @@ use synod_paxos::configuration::Change;
 use synod_paxos::recovery::{LostSlot, Plan, RecoveryError, RecoveryOptions, plan, plan_with};
 use synod_paxos::state_machine::SystemState;
 use synod_paxos::status::Role;
-use synod_paxos::value::{Append, Identity, Operation};
+use synod_paxos::value::{Append, Identity, Operation, SessionOperation};
 use synod_paxos::{
     AdminCommand, ClusterId, Digest, DurableState, Index, Input, Output, Rejection, Reply, RequestId,
     SessionId, Slot,
@@ -38,7 +38,10 @@ fn survivors() -> Vec<DurableState> {
     let mut lab = Lab::new(3, |_, _| {});
     lab.campaign(1);
     lab.settle();
-    lab.input(1, Input::Command { request: RequestId(1), operation: Operation::OpenSession });
+    lab.input(
+        1,
+        Input::Command { request: RequestId(1), operation: Operation::Session(SessionOperation::Open) },
+    );
     lab.settle();
     lab.input(1, in_session(2, 1, "a"));
     lab.settle();

@@ -4,7 +4,7 @@ use super::snapshots::{beat, fill, trimming};
 use crate::common::lab::Lab;
 use bytes::Bytes;
 use synod_paxos::space::{SpaceLevel, Volume};
-use synod_paxos::value::{Append, Operation};
+use synod_paxos::value::{Append, ConsumerOperation, Operation};
 use synod_paxos::{Index, Input, RequestId, limits};
 
 fn submit(lab: &mut Lab, request: u64, operation: Operation) {
@@ -19,13 +19,17 @@ fn submit(lab: &mut Lab, request: u64, operation: Operation) {
 fn removing_a_forgotten_consumer_frees_the_log() {
     let mut lab = trimming();
     lab.input(1, Input::Volume(Volume { level: SpaceLevel::Plenty, free: 1 << 20, size: 1 << 20 }));
-    submit(&mut lab, 0, Operation::SetConsumer { name: "forgotten".into(), index: Index(0) });
+    submit(
+        &mut lab,
+        0,
+        Operation::Consumer(ConsumerOperation::Set { name: "forgotten".into(), index: Index(0) }),
+    );
     fill(&mut lab, 1..100, None);
     assert_eq!(lab.status(1).snapshot_points, limits::SNAPSHOT_POINTS / 2);
     let large = Bytes::from(vec![7; 2 << 10]);
     (100..200).for_each(|n| submit(&mut lab, n, Operation::Append(Append::plain(vec![large.clone()]))));
     assert_eq!(lab.status(1).first_index, Index(1));
-    submit(&mut lab, 200, Operation::RemoveConsumer { name: "forgotten".into() });
+    submit(&mut lab, 200, Operation::Consumer(ConsumerOperation::Remove { name: "forgotten".into() }));
     (0..5).for_each(|_| beat(&mut lab, None));
     for n in 1..=3 {
         let status = lab.status(n);
@@ -48,7 +52,7 @@ fn small_volume_has_snapshot_points() {
     let mut lab = on_volumes_of(128 << 10);
     let large = Bytes::from(vec![7; 2 << 10]);
     (0..40).for_each(|n| submit(&mut lab, n, Operation::Append(Append::plain(vec![large.clone()]))));
-    let snapshot_points = &lab.seat(1).node.system().unwrap().snapshot_points;
+    let snapshot_points = &lab.seat(1).node.system().unwrap().trimming.points;
     assert!(
         snapshot_points.len() < 10 && snapshot_points.last().unwrap().index >= Index(26),
         "{snapshot_points:?}"
@@ -59,7 +63,12 @@ fn small_volume_has_snapshot_points() {
 #[test]
 fn slots_without_entries_get_snapshot_points() {
     let mut lab = on_volumes_of(64 << 10);
-    (0..100)
-        .for_each(|n| submit(&mut lab, n, Operation::SetConsumer { name: "idle".into(), index: Index(0) }));
+    (0..100).for_each(|n| {
+        submit(
+            &mut lab,
+            n,
+            Operation::Consumer(ConsumerOperation::Set { name: "idle".into(), index: Index(0) }),
+        )
+    });
     assert!(lab.status(1).snapshot_points > 0);
 }

@@ -5,7 +5,9 @@ use crate::common::lab::{CLUSTER, Lab, accepted, ballot, m, tell};
 use std::time::Duration;
 use synod_paxos::configuration::{Change, ConfigurationEntry};
 use synod_paxos::messages::{Accept, SnapshotChunk, SnapshotRequest};
-use synod_paxos::value::{Append, Checkpoint, Identity, Operation, Value};
+use synod_paxos::value::{
+    Append, Checkpoint, ConsumerOperation, Identity, Operation, SessionOperation, Value,
+};
 use synod_paxos::{Digest, Index, Input, Message, Output, Rejection, Reply, RequestId, SessionId, Slot};
 
 const BEAT: Duration = Duration::from_millis(100);
@@ -75,7 +77,8 @@ fn the_log_is_trimmed_to_marks_that_a_quorum_has_on_disk() {
 fn a_consumer_holds_the_trim_back() {
     let mut lab = trimming();
     fill(&mut lab, 1..6, None);
-    let consumer = |index| Operation::SetConsumer { name: "reader".into(), index: Index(index) };
+    let consumer =
+        |index| Operation::Consumer(ConsumerOperation::Set { name: "reader".into(), index: Index(index) });
     let standing = lab.status(1).first_index;
     lab.input(1, Input::Command { request: RequestId(90), operation: consumer(standing.0) });
     lab.settle();
@@ -89,11 +92,11 @@ fn a_consumer_holds_the_trim_back() {
     // A trim past the consumer has no effect, even if a leader proposes it.
     let system = lab.seat(1).node.system().unwrap().clone();
     let mut state = system.clone();
-    state.consumers.insert("slow".into(), Index(0));
-    let through = state.snapshot_points.last().map(|point| point.slot).unwrap();
+    state.consumers.positions.insert("slow".into(), Index(0));
+    let through = state.trimming.points.last().map(|point| point.slot).unwrap();
     let slot = state.applied.next();
     state.apply(slot, &Value::Trim { through }.encode()).unwrap();
-    assert_eq!(state.trim, system.trim);
+    assert_eq!(state.trimming.base, system.trimming.base);
 }
 
 /// docs: storage.md, "A full disk": a log without a retention also has snapshot points, so that a lower retention can
@@ -113,10 +116,10 @@ fn a_log_without_a_retention_has_marks_to_trim_to() {
         }
     };
     entries(&mut lab, 0..60);
-    assert!(lab.seat(1).node.system().unwrap().snapshot_points.is_empty(), "little is not marked");
+    assert!(lab.seat(1).node.system().unwrap().trimming.points.is_empty(), "little is not marked");
     entries(&mut lab, 60..72);
     let snapshot_points: Vec<u64> =
-        lab.seat(1).node.system().unwrap().snapshot_points.iter().map(|point| point.index.0).collect();
+        lab.seat(1).node.system().unwrap().trimming.points.iter().map(|point| point.index.0).collect();
     assert_eq!(snapshot_points.len(), 1, "{snapshot_points:?}");
     assert_eq!(lab.status(1).trim_through, Slot(0), "a mark alone trims nothing");
     let mut settings = lab.seat(1).node.system().unwrap().settings;
@@ -149,13 +152,16 @@ fn a_consumer_that_was_removed_is_not_moved_on() {
     };
     let set =
         |reply: Option<Result<Reply, Rejection>>| matches!(reply, Some(Ok(Reply::ConsumerSet(Index(2)))));
-    command(90, Operation::SetConsumer { name: name(), index: Index(1) });
-    assert!(set(command(91, Operation::AdvanceConsumer { name: name(), index: Index(2) })));
-    command(92, Operation::RemoveConsumer { name: name() });
-    let late = command(93, Operation::AdvanceConsumer { name: name(), index: Index(3) });
+    command(90, Operation::Consumer(ConsumerOperation::Set { name: name(), index: Index(1) }));
+    assert!(set(command(
+        91,
+        Operation::Consumer(ConsumerOperation::Advance { name: name(), index: Index(2) })
+    )));
+    command(92, Operation::Consumer(ConsumerOperation::Remove { name: name() }));
+    let late = command(93, Operation::Consumer(ConsumerOperation::Advance { name: name(), index: Index(3) }));
     let unknown = synod_paxos::state_machine::ApplyError::NoSuchConsumer { name: name() };
     assert_eq!(late, Some(Err(Rejection::Consumer(unknown))));
-    assert!(lab.seat(1).node.system().unwrap().consumers.is_empty());
+    assert!(lab.seat(1).node.system().unwrap().consumers.positions.is_empty());
 }
 
 /// "The application may save a checkpoint ... for an index it has applied; above that it is refused". The log
@@ -318,14 +324,18 @@ fn an_installed_state_is_the_whole_state() {
         lab.input(1, Input::Command { request: RequestId(request), operation });
         lab.settle();
     };
-    command(&mut lab, 80, Operation::OpenSession);
+    command(&mut lab, 80, Operation::Session(SessionOperation::Open));
     let session = SessionId(1);
     for sequence in 1..4 {
         let identity = Identity::Session { session, sequence, acknowledged: 0 };
         let append = Append { identity, ..Append::plain(vec!["in a session".into()]) };
         command(&mut lab, 80 + sequence, Operation::Append(append));
     }
-    command(&mut lab, 90, Operation::SetConsumer { name: "reader".into(), index: Index(2) });
+    command(
+        &mut lab,
+        90,
+        Operation::Consumer(ConsumerOperation::Set { name: "reader".into(), index: Index(2) }),
+    );
     let mut state = lab.seat(1).node.system().unwrap().clone();
     // Chosen, but not in force for another alpha slots.
     let change = Change::AddLearner { member: m(9), name: "log-9".into() };
@@ -461,7 +471,10 @@ fn a_trim_that_waited_is_judged_again() {
 fn snapshots_are_on_the_disk_and_not_in_memory() {
     let mut lab = trimming();
     fill(&mut lab, 1..10, None);
-    let consumer = Operation::SetConsumer { name: "forgotten".into(), index: lab.status(1).first_index };
+    let consumer = Operation::Consumer(ConsumerOperation::Set {
+        name: "forgotten".into(),
+        index: lab.status(1).first_index,
+    });
     lab.input(1, Input::Command { request: RequestId(90), operation: consumer });
     lab.settle();
     fill(&mut lab, 100..200, None);

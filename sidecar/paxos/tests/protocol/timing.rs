@@ -7,7 +7,7 @@ use synod_paxos::genesis::GenesisError;
 use synod_paxos::settings::SettingsError;
 use synod_paxos::state_machine::{ApplyError, Effect};
 use synod_paxos::status::Role;
-use synod_paxos::value::{Command, Fields, Operation, Origin, Value};
+use synod_paxos::value::{Command, ConsumerOperation, Fields, Operation, Origin, Value};
 use synod_paxos::{
     AdminCommand, Ballot, ElectionSettings, Genesis, Incarnation, Index, Input, RequestId, Settings, Slot,
     SystemState,
@@ -121,12 +121,13 @@ fn a_consumer_expires_in_a_quiet_log() {
     let mut lab = Lab::new(3, |_, _| {});
     lab.campaign(1);
     lab.settle();
-    let operation = Operation::LeaseConsumer { name: "reader".into(), index: Index(0), expiry };
+    let operation =
+        Operation::Consumer(ConsumerOperation::Lease { name: "reader".into(), index: Index(0), expiry });
     lab.input(2, Input::Command { request: RequestId(1), operation });
     lab.settle();
     let stands = |lab: &mut Lab, n: u64| {
         let system = lab.seat(n).node.system().expect("it belongs to a cluster");
-        system.consumers.contains_key("reader")
+        system.consumers.positions.contains_key("reader")
     };
     lab.quiet(expiry - Duration::from_millis(200));
     assert!(stands(&mut lab, 1));
@@ -146,7 +147,8 @@ fn a_consumer_outlives_an_outage() {
     let mut lab = Lab::new(3, |_, _| {});
     lab.campaign(1);
     lab.settle();
-    let operation = Operation::LeaseConsumer { name: "reader".into(), index: Index(0), expiry };
+    let operation =
+        Operation::Consumer(ConsumerOperation::Lease { name: "reader".into(), index: Index(0), expiry });
     lab.input(1, Input::Command { request: RequestId(1), operation });
     lab.settle();
     lab.quiet(Duration::from_secs(1));
@@ -162,6 +164,6 @@ fn a_consumer_outlives_an_outage() {
     assert!(lab.status(1).chosen_through > slot, "the log goes on");
     for n in 1..=3 {
         let system = lab.seat(n).node.system().expect("it belongs to a cluster");
-        assert!(system.consumers.contains_key("reader"), "member {n}");
+        assert!(system.consumers.positions.contains_key("reader"), "member {n}");
     }
 }

@@ -8,7 +8,7 @@ use synod_paxos::configuration::{Change, ChangeRejected};
 use synod_paxos::messages::Accept;
 use synod_paxos::names::NameError;
 use synod_paxos::status::{MemberState, Role};
-use synod_paxos::value::{CommandError, Operation};
+use synod_paxos::value::{CommandError, ConsumerOperation, Operation};
 use synod_paxos::{
     AdminCommand, Ballot, Index, Input, Message, Notice, Output, Rejection, Reply, RequestId, Row, Slot, row,
 };
@@ -77,7 +77,7 @@ fn a_consumers_name_is_under_the_same_rule() {
     lab.campaign(1);
     lab.settle();
     let mut set = |request: u64, name: &str| {
-        let operation = Operation::SetConsumer { name: name.into(), index: Index(0) };
+        let operation = Operation::Consumer(ConsumerOperation::Set { name: name.into(), index: Index(0) });
         lab.input(1, Input::Command { request: RequestId(request), operation });
         lab.settle();
         let mut outputs = lab.seat(1).other.iter();

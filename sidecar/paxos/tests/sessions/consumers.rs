@@ -4,7 +4,7 @@ use super::{append, apply, command, state};
 use std::time::Duration;
 use synod_paxos::settings::Limits;
 use synod_paxos::state_machine::{ApplyError, Reply};
-use synod_paxos::value::{Identity, Operation, Value};
+use synod_paxos::value::{ConsumerOperation, Identity, Operation, Value};
 use synod_paxos::{Index, Slot, SystemState};
 
 /// docs: socket.md, "Consumers": a consumer that was inactive for its expiry is removed, and no longer
@@ -16,22 +16,24 @@ fn a_consumer_expires_unless_its_owner_is_heard_of() {
         command(&mut state, append(Identity::None, None, text)).0.unwrap();
     }
     let name = || "reader".to_owned();
-    let lease = |seconds| Operation::LeaseConsumer {
-        name: name(),
-        index: Index(1),
-        expiry: Duration::from_secs(seconds),
+    let lease = |seconds| {
+        Operation::Consumer(ConsumerOperation::Lease {
+            name: name(),
+            index: Index(1),
+            expiry: Duration::from_secs(seconds),
+        })
     };
     let pass = |state: &mut SystemState, seconds| {
         apply(state, Duration::from_secs(seconds), append(Identity::None, None, "later")).0.unwrap();
-        state.consumers.contains_key("reader")
+        state.consumers.positions.contains_key("reader")
     };
     assert_eq!(command(&mut state, lease(60)).0, Ok(Reply::ConsumerCreated(Index(1))));
     assert!(pass(&mut state, 59));
     // Each of these counts as activity of the owner.
     for heard in [
-        Operation::AdvanceConsumer { name: name(), index: Index(2) },
-        Operation::SeekConsumer { name: name(), index: Index(1) },
-        Operation::SetConsumer { name: name(), index: Index(0) },
+        Operation::Consumer(ConsumerOperation::Advance { name: name(), index: Index(2) }),
+        Operation::Consumer(ConsumerOperation::Seek { name: name(), index: Index(1) }),
+        Operation::Consumer(ConsumerOperation::Set { name: name(), index: Index(0) }),
         lease(60),
     ] {
         assert_eq!(
@@ -43,7 +45,7 @@ fn a_consumer_expires_unless_its_owner_is_heard_of() {
     }
     assert_eq!(state.trim_limit(), Index(1));
     assert!(!pass(&mut state, 1));
-    assert!(state.consumer_expiry.is_empty());
+    assert!(state.consumers.expiries().next().is_none());
     assert_eq!(state.trim_limit(), Index(u64::MAX));
     // A consumer without an expiry stays, and so does one whose expiry was removed.
     assert_eq!(command(&mut state, lease(60)).0, Ok(Reply::ConsumerCreated(Index(1))));
@@ -51,8 +53,12 @@ fn a_consumer_expires_unless_its_owner_is_heard_of() {
     assert!(pass(&mut state, 1_000_000));
     // A consumer that was removed and registered again does not keep its earlier expiry.
     assert!(command(&mut state, lease(60)).0.is_ok());
-    assert!(command(&mut state, Operation::RemoveConsumer { name: name() }).0.is_ok());
-    assert!(command(&mut state, Operation::SetConsumer { name: name(), index: Index(1) }).0.is_ok());
+    assert!(command(&mut state, Operation::Consumer(ConsumerOperation::Remove { name: name() })).0.is_ok());
+    assert!(
+        command(&mut state, Operation::Consumer(ConsumerOperation::Set { name: name(), index: Index(1) }))
+            .0
+            .is_ok()
+    );
     assert!(pass(&mut state, 1_000_000));
 }
 
@@ -63,19 +69,30 @@ fn a_consumer_is_put_anywhere_in_the_log() {
     for text in ["a", "b", "c"] {
         command(&mut state, append(Identity::None, None, text)).0.unwrap();
     }
-    let seek = |index| Operation::SeekConsumer { name: "reader".into(), index: Index(index) };
+    let seek =
+        |index| Operation::Consumer(ConsumerOperation::Seek { name: "reader".into(), index: Index(index) });
     let unknown = ApplyError::NoSuchConsumer { name: "reader".into() };
     assert_eq!(command(&mut state, seek(1)).0, Err(unknown));
-    command(&mut state, Operation::SetConsumer { name: "reader".into(), index: Index(3) }).0.unwrap();
+    command(
+        &mut state,
+        Operation::Consumer(ConsumerOperation::Set { name: "reader".into(), index: Index(3) }),
+    )
+    .0
+    .unwrap();
     for index in [0, 3, 1] {
         assert_eq!(command(&mut state, seek(index)).0, Ok(Reply::ConsumerSet(Index(index))));
-        assert_eq!(state.consumers["reader"], Index(index));
+        assert_eq!(state.consumers.positions["reader"], Index(index));
     }
     assert_eq!(command(&mut state, seek(4)).0, Err(ApplyError::BeyondTail { tail: Index(3) }));
     let slot = state.applied.next();
-    command(&mut state, Operation::SetConsumer { name: "reader".into(), index: Index(3) }).0.unwrap();
+    command(
+        &mut state,
+        Operation::Consumer(ConsumerOperation::Set { name: "reader".into(), index: Index(3) }),
+    )
+    .0
+    .unwrap();
     state.apply(Slot(slot.0 + 1), &Value::SnapshotPoint.encode()).unwrap();
     state.apply(Slot(slot.0 + 2), &Value::Trim { through: Slot(slot.0 + 1) }.encode()).unwrap();
     assert_eq!(command(&mut state, seek(2)).0, Err(ApplyError::Compacted { first: Index(4) }));
-    assert_eq!(state.consumers["reader"], Index(3));
+    assert_eq!(state.consumers.positions["reader"], Index(3));
 }

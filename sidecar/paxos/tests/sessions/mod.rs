@@ -8,7 +8,9 @@ use std::time::Duration;
 use synod_paxos::settings::{Limits, SettingsError};
 use synod_paxos::state_machine::sessions::IdentityRejected;
 use synod_paxos::state_machine::{ApplyError, Effect, Reply};
-use synod_paxos::value::{Append, Command, CommandError, Entry, Fields, Identity, Operation, Origin, Value};
+use synod_paxos::value::{
+    Append, Command, CommandError, Entry, Fields, Identity, Operation, Origin, SessionOperation, Value,
+};
 use synod_paxos::{
     Ballot, ClusterId, Genesis, Incarnation, Index, MemberId, RequestId, SessionId, Settings, Slot,
     SystemState,
@@ -54,7 +56,7 @@ fn command(state: &mut SystemState, operation: Operation) -> (Result<Reply, Appl
 }
 
 fn open(state: &mut SystemState) -> SessionId {
-    match command(state, Operation::OpenSession).0 {
+    match command(state, Operation::Session(SessionOperation::Open)).0 {
         Ok(Reply::SessionOpened(session)) => session,
         other => panic!("{other:?}"),
     }
@@ -122,7 +124,10 @@ fn what_cannot_be_told_is_rejected() {
     assert_eq!(command(&mut state, append(numbered(session, 1), Some(0), "a")), (reused.clone(), 0));
     let _ = command(&mut state, append(keyed("k", None), None, "c"));
     assert_eq!(command(&mut state, append(keyed("k", None), None, "other")), (reused, 0));
-    assert_eq!(command(&mut state, Operation::CloseSession { session }).0, Ok(Reply::SessionClosed));
+    assert_eq!(
+        command(&mut state, Operation::Session(SessionOperation::Close { session })).0,
+        Ok(Reply::SessionClosed)
+    );
     assert_eq!(command(&mut state, append(numbered(session, 1), None, "a")), (expired, 0));
 }
 
@@ -172,7 +177,7 @@ fn a_key_is_never_forgotten_within_its_horizon() {
     }
     let full = rejected(IdentityRejected::TooManySessions);
     for _ in 0..40 {
-        assert_eq!(command(&mut state, Operation::OpenSession).0, full);
+        assert_eq!(command(&mut state, Operation::Session(SessionOperation::Open)).0, full);
     }
     let tail = state.last_index.0;
     let rejection = rejected(IdentityRejected::TooManyKeys);
@@ -203,7 +208,11 @@ fn keys_cannot_crowd_out_sessions() {
         state
     };
     let full = rejected(IdentityRejected::TooManySessions);
-    assert_eq!(command(&mut filled(5), Operation::OpenSession).0, full, "as the previous version decides");
+    assert_eq!(
+        command(&mut filled(5), Operation::Session(SessionOperation::Open)).0,
+        full,
+        "as the previous version decides"
+    );
     let mut state = filled(6);
     let in_use = |ms| state.sessions.rows_in_use(Duration::from_millis(ms), &limits);
     assert_eq!([1_600, 10_100, 10_550, 11_601].map(in_use), [16, 16, 11, 0]);
@@ -216,7 +225,11 @@ fn keys_cannot_crowd_out_sessions() {
             );
         }
     }
-    assert_eq!(command(&mut state, Operation::OpenSession).0, full, "the reserve is bounded");
+    assert_eq!(
+        command(&mut state, Operation::Session(SessionOperation::Open)).0,
+        full,
+        "the reserve is bounded"
+    );
     assert_eq!(command(&mut state, append(keyed("0", None), None, "a")).0, at(1, true), "no key was evicted");
     assert_eq!(SystemState::decode(state.encode()).as_ref(), Ok(&state));
 }
@@ -237,7 +250,9 @@ fn a_snapshot_with_a_session_twice_is_rejected() {
     let mut state = state(Limits::default());
     let ids = [0x1111_1111_1111_1111, 0x2222_2222_2222_2222_u64];
     for id in ids {
-        command(&mut state, Operation::OpenSessionAs { session: SessionId(id) }).0.unwrap();
+        command(&mut state, Operation::Session(SessionOperation::OpenAs { session: SessionId(id) }))
+            .0
+            .unwrap();
     }
     let mut bytes = state.encode().to_vec();
     let second = bytes.windows(8).position(|window| window == ids[1].to_le_bytes()).unwrap();
@@ -250,7 +265,7 @@ fn a_snapshot_with_a_session_twice_is_rejected() {
 fn a_session_has_the_number_that_was_drawn_for_it() {
     let mut state = state(Limits::default());
     let drawn = SessionId(0xfeed_f00d_dead_beef);
-    let operation = || Operation::OpenSessionAs { session: drawn };
+    let operation = || Operation::Session(SessionOperation::OpenAs { session: drawn });
     assert_eq!(command(&mut state, operation()).0, Ok(Reply::SessionOpened(drawn)));
     assert_eq!(command(&mut state, operation()).0, rejected(IdentityRejected::TooManySessions));
     assert_eq!(command(&mut state, append(numbered(drawn, 1), None, "a")).0, at(1, false));

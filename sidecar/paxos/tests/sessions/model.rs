@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_paxos::settings::Limits;
 use synod_paxos::state_machine::Reply;
-use synod_paxos::value::{Identity, Operation};
+use synod_paxos::value::{Identity, Operation, SessionOperation};
 use synod_paxos::{Index, SessionId, SystemState};
 
 /// The next action of a simulated client.
@@ -56,7 +56,7 @@ proptest! {
         for act in acts {
             let (identity, text) = match act {
                 Act::Open => {
-                    if let (Ok(Reply::SessionOpened(id)), _) = apply(&mut state, advance, Operation::OpenSession) {
+                    if let (Ok(Reply::SessionOpened(id)), _) = apply(&mut state, advance, Operation::Session(SessionOperation::Open)) {
                         sessions.push((id, 0));
                     }
                     continue;

@@ -109,7 +109,8 @@ impl Director {
                 self.space_action(id, SpaceAction::Measure)?;
             }
         }
-        let is_missing = self.leader_state().is_some_and(|system| !system.consumers.contains_key(FORGOTTEN));
+        let is_missing =
+            self.leader_state().is_some_and(|system| !system.consumers.positions.contains_key(FORGOTTEN));
         if options.forgotten_consumer && is_missing && !self.settling {
             self.request(|request| SpaceAction::AddConsumer { request, name: FORGOTTEN.into() })?;
         }
@@ -139,7 +140,9 @@ impl Director {
         self.remove_causes()?;
         self.pass(self.swarm.timeout * 3)?;
         self.require("every member carries out a trim", |director| {
-            let Some(trim) = director.leader_state().map(|system| system.trim.slot) else { return Ok(false) };
+            let Some(trim) = director.leader_state().map(|system| system.trimming.base.slot) else {
+                return Ok(false);
+            };
             Ok(director.all_members(|id| director.world.members[&id].disk.state().trim_through >= trim))
         })?;
         self.on_all_volumes(&SpaceAction::Fill(0))?;
@@ -175,7 +178,7 @@ impl Director {
                 let world = &self.world;
                 let disk = |id| format!("{id:?} {:?} {} bytes", world.volumes.room(id), world.log_bytes(id));
                 let disks: Vec<String> = world.running().into_iter().map(disk).collect();
-                let snapshot_points = self.leader_state().map(|system| system.snapshot_points.len());
+                let snapshot_points = self.leader_state().map(|system| system.trimming.points.len());
                 return violation(
                     property,
                     format!("{disks:?}, marks {snapshot_points:?}; {}", self.describe()),
@@ -205,7 +208,7 @@ impl Director {
     /// Requires that a request which adds no entry is chosen: a new consumer `name`.
     fn require_progress(&mut self, name: &str) -> Result<(), Violation> {
         self.require("a quorum can repair its log, whichever disks are full", |director| {
-            if director.leader_state().is_some_and(|system| system.consumers.contains_key(name)) {
+            if director.leader_state().is_some_and(|system| system.consumers.positions.contains_key(name)) {
                 return Ok(true);
             }
             director
@@ -252,7 +255,7 @@ impl Director {
         self.pass(self.swarm.client_timeouts.1)?;
         self.require("a quorum can repair its log, whichever disks are full", |director| {
             let Some(system) = director.leader_state() else { return Ok(false) };
-            let names: Vec<String> = system.consumers.keys().cloned().collect();
+            let names: Vec<String> = system.consumers.positions.keys().cloned().collect();
             let is_low = system.settings.retention.entries == Some(1);
             let is_done = names.is_empty() && is_low;
             for name in names {

@@ -74,7 +74,7 @@ impl Trims {
             return Ok(());
         }
         *seen = *slot;
-        let Some(point) = system.snapshot_points.iter().find(|point| point.slot == through) else {
+        let Some(point) = system.trimming.point_at(through) else {
             return Ok(());
         };
         let newest = system.configurations.latest();

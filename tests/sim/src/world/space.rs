@@ -8,7 +8,7 @@ use crate::oracle::{Violation, violation};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use synod_paxos::space::{SpaceLevel, Volume};
-use synod_paxos::value::Operation;
+use synod_paxos::value::{ConsumerOperation, Operation};
 use synod_paxos::{Index, Input, MemberId, RequestId, Slot};
 
 /// Space of a row beside its value, in bytes.
@@ -138,10 +138,12 @@ impl World {
                 self.volumes.disks.entry(id).or_default().grown = true;
                 return Ok(true);
             }
-            SpaceAction::AddConsumer { request, name } => (request, Operation::SetConsumer { name, index }),
+            SpaceAction::AddConsumer { request, name } => {
+                (request, Operation::Consumer(ConsumerOperation::Set { name, index }))
+            }
             SpaceAction::RemoveConsumer { request, name } => {
                 self.clients.iter_mut().for_each(|client| client.consumer = None);
-                (request, Operation::RemoveConsumer { name })
+                (request, Operation::Consumer(ConsumerOperation::Remove { name }))
             }
             SpaceAction::RetainOne { request } => {
                 let Some(mut settings) = settings else { return Ok(false) };
@@ -183,7 +185,11 @@ impl World {
     /// # Errors
     /// Returns a violation if no member has applied that trim.
     pub(crate) fn check_trim_source(&mut self, id: MemberId, slot: Slot) -> Result<bool, Violation> {
-        if self.node(id).and_then(|node| node.system()).is_some_and(|system| system.trim.slot >= slot) {
+        if self
+            .node(id)
+            .and_then(|node| node.system())
+            .is_some_and(|system| system.trimming.base.slot >= slot)
+        {
             self.volumes.trimmed = self.volumes.trimmed.max(slot);
             return Ok(true);
         }

@@ -8,7 +8,7 @@ use crate::driver::{ApplicationState, RequestError};
 use crate::server::failure::{self, Result};
 use std::time::Duration;
 use synod_paxos::state_machine::{ApplyError, Reply};
-use synod_paxos::value::Operation;
+use synod_paxos::value::{ConsumerOperation, Operation};
 use synod_paxos::{Index, Rejection};
 use synod_proto::v1::{
     AdvanceConsumerRequest, AdvanceConsumerResponse, Consistency, Consumer, GetConsumerRequest,
@@ -58,8 +58,8 @@ impl Service {
         loop {
             let name = name.clone();
             let operation = match expiry {
-                None => Operation::SetConsumer { name, index },
-                Some(expiry) => Operation::LeaseConsumer { name, index, expiry },
+                None => Operation::Consumer(ConsumerOperation::Set { name, index }),
+                Some(expiry) => Operation::Consumer(ConsumerOperation::Lease { name, index, expiry }),
             };
             match self.set_position(context, operation).await {
                 // The log was trimmed in the meantime. Its start only moves forward, so the loop ends.
@@ -78,7 +78,10 @@ impl Service {
         context: &RequestContext,
         request: AdvanceConsumerRequest,
     ) -> Result<AdvanceConsumerResponse> {
-        let operation = Operation::AdvanceConsumer { name: request.name, index: Index(request.index) };
+        let operation = Operation::Consumer(ConsumerOperation::Advance {
+            name: request.name,
+            index: Index(request.index),
+        });
         let position = self.set_position(context, operation).await?;
         Ok(AdvanceConsumerResponse { index: position.index, lag: position.lag })
     }
@@ -90,7 +93,8 @@ impl Service {
     ) -> Result<SeekConsumerResponse> {
         // A position that moves back can only hold back trimming, which would free space.
         self.ensure_space()?;
-        let operation = Operation::SeekConsumer { name: request.name, index: Index(request.index) };
+        let operation =
+            Operation::Consumer(ConsumerOperation::Seek { name: request.name, index: Index(request.index) });
         let position = self.set_position(context, operation).await?;
         Ok(SeekConsumerResponse { index: position.index, lag: position.lag })
     }
@@ -100,7 +104,7 @@ impl Service {
         context: &RequestContext,
         request: RemoveConsumerRequest,
     ) -> Result<RemoveConsumerResponse> {
-        let operation = Operation::RemoveConsumer { name: request.name };
+        let operation = Operation::Consumer(ConsumerOperation::Remove { name: request.name });
         self.shared.handle().propose_and_wait(operation, Some(context.deadline)).await?;
         Ok(RemoveConsumerResponse {})
     }

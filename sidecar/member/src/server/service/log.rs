@@ -12,7 +12,7 @@ use crate::server::failure::{self, Result, ensure_active};
 use futures::TryStreamExt;
 use std::sync::Arc;
 use synod_paxos::state_machine::Reply;
-use synod_paxos::value::{Identity, Operation};
+use synod_paxos::value::{Identity, Operation, SessionOperation};
 use synod_paxos::{Index, SessionId};
 use synod_proto::v1::{
     AppendRequest, AppendResponse, CloseSessionRequest, CloseSessionResponse, Entry, OpenSessionRequest,
@@ -91,7 +91,7 @@ impl Service {
         if let Some(settings) = &self.shared.handle().status().await?.status.settings {
             self.sessions.may_open(context.uid, settings)?;
         }
-        match self.execute(context, Operation::OpenSession).await? {
+        match self.execute(context, Operation::Session(SessionOperation::Open)).await? {
             Reply::SessionOpened(session) => {
                 self.sessions.opened(context.uid, session);
                 Ok(OpenSessionResponse { session: session.0 })
@@ -106,7 +106,7 @@ impl Service {
         request: CloseSessionRequest,
     ) -> Result<CloseSessionResponse> {
         let session = SessionId(request.session);
-        self.execute(context, Operation::CloseSession { session }).await?;
+        self.execute(context, Operation::Session(SessionOperation::Close { session })).await?;
         self.sessions.closed(session);
         Ok(CloseSessionResponse {})
     }

@@ -1,6 +1,9 @@
 //! An entry: its payload and optional headers.
 
-use super::fields::Fields;
+mod fields;
+
+pub use fields::Fields;
+
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::limits;
 use crate::types::Time;
@@ -97,7 +100,7 @@ impl Entry {
     }
 
     /// The optional fields that count when content is compared: all but the trace span.
-    pub(super) fn comparable_fields(&self) -> Fields {
+    pub(crate) fn comparable_fields(&self) -> Fields {
         let mut headers = self.headers();
         if headers.remove(TRACE).is_none() {
             return self.fields.clone();
@@ -128,11 +131,11 @@ impl Entry {
         !self.fields.is_empty()
     }
 
-    pub(super) fn fields(&self) -> &Fields {
+    pub(crate) fn fields(&self) -> &Fields {
         &self.fields
     }
 
-    pub(super) fn read(r: &mut Reader, with_fields: bool) -> Result<Entry, DecodeError> {
+    pub(crate) fn read(r: &mut Reader, with_fields: bool) -> Result<Entry, DecodeError> {
         let payload = r.bytes("entry", limits::ENTRY_BYTES)?;
         if !with_fields {
             return Ok(payload.into());
@@ -189,12 +192,12 @@ impl Fields {
 }
 
 /// The time in the fields of a batch.
-pub(super) fn time_of(fields: &Fields) -> Option<Time> {
+pub(crate) fn time_of(fields: &Fields) -> Option<Time> {
     fields.get(TIME).and_then(|bytes| read_time(bytes).ok())
 }
 
 /// Decodes the fields of a batch and checks that the time is a valid one.
-pub(super) fn read_batch_fields(r: &mut Reader) -> Result<Fields, DecodeError> {
+pub(crate) fn read_batch_fields(r: &mut Reader) -> Result<Fields, DecodeError> {
     let fields = Fields::read(r, limits::BATCH_FIELDS_BYTES)?;
     match fields.get(TIME) {
         Some(bytes) => read_time(bytes).map(|_| fields),

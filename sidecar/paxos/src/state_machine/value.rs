@@ -1,17 +1,17 @@
-//! The value of a slot. Its encoding is the same on every wire and every disk.
+//! The value of a slot, and every type that it contains. Its encoding is the same on the wire and on disk.
 
-mod call;
-mod entry;
-mod fields;
-
-pub use call::{Append, Checkpoint, Command, CommandError, Identity, Operation, Origin};
-pub use entry::{Entry, HeaderError, LogEntry, TRACE};
-pub use fields::Fields;
+pub use super::appends::Append;
+pub use super::checkpoints::Checkpoint;
+pub use super::command::{Command, Operation};
+pub use super::consumers::ConsumerOperation;
+pub use super::outcome::{CommandError, Origin};
+pub use super::sessions::{Identity, SessionOperation};
+pub use crate::entry::{Entry, Fields, HeaderError, LogEntry, TRACE};
 
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::configuration::{Change, ConfigurationEntry};
-use crate::limits;
 use crate::types::{Ballot, MemberId, Slot, Time};
+use crate::{entry, limits};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;

@@ -79,7 +79,7 @@ impl Fields {
         Fields(w.finish())
     }
 
-    pub(super) fn write(&self, w: &mut Writer) {
+    pub(crate) fn write(&self, w: &mut Writer) {
         w.short_bytes(&self.0);
     }
 
@@ -99,7 +99,7 @@ impl Fields {
     }
 
     /// The encoded fields, for a digest.
-    pub(super) fn bytes(&self) -> &[u8] {
+    pub(crate) fn bytes(&self) -> &[u8] {
         &self.0
     }
 }

@@ -1,0 +1,65 @@
+//! The hash chain over the applied slots, by which members detect divergence (docs: protocol.md, "Integrity").
+
+use crate::codec::{DecodeError, Reader, Writer};
+use crate::types::{Index, Slot};
+use alloc::vec::Vec;
+use xxhash_rust::xxh3::Xxh3;
+
+/// Number of chain points that are retained for comparison.
+const POINTS: usize = 8;
+
+/// The chain's newest value, and its recent values at regular slots.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Chain {
+    /// The chain at the last applied slot.
+    pub head: u128,
+    /// The chain at the newest slots at which members compare it, ascending.
+    pub points: Vec<(Slot, u128)>,
+}
+
+impl Chain {
+    /// The chain at `slot`, if that point is still retained.
+    pub fn at(&self, slot: Slot) -> Option<u128> {
+        self.points.iter().find(|(point, _)| *point == slot).map(|(_, chain)| *chain)
+    }
+
+    /// Hashes an applied slot into the chain: its value, the indexes that it added, and the outcomes of its commands.
+    pub(super) fn extend(
+        &mut self,
+        slot: Slot,
+        value: &[u8],
+        (first, last): (Index, Index),
+        outcomes: &[u8],
+    ) {
+        let mut hash = Xxh3::new();
+        hash.update(&self.head.to_le_bytes());
+        hash.update(&slot.0.to_le_bytes());
+        hash.update(value);
+        hash.update(&first.0.to_le_bytes());
+        hash.update(&last.0.to_le_bytes());
+        hash.update(outcomes);
+        self.head = hash.digest128();
+    }
+
+    /// Retains the head as the point of `slot`.
+    pub(super) fn add_point(&mut self, slot: Slot) {
+        self.points.push((slot, self.head));
+        if self.points.len() > POINTS {
+            self.points.remove(0);
+        }
+    }
+
+    pub(super) fn write(&self, w: &mut Writer) {
+        w.array(&self.head.to_le_bytes());
+        w.list(&self.points, |w, (slot, chain)| {
+            w.u64(slot.0);
+            w.array(&chain.to_le_bytes());
+        });
+    }
+
+    pub(super) fn read(r: &mut Reader) -> Result<Chain, DecodeError> {
+        let head = u128::from_le_bytes(r.array()?);
+        let point = |r: &mut Reader| Ok((Slot(r.u64()?), u128::from_le_bytes(r.array()?)));
+        Ok(Chain { head, points: r.list("chain points", POINTS, 24, point)? })
+    }
+}

@@ -1,0 +1,222 @@
+//! A client's command, and the dispatch of its operation to the state machine that owns it.
+//!
+//! An encoded operation begins with a one-byte tag. [`Operation::read`] assigns the tags to the machines.
+
+use super::SystemState;
+use super::appends::Append;
+use super::checkpoints::Checkpoint;
+use super::consumers::ConsumerOperation;
+use super::outcome::{ApplyError, CommandError, Origin, Reply};
+use super::sessions::SessionOperation;
+use crate::codec::{DecodeError, Reader, Writer};
+use crate::entry::Entry;
+use crate::settings::{self, Settings};
+use crate::types::{Incarnation, MemberId, RequestId, Slot};
+use alloc::vec::Vec;
+use bytes::Bytes;
+
+const APPEND: u8 = 0;
+const CHANGE_SETTINGS: u8 = 5;
+const SAVE_CHECKPOINT: u8 = 6;
+const FENCED_APPEND: u8 = 9;
+
+/// A client's request, as the log stores it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Command {
+    /// The member that responds to the client, and its id of the request.
+    pub origin: Origin,
+    /// The requested operation.
+    pub operation: Operation,
+}
+
+/// The operation of a command. Its outcome is decided when it is applied.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Operation {
+    /// Appends entries.
+    Append(Append),
+    /// Appends entries, unless a later leadership than `fence` has started.
+    FencedAppend {
+        /// The fencing epoch of the leadership that the client relies on. In the log: the slot of its LeaderStart.
+        fence: Slot,
+        /// The entries.
+        append: Append,
+    },
+    /// Opens or closes a session.
+    Session(SessionOperation),
+    /// Registers, moves or removes a consumer.
+    Consumer(ConsumerOperation),
+    /// Replaces the settings, if they are still at a version (compare-and-swap).
+    ChangeSettings {
+        /// The settings version that the change is based on.
+        expected_version: u64,
+        /// The complete new settings; their `version` is ignored.
+        settings: Settings,
+    },
+    /// Registers a state that the application saved. The log is never trimmed past the newest checkpoint.
+    SaveCheckpoint(Checkpoint),
+}
+
+impl Operation {
+    /// The entries to append, fenced or not; `None` for other operations.
+    pub fn as_append(&self) -> Option<&Append> {
+        match self {
+            Operation::Append(append) | Operation::FencedAppend { append, .. } => Some(append),
+            _ => None,
+        }
+    }
+
+    /// The format level that the log must have before this is proposed.
+    pub fn level(&self) -> u32 {
+        match self {
+            Operation::Session(operation) => operation.level(),
+            Operation::Consumer(operation) => operation.level(),
+            Operation::Append(_)
+            | Operation::FencedAppend { .. }
+            | Operation::ChangeSettings { .. }
+            | Operation::SaveCheckpoint(_) => Settings::MIN_FORMAT_LEVEL,
+        }
+    }
+
+    /// Applies the operation, and adds what it appends to `entries`.
+    pub(super) fn apply(
+        self,
+        state: &mut SystemState,
+        entries: &mut Vec<Entry>,
+    ) -> Result<Reply, ApplyError> {
+        match self {
+            Operation::Append(append) => state.append(append, None, entries),
+            Operation::FencedAppend { fence, append } => state.append(append, Some(fence), entries),
+            Operation::Session(operation) => state.sessions.apply(operation, &state.context()),
+            Operation::Consumer(operation) => state.consumers.apply(operation, &state.context()),
+            Operation::SaveCheckpoint(checkpoint) => state.checkpoints.save(checkpoint, &state.context()),
+            Operation::ChangeSettings { expected_version, settings } => {
+                Ok(Reply::SettingsChanged(state.settings.change(expected_version, settings)?))
+            }
+        }
+    }
+
+    /// Checks the bounds of the decoder, which are wider than those of [`Command::validate`].
+    fn check_readable(&self) -> Result<(), CommandError> {
+        match self {
+            Operation::Append(append) | Operation::FencedAppend { append, .. } => append.validate(),
+            Operation::Consumer(operation) => operation.check_readable(),
+            Operation::ChangeSettings { settings, .. } => Ok(settings.check_readable()?),
+            Operation::Session(_) | Operation::SaveCheckpoint(_) => Ok(()),
+        }
+    }
+
+    fn write(&self, w: &mut Writer) {
+        match self {
+            Operation::Append(append) => {
+                w.u8(APPEND);
+                append.write(w);
+            }
+            Operation::FencedAppend { fence, append } => {
+                w.u8(FENCED_APPEND);
+                w.u64(fence.0);
+                append.write(w);
+            }
+            Operation::Session(operation) => operation.write(w),
+            Operation::Consumer(operation) => operation.write(w),
+            Operation::ChangeSettings { expected_version, settings } => {
+                w.u8(CHANGE_SETTINGS);
+                w.u64(*expected_version);
+                settings::write(settings, w);
+            }
+            Operation::SaveCheckpoint(checkpoint) => {
+                w.u8(SAVE_CHECKPOINT);
+                checkpoint.write(w);
+            }
+        }
+    }
+
+    /// Each machine takes the tags of its new operations from its range. Tags from 48 on are free for new machines.
+    fn read(r: &mut Reader) -> Result<Operation, DecodeError> {
+        Ok(match r.u8()? {
+            APPEND => Operation::Append(Append::read(r)?),
+            FENCED_APPEND => Operation::FencedAppend { fence: Slot(r.u64()?), append: Append::read(r)? },
+            tag @ (1 | 2 | 8 | 16..32) => Operation::Session(SessionOperation::read(tag, r)?),
+            tag @ (3 | 4 | 7 | 10 | 11 | 32..48) => Operation::Consumer(ConsumerOperation::read(tag, r)?),
+            CHANGE_SETTINGS => {
+                Operation::ChangeSettings { expected_version: r.u64()?, settings: settings::read(r)? }
+            }
+            SAVE_CHECKPOINT => Operation::SaveCheckpoint(Checkpoint::read(r)?),
+            tag => return Err(DecodeError::Unknown { what: "operation", found: tag.into() }),
+        })
+    }
+}
+
+impl Command {
+    /// Total size of the command's entries, in bytes.
+    pub fn payload_bytes(&self) -> usize {
+        self.operation.as_append().map_or(0, Append::size)
+    }
+
+    /// Number of entries that the command appends if it is not rejected.
+    pub fn entry_count(&self) -> usize {
+        self.operation.as_append().map_or(0, |append| append.entries.len())
+    }
+
+    /// Approximate size of the command in a batch, in bytes.
+    pub(super) fn encoded_bytes(&self) -> usize {
+        192 + self.payload_bytes() + 8 * self.entry_count()
+    }
+
+    /// Checks a requested command against the limits that no settings can exceed, and the rule for names. Every
+    /// member can decode a valid command unchanged.
+    ///
+    /// # Errors
+    /// Returns the first limit that is exceeded, or that there is no entry.
+    pub fn validate(&self) -> Result<(), CommandError> {
+        match &self.operation {
+            Operation::Consumer(operation) => operation.validate(),
+            Operation::ChangeSettings { settings, .. } => Ok(settings.validate()?),
+            operation => operation.check_readable(),
+        }
+    }
+
+    /// Whether every member can decode this command unchanged.
+    pub(crate) fn is_readable(&self) -> bool {
+        Command::decode(self.encode()).is_ok_and(|read| read == *self)
+    }
+
+    /// Encodes the call alone, as it is forwarded.
+    pub fn encode(&self) -> Bytes {
+        let mut w = Writer::with_capacity(self.encoded_bytes());
+        self.write(&mut w);
+        w.finish()
+    }
+
+    /// Decodes the output of [`Call::encode`].
+    ///
+    /// # Errors
+    /// Returns an error if the bytes are not a call within its bounds.
+    pub fn decode(bytes: Bytes) -> Result<Command, DecodeError> {
+        let mut r = Reader::new(bytes);
+        let command = Command::read(&mut r)?;
+        r.end()?;
+        Ok(command)
+    }
+
+    pub(super) fn write(&self, w: &mut Writer) {
+        w.u64(self.origin.member.0);
+        w.u64(self.origin.incarnation.0);
+        w.u64(self.origin.request.0);
+        self.operation.write(w);
+    }
+
+    pub(super) fn read(r: &mut Reader) -> Result<Command, DecodeError> {
+        let origin = Origin {
+            member: MemberId(r.u64()?),
+            incarnation: Incarnation(r.u64()?),
+            request: RequestId(r.u64()?),
+        };
+        let command = Command { origin, operation: Operation::read(r)? };
+        match command.operation.check_readable() {
+            Ok(()) => Ok(command),
+            Err(_) => {
+                Err(DecodeError::OutOfBounds { what: "command", found: command.payload_bytes() as u64 })
+            }
+        }
+    }
+}

@@ -1,0 +1,251 @@
+//! Consumers: named positions in the log, past which it is not trimmed (docs: socket.md, "Consumers").
+
+use super::Context;
+use super::outcome::{ApplyError, CommandError, Reply};
+use crate::codec::{DecodeError, Reader, Writer};
+use crate::limits;
+use crate::names::{self, NameError};
+use crate::settings::{Settings, nanos};
+use crate::types::Index;
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use core::time::Duration;
+
+const SET: u8 = 3;
+const REMOVE: u8 = 4;
+const ADVANCE: u8 = 7;
+const SEEK: u8 = 10;
+const LEASE: u8 = 11;
+
+/// An operation on a consumer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ConsumerOperation {
+    /// Registers a consumer or moves it forward; it never moves back. The log is not trimmed past it.
+    Set {
+        /// Its name, 1 to [`limits::NAME_BYTES`] bytes.
+        name: String,
+        /// The last index that its owner has processed.
+        index: Index,
+    },
+    /// Moves a registered consumer forward. A removed consumer stays removed.
+    Advance {
+        /// Its name.
+        name: String,
+        /// The last index that its owner has processed.
+        index: Index,
+    },
+    /// Moves a registered consumer to any index in the log, also back.
+    Seek {
+        /// Its name.
+        name: String,
+        /// The last index that its owner now counts as processed.
+        index: Index,
+    },
+    /// Like [`Self::Set`], and removes the consumer when its owner was inactive for `expiry` of log
+    /// time.
+    Lease {
+        /// Its name.
+        name: String,
+        /// The last index that its owner has processed.
+        index: Index,
+        /// A duration within [`limits::CONSUMER_EXPIRY`]; zero: the consumer no longer expires.
+        expiry: Duration,
+    },
+    /// Removes a consumer.
+    Remove {
+        /// Its name.
+        name: String,
+    },
+}
+
+impl ConsumerOperation {
+    fn name(&self) -> &str {
+        let (Self::Set { name, .. }
+        | Self::Advance { name, .. }
+        | Self::Seek { name, .. }
+        | Self::Lease { name, .. }
+        | Self::Remove { name }) = self;
+        name
+    }
+
+    pub(super) fn level(&self) -> u32 {
+        match self {
+            Self::Set { .. }
+            | Self::Advance { .. }
+            | Self::Seek { .. }
+            | Self::Lease { .. }
+            | Self::Remove { .. } => Settings::MIN_FORMAT_LEVEL,
+        }
+    }
+
+    /// Checks a requested operation. The rule for names applies only where a consumer may be created.
+    pub(super) fn validate(&self) -> Result<(), CommandError> {
+        match self {
+            Self::Set { name, .. } => Ok(names::check(name)?),
+            Self::Lease { name, expiry, .. } => {
+                names::check(name)?;
+                let is_valid = expiry.is_zero() || limits::CONSUMER_EXPIRY.contains(expiry);
+                if is_valid { Ok(()) } else { Err(CommandError::Expiry) }
+            }
+            Self::Advance { .. } | Self::Seek { .. } | Self::Remove { .. } => self.check_readable(),
+        }
+    }
+
+    pub(super) fn check_readable(&self) -> Result<(), CommandError> {
+        match self.name().len() {
+            0 => Err(NameError::Empty.into()),
+            1..=limits::NAME_BYTES => Ok(()),
+            bytes => Err(NameError::TooLong { bytes }.into()),
+        }
+    }
+
+    pub(super) fn write(&self, w: &mut Writer) {
+        let (tag, numbers): (u8, &[u64]) = match self {
+            Self::Set { index, .. } => (SET, &[index.0]),
+            Self::Advance { index, .. } => (ADVANCE, &[index.0]),
+            Self::Seek { index, .. } => (SEEK, &[index.0]),
+            Self::Lease { index, expiry, .. } => (LEASE, &[index.0, nanos(*expiry)]),
+            Self::Remove { .. } => (REMOVE, &[]),
+        };
+        w.u8(tag);
+        w.bytes(self.name().as_bytes());
+        numbers.iter().for_each(|number| w.u64(*number));
+    }
+
+    pub(super) fn read(tag: u8, r: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(match tag {
+            SET => Self::Set { name: read_name(r)?, index: Index(r.u64()?) },
+            ADVANCE => Self::Advance { name: read_name(r)?, index: Index(r.u64()?) },
+            SEEK => Self::Seek { name: read_name(r)?, index: Index(r.u64()?) },
+            LEASE => Self::Lease {
+                name: read_name(r)?,
+                index: Index(r.u64()?),
+                expiry: Duration::from_nanos(r.u64()?),
+            },
+            REMOVE => Self::Remove { name: read_name(r)? },
+            _ => return Err(DecodeError::Unknown { what: "operation", found: tag.into() }),
+        })
+    }
+}
+
+fn read_name(r: &mut Reader) -> Result<String, DecodeError> {
+    r.text("consumer", limits::NAME_BYTES)
+}
+
+/// When a consumer is removed, in log time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Lease {
+    expiry: Duration,
+    /// Log time of the last operation on the consumer.
+    renewed: Duration,
+}
+
+/// The registered consumers.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Consumers {
+    /// The last index that each has processed, by name.
+    pub positions: BTreeMap<String, Index>,
+    /// The leases of those that expire.
+    leases: BTreeMap<String, Lease>,
+}
+
+impl Consumers {
+    /// The name and the expiry of each consumer that has one.
+    pub fn expiries(&self) -> impl Iterator<Item = (&String, Duration)> {
+        self.leases.iter().map(|(name, lease)| (name, lease.expiry))
+    }
+
+    pub(crate) fn shortest_expiry(&self) -> Option<Duration> {
+        self.leases.values().map(|lease| lease.expiry).min()
+    }
+
+    pub(super) fn apply(
+        &mut self,
+        operation: ConsumerOperation,
+        context: &Context,
+    ) -> Result<Reply, ApplyError> {
+        use ConsumerOperation as Op;
+        match operation {
+            Op::Advance { name, .. } | Op::Seek { name, .. } if !self.positions.contains_key(&name) => {
+                Err(ApplyError::NoSuchConsumer { name })
+            }
+            Op::Set { name, index } | Op::Advance { name, index } => self.set(name, index, context),
+            Op::Seek { name, index } => {
+                context.check_retained(index)?;
+                self.renew(&name, context.now);
+                self.positions.insert(name, index);
+                Ok(Reply::ConsumerSet(index))
+            }
+            Op::Lease { name, index, expiry } => {
+                let reply = self.set(name.clone(), index, context)?;
+                match expiry.is_zero() {
+                    true => self.leases.remove(&name),
+                    false => self.leases.insert(name, Lease { expiry, renewed: context.now }),
+                };
+                Ok(reply)
+            }
+            Op::Remove { name } => {
+                self.positions.remove(&name);
+                self.leases.remove(&name);
+                Ok(Reply::ConsumerRemoved)
+            }
+        }
+    }
+
+    fn set(&mut self, name: String, index: Index, context: &Context) -> Result<Reply, ApplyError> {
+        if index > context.last_index {
+            return Err(ApplyError::BeyondTail { tail: context.last_index });
+        }
+        self.renew(&name, context.now);
+        if let Some(position) = self.positions.get_mut(&name) {
+            *position = index.max(*position);
+            return Ok(Reply::ConsumerSet(*position));
+        }
+        context.check_retained(index)?;
+        if self.positions.len() >= limits::CONSUMERS {
+            return Err(ApplyError::TooManyConsumers);
+        }
+        self.positions.insert(name, index);
+        Ok(Reply::ConsumerCreated(index))
+    }
+
+    fn renew(&mut self, name: &str, now: Duration) {
+        if let Some(lease) = self.leases.get_mut(name) {
+            lease.renewed = now;
+        }
+    }
+
+    /// Removes the consumers whose lease has expired at log time `now`, so that they no longer prevent a trim.
+    pub(super) fn expire(&mut self, now: Duration) {
+        for (name, _) in
+            self.leases.extract_if(.., |_, lease| now.saturating_sub(lease.renewed) >= lease.expiry)
+        {
+            self.positions.remove(&name);
+        }
+    }
+
+    pub(super) fn write(&self, w: &mut Writer) {
+        w.list(&self.positions, |w, (name, index)| {
+            w.bytes(name.as_bytes());
+            w.u64(index.0);
+        });
+        w.list(&self.leases, |w, (name, lease)| {
+            w.bytes(name.as_bytes());
+            w.u64(nanos(lease.expiry));
+            w.u64(nanos(lease.renewed));
+        });
+    }
+
+    pub(super) fn read(r: &mut Reader) -> Result<Consumers, DecodeError> {
+        let positions =
+            r.list("consumers", limits::CONSUMERS, 12, |r| Ok((read_name(r)?, Index(r.u64()?))))?;
+        let leases = r.list("consumer leases", limits::CONSUMERS, 20, |r| {
+            let name = read_name(r)?;
+            Ok((
+                name,
+                Lease { expiry: Duration::from_nanos(r.u64()?), renewed: Duration::from_nanos(r.u64()?) },
+            ))
+        })?;
+        Ok(Consumers { positions, leases })
+    }
+}

@@ -1,0 +1,111 @@
+//! The history of leaderships, and their fencing epochs.
+//!
+//! An epoch has the number of recoveries in the high bits, and the slot of a LeaderStart in the low ones (docs:
+//! decisions/0111). A recovery uses slots again, so a slot alone does not identify a leadership. The log itself stores
+//! slots: the leader converts a fence when it proposes the append, so that members of any version apply it alike.
+
+use super::SystemState;
+use crate::codec::{DecodeError, Reader, Writer};
+use crate::settings::Settings;
+use crate::types::{Ballot, MemberId, Slot};
+use alloc::vec::Vec;
+
+/// Maximum number of leaderships in the history.
+const HISTORY: usize = 1_024;
+/// Bits of an epoch that hold the slot. Epochs stay below 2^53, and so exact in JSON and JavaScript, for 511 recoveries.
+const SLOT_BITS: u32 = 44;
+
+fn epoch(recoveries: u64, slot: Slot) -> Slot {
+    Slot(recoveries.saturating_mul(1 << SLOT_BITS).saturating_add(slot.0))
+}
+
+/// The slot in an epoch.
+pub(super) fn slot_of(epoch: Slot) -> Slot {
+    Slot(epoch.0 % (1 << SLOT_BITS))
+}
+
+/// The newest LeaderStart entries.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Leaders {
+    starts: Vec<(Slot, Ballot)>,
+    /// The highest ballot in `starts`. It is cached because every batch needs it, and is not encoded.
+    highest: Ballot,
+}
+
+impl Leaders {
+    pub(super) fn new(starts: Vec<(Slot, Ballot)>) -> Leaders {
+        Leaders { highest: starts.iter().map(|(_, ballot)| *ballot).max().unwrap_or(Ballot::ZERO), starts }
+    }
+
+    /// The slot and the ballot of each, oldest first.
+    pub fn as_slice(&self) -> &[(Slot, Ballot)] {
+        &self.starts
+    }
+
+    pub(super) fn start(&mut self, slot: Slot, ballot: Ballot) {
+        let mut starts = core::mem::take(&mut self.starts);
+        starts.push((slot, ballot));
+        if starts.len() > HISTORY {
+            starts.remove(0);
+        }
+        *self = Leaders::new(starts);
+    }
+
+    pub(super) fn write(&self, w: &mut Writer) {
+        w.list(&self.starts, |w, (slot, ballot)| {
+            w.u64(slot.0);
+            w.u64(ballot.round);
+            w.u64(ballot.member.0);
+        });
+    }
+
+    pub(super) fn read(r: &mut Reader) -> Result<Leaders, DecodeError> {
+        let start =
+            |r: &mut Reader| Ok((Slot(r.u64()?), Ballot { round: r.u64()?, member: MemberId(r.u64()?) }));
+        r.list("leaders", HISTORY, 24, start).map(Leaders::new)
+    }
+}
+
+impl SystemState {
+    /// The newest LeaderStart: its slot and its ballot.
+    pub fn newest_leader(&self) -> Option<(Slot, Ballot)> {
+        self.leaders.starts.last().copied()
+    }
+
+    /// The highest ballot of the last 1,024 LeaderStart entries; [`Ballot::ZERO`] before the first. It differs from
+    /// the newest one's only in a log that an earlier version wrote, or that a disaster recovery assembled.
+    pub fn highest_ballot(&self) -> Ballot {
+        self.leaders.highest
+    }
+
+    /// Whether a batch of `ballot` comes after the LeaderStart of a higher ballot (docs: decisions/0002).
+    pub(super) fn is_void(&self, ballot: Ballot) -> bool {
+        let by_highest = self.settings.format_level >= Settings::VOID_BY_HIGHEST && !mutant!(VoidByNewest);
+        let newest = self.newest_leader().map_or(Ballot::ZERO, |(_, newest)| newest);
+        ballot < if by_highest { self.leaders.highest } else { newest } && !mutant!(VoidBatchApplied)
+    }
+
+    /// The fencing epoch of the newest applied leadership; 0 if there is none.
+    pub fn fencing_epoch(&self) -> Slot {
+        self.newest_leader().map_or(Slot(0), |(slot, _)| epoch(self.recoveries.into(), slot))
+    }
+
+    /// The fencing epoch and ballot of each retained leadership, oldest first.
+    pub fn leaderships(&self) -> Vec<(Slot, Ballot)> {
+        // Only a recovery and the genesis create a configuration without an operation.
+        let configurations = self.configurations.all().iter();
+        let recovered: Vec<Slot> =
+            configurations.filter(|c| c.operation == [0; 16]).map(|c| c.slot).collect();
+        let with_epoch = |&(slot, ballot): &(Slot, Ballot)| {
+            let later = recovered.iter().filter(|recovery| **recovery > slot).count() as u64;
+            (epoch(u64::from(self.recoveries).saturating_sub(later), slot), ballot)
+        };
+        self.leaders.starts.iter().map(with_epoch).collect()
+    }
+
+    /// The slot that a client's fence names in this history. A fence of another history gives a slot that no
+    /// LeaderStart has.
+    pub(crate) fn slot_of_fence(&self, fence: Slot) -> Slot {
+        Slot(fence.0.saturating_sub(epoch(self.recoveries.into(), Slot(0)).0))
+    }
+}
