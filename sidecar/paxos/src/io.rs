@@ -1,7 +1,9 @@
 //! Inputs and outputs of the core.
 
-use crate::configuration::{Change, ChangeRejected, Configuration, OperationId};
-use crate::genesis::{Genesis, GenesisError};
+pub use crate::admin::{AdminCommand, AdminOutcome};
+
+use crate::configuration::{ChangeRejected, Configuration};
+use crate::genesis::GenesisError;
 use crate::messages::{Incoming, Outgoing, ViewId};
 use crate::row::Row;
 use crate::settings::SettingsError;
@@ -10,7 +12,7 @@ use crate::state_machine::sessions::IdentityRejected;
 use crate::state_machine::{ApplyError, Reply};
 use crate::status::MemberState;
 use crate::storage::{Completed, WriteBatch};
-use crate::types::{Ballot, ClusterId, Digest, Incarnation, Index, MemberId, RequestId, Slot, Time};
+use crate::types::{Ballot, ClusterId, Incarnation, Index, MemberId, RequestId, Slot, Time};
 use crate::value::{CommandError, Entry, Operation};
 use alloc::collections::BTreeSet;
 use alloc::string::String;
@@ -100,64 +102,6 @@ pub enum Consistency {
     /// Sees every append that was acknowledged at least this long before the read began (docs:
     /// decisions/0005).
     StaleBounded(Duration),
-}
-
-/// A command of an administrator.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum AdminCommand {
-    /// Form a cluster.
-    Initialize(Genesis),
-    /// Wait to be added to a cluster.
-    Join {
-        /// The cluster to join.
-        cluster: ClusterId,
-        /// The digest of its genesis.
-        digest: Digest,
-    },
-    /// Change the membership.
-    Change {
-        /// The cluster that the command is meant for; any other rejects it.
-        cluster: ClusterId,
-        /// The configuration version that the change is based on.
-        expected_version: u64,
-        /// Identifies the change, so that a retry gets the outcome of the first attempt.
-        operation: OperationId,
-        /// The change to make.
-        change: Change,
-    },
-    /// Transfer leadership. Only the leader can do so, except that a member which is to lead itself asks the
-    /// leader for it.
-    TransferLeader {
-        /// The cluster that the command is meant for; any other rejects it.
-        cluster: ClusterId,
-        /// The next leader; `None` chooses the most caught-up voter.
-        to: Option<MemberId>,
-    },
-    /// The pod is about to stop: transfer leadership if this member leads. Do not campaign for two minutes,
-    /// or until no leader was heard for four election timeouts.
-    PrepareStop,
-}
-
-/// The result of an [`AdminCommand`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum AdminOutcome {
-    /// Initialize: the genesis with this digest is on disk.
-    Initialized(Digest),
-    /// Join: the cluster to join is on disk.
-    Joined,
-    /// A membership change was chosen and applied at this member.
-    Changed {
-        /// The configuration that the change created.
-        configuration: Configuration,
-        /// Whether it governs the next slot.
-        in_force: bool,
-        /// Only for a removal: whether the removed member's vote is no longer needed.
-        retired: bool,
-    },
-    /// This member leads now.
-    Transferred(MemberId),
-    /// PrepareStop: this member does not lead, and does not campaign.
-    StopPrepared,
 }
 
 /// Why a request was rejected. "Not appended" is certain where it says so.

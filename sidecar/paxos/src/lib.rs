@@ -36,6 +36,7 @@ macro_rules! mutant {
     };
 }
 
+mod admin;
 pub mod codec;
 pub mod configuration;
 mod entry;

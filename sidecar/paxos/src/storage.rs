@@ -9,8 +9,8 @@
 //! [`WriteBatch`] does not expose its messages. Only [`commit`] makes a [`Completed`], and only after
 //! [`Storage::commit`] returned `Ok`.
 
+use crate::admin::AdminOutcome;
 use crate::genesis::Genesis;
-use crate::io::AdminOutcome;
 use crate::messages::{Counters, Message, SnapshotChunk};
 use crate::row::Row;
 use crate::types::{Ballot, ClusterId, Digest, Incarnation, MemberId, RequestId, Slot, WriteCounter};

@@ -1,7 +1,7 @@
 //! What a node does with each input: every message goes to the part of the node that handles it.
 
 use super::Node;
-use super::catch_up_rate::CatchUpRequest;
+use super::learner::catch_up_rate::CatchUpRequest;
 use crate::io::{AdminCommand, Input, Output, Rejection};
 use crate::messages::{Incoming, Message};
 use crate::status::MemberState;

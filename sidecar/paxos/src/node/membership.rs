@@ -13,10 +13,10 @@ use alloc::vec::Vec;
 
 /// A configuration entry that is not applied yet.
 #[derive(Debug)]
-pub(super) struct PendingChange {
-    pub(super) entry: ConfigurationEntry,
+pub(crate) struct PendingChange {
+    pub(crate) entry: ConfigurationEntry,
     /// The slot in which it is proposed; `None` while it waits.
-    pub(super) slot: Option<Slot>,
+    pub(crate) slot: Option<Slot>,
     request: RequestId,
 }
 
@@ -34,7 +34,7 @@ struct Transfer {
 
 /// The leadership transfer and the requests that wait for it.
 #[derive(Debug, Default)]
-pub(super) struct Membership {
+pub(crate) struct Membership {
     leader_transfer: Option<Transfer>,
     /// The waiting requests, and whether each announced a stop.
     transfer_requests: Vec<(RequestId, bool)>,
@@ -85,13 +85,13 @@ impl Membership {
     }
 
     /// Rejects every request, because this member is no longer active.
-    pub(super) fn reject_all(&mut self, shared: &mut Shared, lifecycle: &MemberState) {
+    pub(crate) fn reject_all(&mut self, shared: &mut Shared, lifecycle: &MemberState) {
         self.reply_to_takeovers(shared, &Err(Rejection::NotActive(lifecycle.clone())));
         self.reply_to_transfers(shared, |_| Err(Rejection::NotActive(lifecycle.clone())));
     }
 
     /// Completes a leadership transfer when the next member leads.
-    pub(super) fn note_leader(&mut self, shared: &mut Shared, leader: MemberId) {
+    pub(crate) fn note_leader(&mut self, shared: &mut Shared, leader: MemberId) {
         if leader == shared.me {
             return self.reply_to_takeovers(shared, &Ok(AdminOutcome::Transferred(leader)));
         }
@@ -103,7 +103,7 @@ impl Membership {
 }
 
 impl Node {
-    pub(super) fn change(
+    pub(crate) fn change(
         &mut self,
         now: Instant,
         request: RequestId,
@@ -176,7 +176,7 @@ impl Node {
     }
 
     /// Rejects the waiting change, because it could not be read back unchanged. It never reaches the log.
-    pub(super) fn reject_unreadable_change(&mut self, slot: Slot) {
+    pub(crate) fn reject_unreadable_change(&mut self, slot: Slot) {
         let pending = self.proposer.as_mut().and_then(|proposer| proposer.pending_change.take());
         let Some(PendingChange { request, .. }) = pending else { return };
         self.shared.notice(Notice::NotProposed { slot });
@@ -190,7 +190,7 @@ impl Node {
     }
 
     /// Handles an applied configuration entry, whose result is the same on every member.
-    pub(super) fn apply_configuration(
+    pub(crate) fn apply_configuration(
         &mut self,
         operation: OperationId,
         result: Result<Configuration, ChangeRejected>,
@@ -218,7 +218,7 @@ impl Node {
 
     /// Answers a change that was not applied when the leadership ended. A retry of the request gets the
     /// outcome from the log.
-    pub(super) fn fail_pending_change(&mut self, pending: Option<PendingChange>) {
+    pub(crate) fn fail_pending_change(&mut self, pending: Option<PendingChange>) {
         let Some(pending) = pending else { return };
         let rejection = if pending.slot.is_some() { Rejection::OutcomeUnknown } else { Rejection::NoLeader };
         self.shared.output(Output::AdminReply { request: pending.request, outcome: Err(rejection) });
@@ -228,7 +228,7 @@ impl Node {
     /// chosen, and a quorum of a configuration in force without it must durably have that prefix and know it
     /// to be chosen. A later configuration also counts, since the members of the first one without it may be
     /// gone by then.
-    pub(super) fn is_retired(&self, configuration: &Configuration) -> bool {
+    pub(crate) fn is_retired(&self, configuration: &Configuration) -> bool {
         let Some(proposer) = self.proposer.as_ref().filter(|p| p.is_serving()) else { return false };
         let needed = configuration.effective_from.previous();
         let next = self.shared.chosen_through.next();
@@ -241,7 +241,7 @@ impl Node {
     }
 
     /// Tells connected removed members that may retire that their vote is no longer needed.
-    pub(super) fn send_retirements(&mut self) {
+    pub(crate) fn send_retirements(&mut self) {
         let configurations = self.shared.state().configurations.all();
         let mut retired = Vec::new();
         for configuration in configurations {
@@ -258,7 +258,7 @@ impl Node {
         }
     }
 
-    pub(super) fn transfer_leader(
+    pub(crate) fn transfer_leader(
         &mut self,
         now: Instant,
         request: RequestId,
@@ -308,7 +308,7 @@ impl Node {
 
     /// Handles an announced stop: this member does not campaign for a while, and transfers leadership if it
     /// leads.
-    pub(super) fn prepare_stop(&mut self, now: Instant, request: RequestId) {
+    pub(crate) fn prepare_stop(&mut self, now: Instant, request: RequestId) {
         self.announce_stop(now);
         if self.proposer.as_ref().is_some_and(|p| p.is_leading()) {
             return self.begin_leader_transfer(now, None, Some((request, true)));
@@ -317,7 +317,7 @@ impl Node {
         self.shared.output(Output::AdminReply { request, outcome: Ok(AdminOutcome::StopPrepared) });
     }
 
-    pub(super) fn begin_leader_transfer(
+    pub(crate) fn begin_leader_transfer(
         &mut self,
         now: Instant,
         to: Option<MemberId>,
@@ -346,7 +346,7 @@ impl Node {
 
     /// Of the connected voters that `is_eligible` selects, one that keeps up, if possible with space on its disk, and
     /// then the one that knows the most.
-    pub(super) fn best_successor(&self, is_eligible: impl Fn(MemberId) -> bool) -> Option<MemberId> {
+    pub(crate) fn best_successor(&self, is_eligible: impl Fn(MemberId) -> bool) -> Option<MemberId> {
         let proposer = self.proposer.as_ref()?;
         let voters = self.shared.state().configurations.latest().voters();
         let able =
@@ -359,13 +359,13 @@ impl Node {
     }
 
     /// Whether a leadership transfer is in progress; meanwhile this member proposes nothing new.
-    pub(super) fn is_transferring(&self) -> bool {
+    pub(crate) fn is_transferring(&self) -> bool {
         let ballot = self.proposer.as_ref().map(|p| p.ballot);
         self.membership.leader_transfer.as_ref().is_some_and(|h| Some(h.ballot) == ballot)
     }
 
     /// Asks the target to take over, once everything proposed is chosen and the target knows it.
-    pub(super) fn drive_leader_transfer(&mut self, now: Instant) {
+    pub(crate) fn drive_leader_transfer(&mut self, now: Instant) {
         let chosen_through = self.shared.chosen_through;
         let Some(proposer) = self.proposer.as_ref().filter(|p| p.is_leading()) else { return };
         let ballot = proposer.ballot;
@@ -390,7 +390,7 @@ impl Node {
 
     /// After a leadership transfer that timed out, a voter continues to lead. A removed leader steps down: it can propose
     /// nothing, its heartbeats prevent an election, and its successor may be unable to campaign.
-    pub(super) fn beat_membership(&mut self, now: Instant) {
+    pub(crate) fn beat_membership(&mut self, now: Instant) {
         let timed_out = self.membership.beat(&mut self.shared, now);
         let (me, next) = (self.shared.me, self.shared.chosen_through.next());
         let is_removed =
@@ -402,7 +402,7 @@ impl Node {
 
     /// Transfers leadership, because this leader is not a voter of the next slot's configuration and has
     /// finished its own slots.
-    pub(super) fn transfer_leadership_when_removed(&mut self, now: Instant) {
+    pub(crate) fn transfer_leadership_when_removed(&mut self, now: Instant) {
         if !self.is_transferring() {
             self.begin_leader_transfer(now, None, None);
         }
@@ -410,7 +410,7 @@ impl Node {
 
     /// The leader asks this member to take over: it campaigns at once, without a pre-vote. Or this member leads,
     /// and another one asks for the leadership.
-    pub(super) fn handle_leader_transfer(
+    pub(crate) fn handle_leader_transfer(
         &mut self,
         now: Instant,
         from: MemberId,

@@ -2,76 +2,31 @@
 //!
 //! Most modules own their state: a struct with private fields, whose methods get [`shared::Shared`] and access
 //! nothing else. Rules that concern several modules are methods of `Node`, in the file of their topic. The
-//! promised ballot and the proposer are fields of `Node`, since `acceptor`, `election`, `phase_one`, `proposer`
+//! promised ballot and the proposer are fields of `Node`, since `acceptor`, `election`, `proposer`
 //! and `learner` decide on them together.
 //!
-//! | module | rules of docs: protocol.md |
-//! |---|---|
-//! | `identity` | genesis, handshake, fencing, tombstones |
-//! | `incarnations` | a peer's restart, or a copy beside it |
-//! | `wal_recovery` | a WAL whose last record is unreadable |
-//! | `acceptor` | promises and votes |
-//! | `rows` | the votes and learnt values above the chosen prefix |
-//! | `views` | reading promises and chosen values from the disk |
-//! | `election` | leader contact, pre-vote, prepare, stepping down |
-//! | `leader_failure` | a leader whose process is gone |
-//! | `phase_one` | collecting promises, retries |
-//! | `proposer` | recovery, LeaderStart, the steady state |
-//! | `batches` | calls that wait at the leader, and batches of them |
-//! | `pipeline` | how much is in progress to each follower |
-//! | `heartbeat` | a leader's heartbeats and the progress of its peers |
-//! | `learner` | what is chosen, and applying it |
-//! | `catch_up` | fetching chosen values |
-//! | `row_repair` | fetching rows that this disk has lost |
-//! | `catch_up_rate` | whom to fetch from, and how fast they are served beside appends |
-//! | `appends` | clients' calls, forwarded or proposed |
-//! | `reads` | read rounds |
-//! | `lease` | grants, and reading under them |
-//! | `snapshots` | taking, serving, fetching, installing |
-//! | `retention` | snapshot points and trims |
-//! | `chains` | the chain at recent slots |
-//! | `divergence` | comparing chains |
-//! | `membership` | changes, retirement, leadership transfer |
-//! | `slow_disk` | leadership transfer away from a slow disk |
-//! | `space` | full disks: rejecting appends, and what a member without space stores |
-//! | `disk` | the persist-before-send gate |
-//! | `shared` | what all modules use: identity, applied state, outputs and writes |
+//! | folder | rules of docs: protocol.md | modules inside |
+//! |---|---|---|
+//! | `identity` | genesis, handshake, fencing, tombstones | a peer's incarnations; an unreadable end of the WAL |
+//! | `election` | leader contact, pre-vote, Prepare, stepping down | evidence of a dead leader |
+//! | `acceptor` | promises and votes | rows; views of the disk; leases; undecodable values |
+//! | `proposer` | recovery, LeaderStart, the steady state | phase 1; batches; forwarded commands; flow control; heartbeats; read rounds; retention; slow disks; divergence |
+//! | `learner` | what is chosen, and applying it | catch-up and its rate limit; repair of rows; snapshots |
+//! | `clients` | the requests of this member's clients | commands; reads |
+//! | `membership` | changes, retirement, leadership transfer | |
+//! | `shared` | what all modules use: identity, applied state, outputs | the persist-before-send gate; full disks; recent chains |
 
 mod acceptor;
-mod appends;
-mod batches;
-mod catch_up;
-mod catch_up_rate;
-mod chains;
-mod decode_cache;
-mod disk;
-mod divergence;
+mod clients;
 mod election;
-mod heartbeat;
 mod identity;
-mod incarnations;
 mod inputs;
 mod invariants;
-mod leader_failure;
 mod learner;
-mod lease;
 mod membership;
-mod phase_one;
-mod pipeline;
 mod proposer;
-mod random;
-mod reads;
 mod report;
-mod retention;
-mod row_repair;
-mod rows;
 mod shared;
-mod slow_disk;
-mod snapshots;
-mod space;
-mod unreadable_values;
-mod views;
-mod wal_recovery;
 
 use crate::codec::DecodeError;
 use crate::genesis::Genesis;
@@ -101,17 +56,17 @@ pub struct Node {
     handshake: identity::Handshake,
     peers: identity::Peers,
     /// Set while this disk may have forgotten its last promises and votes.
-    undecided: Option<wal_recovery::Undecided>,
+    undecided: Option<identity::wal_recovery::Undecided>,
 
     /// The highest promised ballot; this member answers no lower one. It is durable before any response is sent.
     promised: Ballot,
-    rows: rows::Rows,
-    decode_cache: decode_cache::DecodeCache,
+    rows: acceptor::rows::Rows,
+    decode_cache: acceptor::decode_cache::DecodeCache,
     /// Damaged rows of applied slots, which are fetched again from other members.
-    row_repair: row_repair::RowRepair,
-    views: views::Views,
-    leases: lease::Leases,
-    snapshots: snapshots::Snapshots,
+    row_repair: learner::row_repair::RowRepair,
+    views: acceptor::views::Views,
+    leases: acceptor::lease::Leases,
+    snapshots: learner::snapshots::Snapshots,
 
     /// Time of the newest input.
     clock: Instant,
@@ -129,10 +84,10 @@ pub struct Node {
 
     election: election::Election,
     proposer: Option<proposer::Proposer>,
-    catch_up: catch_up::CatchUp,
-    rate_limiter: catch_up_rate::RateLimiter,
-    appends: appends::Appends,
-    reads: reads::Reads,
+    catch_up: learner::catch_up::CatchUp,
+    rate_limiter: learner::catch_up_rate::RateLimiter,
+    appends: clients::appends::Appends,
+    reads: clients::reads::Reads,
     membership: membership::Membership,
 
     next_beat: Instant,
@@ -154,12 +109,12 @@ impl Node {
             peers: identity::Peers::new(disk.peers),
             undecided: None,
             promised: if mutant!(PromiseForgotten) { Ballot::ZERO } else { disk.promised },
-            rows: rows::Rows::default(),
-            decode_cache: decode_cache::DecodeCache::default(),
-            row_repair: row_repair::RowRepair::default(),
-            views: views::Views::default(),
-            leases: lease::Leases::new(now, disk.lease),
-            snapshots: snapshots::Snapshots::new(disk.snapshots, disk.fetched),
+            rows: acceptor::rows::Rows::default(),
+            decode_cache: acceptor::decode_cache::DecodeCache::default(),
+            row_repair: learner::row_repair::RowRepair::default(),
+            views: acceptor::views::Views::default(),
+            leases: acceptor::lease::Leases::new(now, disk.lease),
+            snapshots: learner::snapshots::Snapshots::new(disk.snapshots, disk.fetched),
             clock: now,
             log_time_seen: None,
             wall: Time(0),
@@ -168,10 +123,10 @@ impl Node {
             halted: false,
             election: election::Election::new(now, disk.incarnation),
             proposer: None,
-            catch_up: catch_up::CatchUp::default(),
-            rate_limiter: catch_up_rate::RateLimiter::default(),
-            appends: appends::Appends::default(),
-            reads: reads::Reads::new(disk.incarnation),
+            catch_up: learner::catch_up::CatchUp::default(),
+            rate_limiter: learner::catch_up_rate::RateLimiter::default(),
+            appends: clients::appends::Appends::default(),
+            reads: clients::reads::Reads::new(disk.incarnation),
             membership: membership::Membership::default(),
             next_beat: now,
             genesis: disk.genesis,

@@ -33,7 +33,7 @@ impl Node {
             first_index: self.first_index(),
             settings: system.map(|s| s.settings),
             lease: self.proposer.is_some() && self.has_lease(now),
-            reads_under_lease: self.reads.under_lease(),
+            reads_under_lease: self.reads.under_lease,
             snapshot_through: self.snapshots.durable_through(),
             session_rows: system.map_or(0, |s| s.sessions.rows()),
             snapshot_points: system.map_or(0, |s| s.trimming.points.len()),

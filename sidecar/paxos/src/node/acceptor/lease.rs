@@ -1,0 +1,119 @@
+//! Leases: members that granted one promise to no other candidate for a while, so the leader may answer reads
+//! locally (docs: protocol.md, "Leases and reads"; Chandra, Griesemer, Redstone: *Paxos Made Live*, section
+//! 5.2).
+
+use crate::node::Node;
+use crate::node::shared::Shared;
+use crate::storage::{Gated, Write};
+use crate::types::{Ballot, Instant, MemberId};
+use alloc::collections::BTreeMap;
+use core::time::Duration;
+
+/// The leases that this member has granted, and those that it gave up as a leader.
+#[derive(Debug, Clone)]
+pub(crate) struct Leases {
+    /// Grants that may still be valid: their ballots, and when they expire by this member's clock.
+    grants: BTreeMap<Ballot, Instant>,
+    /// Until then, a grant from before this member's restart may still be valid, for any leader.
+    restart: Instant,
+    /// The longest lease that may be granted. It is on disk, because a restart has to wait that long.
+    durable: Duration,
+    issued: Duration,
+    /// The ballot for which this leader gave up its leases.
+    given_up: Option<Ballot>,
+}
+
+impl Leases {
+    pub(crate) fn new(now: Instant, longest: Duration) -> Leases {
+        let restart = if mutant!(RestartWaitSkipped) { now } else { now.after(longest) };
+        Leases { grants: BTreeMap::new(), restart, durable: longest, issued: longest, given_up: None }
+    }
+
+    /// Grants the leader of `ballot` a lease from now on, if it asks for one. Returns false if none is
+    /// granted: when the disk makes no progress, or when the lease is longer than a restart of this member
+    /// would wait.
+    pub(crate) fn grant(
+        &mut self,
+        shared: &mut Shared,
+        now: Instant,
+        ballot: Ballot,
+        span: Duration,
+    ) -> bool {
+        if span.is_zero() || shared.disk.is_stalled(now, shared.settings().timeout / 2) {
+            return false;
+        }
+        if span > self.durable {
+            if span > self.issued {
+                self.issued = span;
+                shared.disk.write(Write::Lease(span));
+                shared.disk.gate(Gated::Lease(span));
+            }
+            return false;
+        }
+        self.grants.retain(|_, until| *until > now);
+        let until = self.grants.entry(ballot).or_insert(now);
+        *until = now.after(span).max(*until);
+        true
+    }
+
+    pub(crate) fn note_durable(&mut self, span: Duration) {
+        self.durable = self.durable.max(span);
+    }
+
+    fn wait(&self, now: Instant, candidate: MemberId, leader_transfer: Option<Ballot>) -> Option<Duration> {
+        if mutant!(LeaseForgotten) {
+            return None;
+        }
+        let others =
+            self.grants.iter().filter(|(b, _)| b.member != candidate && Some(**b) != leader_transfer);
+        let until = others.map(|(_, until)| *until).max().unwrap_or_default().max(self.restart);
+        (until > now).then(|| until.since(now))
+    }
+
+    /// The length of the lease that the leader of `ballot` asks for with a heartbeat; zero for none.
+    pub(crate) fn requested_duration(&self, shared: &Shared, ballot: Ballot) -> Duration {
+        let given_up = self.given_up == Some(ballot) && !mutant!(LeaseAfterLeaderTransfer);
+        let wanted = shared.state().settings.leases && !given_up;
+        if wanted { shared.settings().timeout } else { Duration::ZERO }
+    }
+
+    /// Gives up leases for the rest of this leader's ballot.
+    pub(crate) fn give_up(&mut self, ballot: Ballot) {
+        self.given_up = Some(ballot);
+    }
+}
+
+/// Returns how long a lease of `span` lasts for its holder if clock rates differ by at most `drift` percent.
+pub(crate) fn effective_duration(span: Duration, drift: u32) -> Duration {
+    span.saturating_sub(span * drift / 100)
+}
+
+impl Node {
+    /// How long `candidate` must wait before it can get a promise. A leadership transfer lifts only the grants of the
+    /// ballot whose leader asked for it.
+    pub(crate) fn lease_wait(
+        &self,
+        now: Instant,
+        candidate: MemberId,
+        leader_transfer: Option<Ballot>,
+    ) -> Option<Duration> {
+        let overridden = mutant!(EvidenceOverLease) && self.election.evidence.is_present();
+        self.leases.wait(now, candidate, leader_transfer).filter(|_| !overridden)
+    }
+
+    /// Whether a quorum of conf(chosen_through + 1) promises to no other member now. Each grant counts from
+    /// when the answered heartbeat was *sent*, and is shortened by the drift between two clocks.
+    pub(crate) fn has_lease(&self, now: Instant) -> bool {
+        let Some(proposer) = self.proposer.as_ref().filter(|p| p.is_serving()) else { return false };
+        if self.leases.requested_duration(&self.shared, proposer.ballot).is_zero() {
+            return false;
+        }
+        let me = self.shared.me;
+        let configuration = self.shared.state().configurations.at(self.shared.chosen_through.next());
+        let granted = |member: &MemberId| match proposer.progress.get(member) {
+            _ if *member == me => true,
+            progress => progress.is_some_and(|p| p.lease_until > now),
+        };
+        configuration.is_voter(me) && configuration.voters().filter(granted).count() >= configuration.quorum()
+    }
+}

@@ -1,0 +1,203 @@
+//! Promises and votes (docs: protocol.md, "Acceptor").
+
+pub(crate) mod decode_cache;
+pub(crate) mod lease;
+pub(crate) mod rows;
+pub(crate) mod unreadable_values;
+pub(crate) mod views;
+
+use super::Node;
+use crate::io::Notice;
+use crate::messages::{Accept, AlreadyChosen, Busy, Nack, Prepare};
+use crate::row::Row;
+use crate::storage::{Gated, Write};
+use crate::types::{Ballot, Instant, MemberId, Slot};
+use alloc::vec::Vec;
+use xxhash_rust::xxh3::xxh3_128;
+
+impl Node {
+    /// Phase 1a. A repeated Prepare is answered again, since the first response may have been lost.
+    pub(crate) fn handle_prepare(
+        &mut self,
+        now: Instant,
+        from: MemberId,
+        Prepare { ballot, from: slot, leader_transfer }: Prepare,
+    ) {
+        if !self.is_active() || ballot.member != from {
+            return;
+        }
+        self.election.note_round(ballot.round);
+        if ballot < self.promised {
+            return self.shared.send(from, Nack { ballot, promised: self.promised });
+        }
+        if !self.rows.damaged().is_empty() || self.has_lost(slot) {
+            // A damaged or missing row must not be read as empty: do not promise until it is healed.
+            return;
+        }
+        if let Some(wait) = self.lease_wait(now, from, leader_transfer) {
+            return self.shared.send(from, Busy { ballot, wait });
+        }
+        if ballot > self.promised {
+            self.promise(now, ballot);
+        }
+        let chosen = self.shared.chosen_through;
+        if mutant!(StaleView) {
+            return self.open_promise(now, from, ballot, slot, chosen);
+        }
+        self.shared.disk.gate(Gated::Promise { to: from, ballot, from: slot, chosen });
+    }
+
+    /// Whether this disk has lost a row that a promise from slot `from` on would have to show. The candidate
+    /// has all chosen values below `from`.
+    pub(crate) fn has_lost(&self, from: Slot) -> bool {
+        self.row_repair.slots().range(from..).next().is_some() && !mutant!(MissingPromised)
+    }
+
+    /// Raises the promised ballot. A leadership of this member under a lower one ends in the same step.
+    pub(crate) fn promise(&mut self, now: Instant, ballot: Ballot) {
+        if self.proposer.as_ref().is_some_and(|p| p.ballot < ballot) {
+            self.step_down("promised a higher ballot");
+        }
+        self.promised = ballot;
+        self.shared.disk.write(Write::Promised(ballot));
+        if self.election.leader.is_some_and(|leader| leader < ballot) {
+            self.forget_leader();
+        }
+        // Give the candidate a chance before this member campaigns.
+        self.reset_election_timer(now);
+        self.election.evidence.defer_to_timer();
+    }
+
+    /// The driver found the row of a slot damaged on the disk, or missing although the slot is durably known
+    /// to be chosen.
+    pub(crate) fn handle_damaged(&mut self, slot: Slot) {
+        let known = self.row_repair.slots().contains(&slot) || self.rows.damaged().contains(&slot);
+        if self.shared.system.is_some() && slot > self.shared.trim_through && !known {
+            self.repair_or_flag_row(slot);
+        }
+    }
+
+    /// Heals a damaged row from memory, or blocks promises until it is healed: it must never be read as
+    /// empty.
+    pub(crate) fn repair_or_flag_row(&mut self, slot: Slot) {
+        self.shared.notice(Notice::Damaged { slot, from: None });
+        match self.rows.get(slot).cloned() {
+            Some(row) => {
+                self.shared.disk.write(Write::Row(row));
+                self.shared.notice(Notice::Healed { slot });
+            }
+            None if slot > self.shared.chosen_through => {
+                self.rows.add_damaged(slot);
+            }
+            // The slot was applied long ago, so every other member has the same chosen value.
+            None => {
+                self.row_repair.add(slot);
+            }
+        }
+    }
+
+    /// A peer has already trimmed the slot: the slot is chosen, but this is not a vote.
+    pub(crate) fn handle_already_chosen(
+        &mut self,
+        now: Instant,
+        from: MemberId,
+        AlreadyChosen { ballot, trim_through }: AlreadyChosen,
+    ) {
+        if mutant!(AlreadyChosenVotes)
+            && let Some(proposer) = &self.proposer
+        {
+            let slots: Vec<Slot> = proposer.in_flight.range(..=trim_through).map(|(s, _)| *s).collect();
+            self.handle_accepted(now, from, ballot, &slots);
+        }
+        self.catch_up.note_chosen(from, trim_through);
+    }
+
+    /// Phase 2a. Accepts may arrive in any order and more than once.
+    pub(crate) fn handle_accept(&mut self, now: Instant, from: MemberId, accept: Accept) {
+        let Some(cluster) = self.shared.cluster else { return };
+        let Accept { ballot, slot, value, checksum, chosen_through, has_quorum } = accept;
+        let row = Row { slot, ballot, chosen: false, value, checksum };
+        if ballot.member != from {
+            return;
+        }
+        if !row.is_intact(cluster) {
+            return self.shared.notice(Notice::Damaged { slot, from: Some(from) });
+        }
+        if !self.is_active() {
+            return self.catch_up.note_chosen(from, chosen_through);
+        }
+        if ballot < self.promised {
+            return self.shared.send(from, Nack { ballot, promised: self.promised });
+        }
+        self.note_leader_contact(now, ballot, has_quorum);
+        if self.is_backlog_full(&row) {
+            return self.note_chosen_by_leader(ballot, chosen_through);
+        }
+        if slot <= self.shared.chosen_through {
+            return self.accept_again(now, from, &row);
+        }
+        if self.rows.get(slot).is_some_and(|held| held.chosen && held.value != row.value) {
+            return self.send_chosen_position(from);
+        }
+        if self.has_space_for_vote(now, &row, chosen_through) && self.can_read(from, &row) {
+            if ballot > self.promised {
+                self.promise(now, ballot);
+            }
+            self.rows.accept(&mut self.shared, row);
+            self.shared.disk.gate_accepted(from, ballot, slot);
+        }
+        self.note_chosen_by_leader(ballot, chosen_through);
+        self.learn_before(now, slot, ballot, chosen_through);
+    }
+
+    /// Whether so many bytes wait for the disk that another vote must be dropped, as if it had been lost. The
+    /// leader reaches a quorum without this member, or sends it again. This bounds memory however slow the
+    /// disk is. A retry stores no value, but its response waits for the disk, too.
+    fn is_backlog_full(&self, row: &Row) -> bool {
+        let held = row.slot <= self.shared.chosen_through
+            || self.rows.get(row.slot).is_some_and(|held| held.ballot == row.ballot);
+        let more = if held { 0 } else { row.value.len() };
+        let backlog = self.shared.disk.memory(&self.shared.bounds);
+        backlog > 0 && backlog + more > self.shared.bounds.accept_backlog && !mutant!(BacklogUnbounded)
+    }
+
+    /// Whether this member could apply the value. If not, it does not vote for it: once chosen, the value
+    /// would halt every member.
+    fn can_read(&mut self, from: MemberId, row: &Row) -> bool {
+        let read = self.read_value(&row.value);
+        if read.is_ok() || mutant!(UndecodableProposed) {
+            self.decode_cache.insert(row.slot, &row.value, read);
+            return true;
+        }
+        let (slot, proposal) = (row.slot, Some((row.ballot, row.slot)));
+        let again = self.unreadable == proposal;
+        self.unreadable = proposal;
+        self.shared.notice(Notice::Unreadable { slot, from, again });
+        false
+    }
+
+    /// Handles an Accept for a slot that is already applied here. A new leader that proposes the chosen value
+    /// again gets a vote: the value is on disk, and no ballot changes that it is chosen. But this member may
+    /// have learnt the value under a ballot that it never promised. An older leader that does not know of it
+    /// may then propose another value, which gets no vote.
+    fn accept_again(&mut self, now: Instant, from: MemberId, row: &Row) {
+        let ballot = row.ballot;
+        if mutant!(ChosenOverwritten) {
+            self.shared.disk.write(Write::Row(Row { chosen: true, ..row.clone() }));
+            return self.shared.disk.gate_accepted(from, ballot, row.slot);
+        }
+        if self.rows.applied(row.slot) != Some(xxh3_128(&row.value)) {
+            let trim_through = self.shared.chosen_through;
+            return self.shared.send(from, AlreadyChosen { ballot, trim_through });
+        }
+        if ballot > self.promised {
+            self.promise(now, ballot);
+        }
+        if self.row_repair.remove(row.slot) {
+            // This is the value that the disk had lost.
+            self.shared.disk.write(Write::Row(Row { chosen: true, ..row.clone() }));
+            self.shared.notice(Notice::Healed { slot: row.slot });
+        }
+        self.shared.disk.gate_accepted(from, ballot, row.slot);
+    }
+}

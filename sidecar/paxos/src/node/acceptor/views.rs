@@ -1,0 +1,294 @@
+//! Views of this member's disk, from which it sends promises and chosen values (docs: protocol.md, "Acceptor").
+
+use crate::io::Output;
+use crate::messages::{LearnRequest, Promise, PromiseMore, ViewId};
+use crate::node::Node;
+use crate::node::shared::Shared;
+use crate::row::Row;
+use crate::types::{Ballot, Instant, MemberId, Slot};
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use xxhash_rust::xxh3::xxh3_128;
+
+/// The purpose of an open storage view.
+#[derive(Debug)]
+pub(crate) enum ViewPurpose {
+    /// Sends the chunks of a promise.
+    Promise {
+        to: MemberId,
+        ballot: Ballot,
+        from: Slot,
+        /// The view has a row for every slot up to this one that is not trimmed.
+        chosen: Slot,
+        /// The number of the next chunk.
+        chunk: u32,
+        next: Slot,
+        reading: bool,
+        /// Whether the view may lack votes that this member has forgotten.
+        undecided: bool,
+    },
+    /// Answers a learn request.
+    Learn { to: MemberId, request: LearnRequest },
+}
+
+/// An open view of the disk.
+#[derive(Debug)]
+struct View {
+    purpose: ViewPurpose,
+    /// When the view was opened or last read.
+    last_activity: Instant,
+    /// Bytes of values in the last message sent from it, which may still be in transit on a slow link.
+    sent: usize,
+    /// The durable watermark when the view was opened. A row at or below it has the chosen value. Above it,
+    /// the disk may still have what an earlier ballot proposed, even if this member knows the chosen value.
+    chosen: Slot,
+}
+
+/// All open views.
+#[derive(Debug, Default)]
+pub(crate) struct Views {
+    last_id: u64,
+    open: BTreeMap<ViewId, View>,
+}
+
+impl Views {
+    pub(crate) fn is_serving_learn(&self, member: MemberId) -> bool {
+        self.open.values().any(|view| matches!(view.purpose, ViewPurpose::Learn { to, .. } if to == member))
+    }
+
+    /// Whether chunks of this promise, or of one from an earlier slot, may still be in transit on the slowest
+    /// link.
+    fn is_sending_promise(
+        &self,
+        shared: &Shared,
+        now: Instant,
+        candidate: MemberId,
+        under: Ballot,
+        slot: Slot,
+    ) -> bool {
+        let timeout = shared.settings().heartbeat * 2;
+        !mutant!(PromiseStartedOver)
+            && self.open.values().any(|view| {
+                let fresh = now.since(view.last_activity) < timeout + shared.bounds.transit(view.sent);
+                let (to, ballot, from) = match &view.purpose {
+                    ViewPurpose::Promise { to, ballot, from, .. } => (*to, *ballot, *from),
+                    ViewPurpose::Learn { .. } => return false,
+                };
+                fresh && (to, ballot) == (candidate, under) && from <= slot
+            })
+    }
+
+    /// Opens a view and reads its first `bytes` of rows from slot `from` on.
+    fn open(&mut self, shared: &mut Shared, now: Instant, from: Slot, bytes: usize, purpose: ViewPurpose) {
+        self.last_id += 1;
+        let view = ViewId(self.last_id);
+        shared.output(Output::OpenView { view });
+        shared.output(Output::ReadView { view, from, bytes });
+        let chosen = shared.disk.chosen_durable();
+        self.open.insert(view, View { purpose, last_activity: now, sent: 0, chosen });
+    }
+
+    /// Opens a view to answer a learn request.
+    pub(crate) fn open_learn(
+        &mut self,
+        shared: &mut Shared,
+        now: Instant,
+        bytes: usize,
+        to: MemberId,
+        request: LearnRequest,
+    ) {
+        self.open(shared, now, request.from, bytes, ViewPurpose::Learn { to, request });
+    }
+
+    /// Reads the next chunk of a promise at the candidate's request. Returns false if the request is out of order.
+    fn read_more(
+        &mut self,
+        shared: &mut Shared,
+        now: Instant,
+        candidate: MemberId,
+        request: PromiseMore,
+    ) -> bool {
+        let view = request.view;
+        let Some(open) = self.open.get_mut(&view) else { return false };
+        let ViewPurpose::Promise { to, ballot, chunk, next, reading, .. } = &mut open.purpose else {
+            return false;
+        };
+        if *to != candidate || *ballot != request.ballot || *chunk != request.chunk || *reading {
+            return false;
+        }
+        *reading = true;
+        (open.last_activity, open.sent) = (now, 0);
+        shared.output(Output::ReadView { view, from: *next, bytes: shared.bounds.chunk });
+        true
+    }
+
+    fn close(&mut self, shared: &mut Shared, view: ViewId) {
+        self.open.remove(&view);
+        shared.output(Output::CloseView(view));
+    }
+
+    fn close_all(&mut self, shared: &mut Shared, predicate: impl Fn(&View) -> bool) {
+        let closing: Vec<ViewId> =
+            self.open.iter().filter(|(_, view)| predicate(view)).map(|(id, _)| *id).collect();
+        closing.into_iter().for_each(|view| self.close(shared, view));
+    }
+
+    /// Drops the promises that were being sent to `member`, because its connection is new or broken.
+    pub(crate) fn close_promises_to(&mut self, shared: &mut Shared, member: MemberId) {
+        self.close_all(
+            shared,
+            |view| matches!(view.purpose, ViewPurpose::Promise { to, .. } if to == member),
+        );
+    }
+
+    /// Closes views that are no longer read: a candidate that went away must not keep one open.
+    pub(crate) fn expire(&mut self, shared: &mut Shared, now: Instant) {
+        let (timeout, bounds) = (shared.settings().timeout * 8, shared.bounds);
+        self.close_all(shared, |view| now.since(view.last_activity) > timeout + bounds.transit(view.sent));
+    }
+}
+
+impl Node {
+    /// Opens the view for a promise. The promise must already be on disk, so that the view has every row that
+    /// it covers. A repeated request does not restart a promise that is still being sent.
+    pub(crate) fn open_promise(
+        &mut self,
+        now: Instant,
+        to: MemberId,
+        ballot: Ballot,
+        from: Slot,
+        chosen: Slot,
+    ) {
+        if self.promised != ballot
+            || !self.is_active()
+            || self.views.is_sending_promise(&self.shared, now, to, ballot, from)
+        {
+            return;
+        }
+        self.views.close_promises_to(&mut self.shared, to);
+        let undecided = self.undecided.is_some();
+        let purpose =
+            ViewPurpose::Promise { to, ballot, from, chosen, chunk: 0, next: from, reading: true, undecided };
+        let bytes = self.shared.bounds.chunk;
+        self.views.open(&mut self.shared, now, from, bytes, purpose);
+    }
+
+    pub(crate) fn handle_promise_more(&mut self, now: Instant, from: MemberId, more: PromiseMore) {
+        if self.views.read_more(&mut self.shared, now, from, more) {
+            self.note_promise_in_transit(now, more.ballot, 0);
+        }
+    }
+
+    pub(crate) fn handle_view_rows(&mut self, now: Instant, view: ViewId, mut rows: Vec<Row>, end: bool) {
+        let Some(open) = self.views.open.get(&view) else { return };
+        for row in &mut rows {
+            row.chosen |= row.slot
+                <= if mutant!(WatermarkNotDurable) { self.shared.chosen_through } else { open.chosen };
+            let applied = self.rows.applied(row.slot).filter(|_| row.chosen);
+            if applied.is_some_and(|applied| applied != xxh3_128(&row.value)) {
+                // This member applied another value: the disk has lost the row that replaced this one.
+                row.checksum = !row.checksum;
+            }
+        }
+        let durable = open.chosen;
+        match open.purpose {
+            ViewPurpose::Promise { .. } => self.send_promise_chunk(now, view, rows, end),
+            ViewPurpose::Learn { to, request } => {
+                self.views.close(&mut self.shared, view);
+                let bytes = rows.iter().map(|row| row.value.len()).sum();
+                self.rate_limiter.charge(&self.shared, now, bytes, request.retries);
+                self.note_missing(request.from, &rows, end, durable);
+                self.send_learned(now, to, request, rows);
+            }
+        }
+    }
+
+    /// Returns the first slot between `from` and `chosen` that has no row, although it must have one. `rows`
+    /// are the next rows of a view, or all remaining ones if `end` is set.
+    fn first_missing(&self, from: Slot, rows: &[Row], end: bool, chosen: Slot) -> Option<Slot> {
+        let first = from.max(self.shared.trim_through.next());
+        let mut next = first;
+        for row in rows.iter().filter(|row| row.slot >= first) {
+            if row.slot > next {
+                break;
+            }
+            next = next.next();
+        }
+        let shown = if end { chosen } else { rows.last()?.slot.min(chosen) };
+        (next <= shown && !mutant!(MissingPromised)).then_some(next)
+    }
+
+    /// Returns the first vote that was on disk before `ballot` was promised and that the same part of a view
+    /// does not show.
+    fn lost_vote(&self, from: Slot, rows: &[Row], end: bool, ballot: Ballot) -> Option<Slot> {
+        let last = if end { Slot(u64::MAX) } else { rows.last()?.slot };
+        let votes = self.rows.range(from..=last.max(from));
+        let mut votes = votes.filter(|(slot, row)| **slot <= last && row.ballot < ballot && !row.chosen);
+        // If the disk lost the latest vote, the view may show an older one.
+        let shown = |slot: &Slot, vote: &Row| {
+            let row = rows.binary_search_by_key(slot, |row| row.slot).ok().and_then(|at| rows.get(at));
+            row.is_some_and(|row| row.ballot == vote.ballot)
+        };
+        votes
+            .find(|(slot, vote)| !shown(slot, vote))
+            .map(|(slot, _)| *slot)
+            .filter(|_| !mutant!(MissingPromised))
+    }
+
+    /// Handles a row that a view should show and does not.
+    fn note_missing(&mut self, from: Slot, rows: &[Row], end: bool, chosen: Slot) {
+        if let Some(slot) = self.first_missing(from, rows, end, chosen) {
+            self.handle_damaged(slot);
+        }
+    }
+
+    /// Sends the rows that were read, then waits for a request for more. Before a large first chunk it sends
+    /// an empty one, so that the candidate knows that the promise is coming and waits for it.
+    fn send_promise_chunk(&mut self, now: Instant, view: ViewId, mut rows: Vec<Row>, mut last: bool) {
+        let Some(cluster) = self.shared.cluster else { return };
+        if rows.is_empty() && !last {
+            // The disk could not be read. A candidate that kept waiting would prevent others from leading.
+            return self.views.close(&mut self.shared, view);
+        }
+        let trim_through = self.shared.trim_through;
+        let still_promised = self.promised;
+        let open = self.views.open.get(&view).map(|view| &view.purpose);
+        let Some(&ViewPurpose::Promise { next, chosen, ballot, undecided, .. }) = open else { return };
+        let missing = self.first_missing(next, &rows, last, chosen);
+        let missing = missing.or_else(|| self.lost_vote(next, &rows, last, ballot));
+        let Some(open) = self.views.open.get_mut(&view) else { return };
+        let ViewPurpose::Promise { to, ballot, from, chosen, chunk, next, reading, .. } = &mut open.purpose
+        else {
+            return;
+        };
+        let (to, ballot, from, chosen_through, number) = (*to, *ballot, *from, *chosen, *chunk);
+        let damaged = rows.iter().find(|row| !row.is_intact(cluster)).map(|row| row.slot).or(missing);
+        let bytes = |rows: &[Row]| rows.iter().map(|row| row.value.len()).sum::<usize>();
+        if number == 0 && bytes(&rows) > self.shared.bounds.small_chunk {
+            (rows, last) = (Vec::new(), false);
+        }
+        let sent = bytes(&rows);
+        (open.last_activity, open.sent) = (now, sent);
+        *chunk += 1;
+        *reading = false;
+        *next = rows.last().map_or(*next, |row| row.slot.next());
+        if last || damaged.is_some() || ballot != still_promised {
+            self.views.close(&mut self.shared, view);
+        }
+        if let Some(slot) = damaged {
+            return self.repair_or_flag_row(slot);
+        }
+        if ballot != still_promised {
+            return;
+        }
+        if !last && number > 0 {
+            // The candidate asked for this chunk, and cannot ask for the next before this one arrives.
+            self.note_promise_in_transit(now, ballot, sent);
+        }
+        let chunk = number;
+        self.shared.emit(
+            to,
+            Promise { ballot, from, view, chunk, last, trim_through, chosen_through, rows, undecided },
+        );
+    }
+}

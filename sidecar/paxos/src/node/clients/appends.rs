@@ -1,0 +1,406 @@
+//! Clients' calls: queued here, then forwarded to the leader or proposed, and answered when they are applied.
+//!
+//! ```text
+//!   Queued --a leader is known--> Forwarded{ballot}  --applied--> answered
+//!     |  ^                            |  (or refused by the leader: back to Queued, it was never proposed)
+//!     |  +----------------------------+
+//!     +--this member leads--> in its queue --> Proposed{ballot, slot} --applied--> answered
+//! ```
+//!
+//! A call is forwarded under one ballot only, and the leader takes each forwarded call of a peer once. So after a
+//! LeaderStart of a higher ballot, a call that is not applied certainly never will be (docs: decisions/0002). The
+//! leader takes the calls in order. If a client cancels a forwarded call, it is still resent until the leader takes it,
+//! since the calls after it would wait forever otherwise.
+
+mod forwarding;
+
+use crate::io::{Notice, Output, Rejection};
+use crate::limits::{Bounds, REQUEST_ITEMS};
+use crate::messages::{ForwardOutcome, ForwardReply};
+use crate::node::Node;
+use crate::node::proposer::batches::{Queue, QueuedCommand};
+use crate::node::shared::Shared;
+use crate::settings::SettingsError;
+use crate::state_machine::{ApplyError, CommandOutcome, Reply};
+use crate::status::MemberState;
+use crate::types::{Ballot, Instant, MemberId, RequestId, Slot};
+use crate::value::{Command, Operation, Origin};
+use alloc::collections::{BTreeMap, VecDeque};
+use alloc::string::ToString;
+use alloc::vec::Vec;
+use bytes::Bytes;
+use core::time::Duration;
+
+/// Maximum size of the forwarded calls that their clients cancelled and that are still resent, in bytes.
+const ABANDONED_BYTES: usize = 64 << 20;
+
+/// Progress of a call that this member took from a client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    /// Waits for a leader.
+    Queued,
+    /// In this member's queue as a leader, not proposed yet.
+    Waiting(Ballot),
+    /// Sent to the leader under this ballot, with this sequence number.
+    Forwarded { ballot: Ballot, sequence: u64 },
+    /// Proposed by this member.
+    Proposed(Ballot),
+}
+
+#[derive(Debug)]
+struct OwnCommand {
+    command: Command,
+    stage: Stage,
+}
+
+/// A forwarded call that may still be in transit.
+#[derive(Clone, Copy, Debug)]
+struct InFlight {
+    sequence: u64,
+    bytes: usize,
+    sent: Instant,
+}
+
+/// All unanswered calls of this member's clients.
+#[derive(Debug, Default)]
+pub(crate) struct Appends {
+    commands: BTreeMap<RequestId, OwnCommand>,
+    /// Requests in stage Queued, oldest first. Cancelled ones are skipped when they reach the front.
+    queued: VecDeque<RequestId>,
+    /// The ballot under which calls are forwarded, and how many were.
+    forwarded: Option<(Ballot, u64)>,
+    /// Calls forwarded under that ballot that their clients cancelled, by sequence number. They are resent until the
+    /// leader is known to have taken them, since it takes none after a gap.
+    abandoned: BTreeMap<u64, (RequestId, Bytes)>,
+    /// Their sequence numbers.
+    abandoned_sequences: BTreeMap<RequestId, u64>,
+    abandoned_bytes: usize,
+    /// Calls forwarded under that ballot that the leader is not known to have taken, oldest first.
+    in_flight: VecDeque<InFlight>,
+    in_flight_bytes: usize,
+}
+
+impl Appends {
+    pub(crate) fn len(&self) -> usize {
+        self.commands.len()
+    }
+
+    pub(crate) fn note_proposed(&mut self, request: RequestId, ballot: Ballot) {
+        if let Some(own) = self.commands.get_mut(&request) {
+            own.stage = Stage::Proposed(ballot);
+        }
+    }
+
+    /// Records that a client cancelled a forwarded call, which is still resent if later calls may depend on
+    /// it.
+    fn abandon(&mut self, request: RequestId, own: &OwnCommand) {
+        if let Stage::Forwarded { ballot, sequence } = own.stage
+            && self.forwarded.is_some_and(|(under, _)| under == ballot)
+            && !mutant!(GivenUpBlocks)
+        {
+            let command = own.command.encode();
+            self.abandoned_bytes += command.len();
+            self.abandoned.insert(sequence, (request, command));
+            self.abandoned_sequences.insert(request, sequence);
+        }
+    }
+
+    /// Records that the leader has taken the call with this sequence number, and so all earlier ones.
+    fn note_taken(&mut self, sequence: u64) {
+        while let Some(taken) = self.in_flight.pop_front_if(|command| command.sequence <= sequence) {
+            self.in_flight_bytes -= taken.bytes;
+        }
+        while let Some(first) = self.abandoned.first_entry().filter(|first| *first.key() <= sequence) {
+            let (request, command) = first.remove();
+            self.abandoned_sequences.remove(&request);
+            self.abandoned_bytes -= command.len();
+        }
+    }
+
+    /// Records that the leader has taken the call `request` of this member.
+    fn note_request_taken(&mut self, request: RequestId) {
+        if self.in_flight.is_empty() && self.abandoned.is_empty() {
+            return;
+        }
+        let abandoned = self.abandoned_sequences.get(&request).copied();
+        let own = self.commands.get(&request).and_then(|own| match own.stage {
+            Stage::Forwarded { ballot, sequence } => Some((ballot, sequence)),
+            _ => None,
+        });
+        let under = self.forwarded.map(|(ballot, _)| ballot);
+        let own = own.filter(|(ballot, _)| Some(*ballot) == under).map(|(_, sequence)| sequence);
+        if let Some(sequence) = abandoned.or(own) {
+            self.note_taken(sequence);
+        }
+    }
+
+    /// Whether the link to the leader has room for another call now.
+    fn has_capacity(&self, request: RequestId, leader: Ballot, bounds: &Bounds) -> bool {
+        if self.forwarded.is_none_or(|(ballot, _)| ballot != leader) {
+            return true;
+        }
+        let bytes = self.commands.get(&request).map_or(0, |own| own.command.payload_bytes());
+        let overhead = self.in_flight.len() * REQUEST_ITEMS * bounds.item;
+        self.in_flight.is_empty() || self.in_flight_bytes + overhead + bytes <= bounds.pipeline
+    }
+
+    /// Answers forwarded and proposed calls with `rejection`, because a snapshot replaced the slots that may
+    /// contain them.
+    pub(crate) fn reject_in_flight(&mut self, shared: &mut Shared, rejection: &Rejection) {
+        let in_flight = |own: &OwnCommand| matches!(own.stage, Stage::Forwarded { .. } | Stage::Proposed(_));
+        let requests: Vec<RequestId> =
+            self.commands.iter().filter(|(_, own)| in_flight(own)).map(|(r, _)| *r).collect();
+        for request in requests {
+            if let Some(own) = self.commands.remove(&request) {
+                self.abandon(request, &own);
+            }
+            reply(shared, request, Err(rejection.clone()));
+        }
+    }
+
+    /// Settles the calls that were proposed or forwarded under a ballot below `ballot`, whose LeaderStart is
+    /// applied. Those that are not applied by now never will be. They are answered as not appended, and Synod
+    /// does not send them again.
+    pub(crate) fn settle_before(&mut self, shared: &mut Shared, ballot: Ballot) {
+        let settled = |own: &OwnCommand| match own.stage {
+            Stage::Queued | Stage::Waiting(_) => false,
+            Stage::Forwarded { ballot: under, .. } | Stage::Proposed(under) => under < ballot,
+        };
+        let requests: Vec<RequestId> =
+            self.commands.iter().filter(|(_, own)| settled(own)).map(|(request, _)| *request).collect();
+        for request in requests {
+            self.commands.remove(&request);
+            reply(shared, request, Err(Rejection::NoLeader));
+        }
+    }
+
+    /// Answers all calls, because this member is no longer active.
+    pub(crate) fn reject_all(&mut self, shared: &mut Shared, lifecycle: &MemberState) {
+        self.queued.clear();
+        for (request, own) in core::mem::take(&mut self.commands) {
+            let rejection = match own.stage {
+                Stage::Queued | Stage::Waiting(_) => Rejection::NotActive(lifecycle.clone()),
+                Stage::Forwarded { .. } | Stage::Proposed(_) => Rejection::OutcomeUnknown,
+            };
+            reply(shared, request, Err(rejection));
+        }
+    }
+
+    /// Puts a call that was never proposed back into the queue, for the next leader.
+    fn requeue(&mut self, request: RequestId) {
+        if let Some(own) = self.commands.get_mut(&request) {
+            own.stage = Stage::Queued;
+            self.queued.push_back(request);
+        }
+    }
+
+    /// Removes cancelled requests from the queue once they are the majority, which is amortized constant work for each.
+    fn compact_queue(&mut self) {
+        if self.queued.len() > 2 * self.commands.len() {
+            self.queued.retain(|request| self.commands.contains_key(request));
+        }
+    }
+
+    /// Answers a call, if it is not answered yet.
+    fn complete(&mut self, shared: &mut Shared, request: RequestId, outcome: Result<Reply, Rejection>) {
+        if self.commands.remove(&request).is_some() {
+            reply(shared, request, outcome);
+        }
+    }
+
+    /// Only for a mutant: sends a call that may have been proposed to another leader.
+    #[cfg_attr(not(feature = "mutants"), allow(dead_code))]
+    fn requeue_forwarded(&mut self, leader: Ballot) {
+        for (request, own) in &mut self.commands {
+            if matches!(own.stage, Stage::Forwarded { ballot, .. } if ballot != leader) {
+                own.stage = Stage::Queued;
+                self.queued.push_back(*request);
+            }
+        }
+    }
+}
+
+fn reply(shared: &mut Shared, request: RequestId, outcome: Result<Reply, Rejection>) {
+    shared.output(Output::CommandReply { request, outcome });
+}
+
+impl Node {
+    pub(crate) fn handle_command(&mut self, now: Instant, request: RequestId, operation: Operation) {
+        let origin = Origin { member: self.shared.me, incarnation: self.shared.incarnation, request };
+        let command = Command { origin, operation };
+        let within = match &self.shared.system {
+            Some(system) => system.check_command(&command),
+            None => command.validate(),
+        };
+        if let Err(error) = within {
+            return reply(&mut self.shared, request, Err(Rejection::Invalid(error)));
+        }
+        // While it joins or recovers, calls wait for their deadline.
+        if !matches!(self.lifecycle, MemberState::Joining | MemberState::Recovering | MemberState::Active) {
+            return reply(&mut self.shared, request, Err(Rejection::NotActive(self.lifecycle.clone())));
+        }
+        if let Some(rejection) = self.check_format_level(now, &command.operation) {
+            return reply(&mut self.shared, request, Err(rejection));
+        }
+        self.appends.commands.insert(request, OwnCommand { command, stage: Stage::Queued });
+        self.appends.queued.push_back(request);
+    }
+
+    /// Rejects an operation above the log's format level. The level itself may rise only when every member
+    /// has recently said that it can read the next one, which only the leader knows.
+    pub(crate) fn check_format_level(&self, now: Instant, operation: &Operation) -> Option<Rejection> {
+        let actual = self.shared.system.as_ref()?.settings.format_level;
+        let needed = operation.level();
+        if mutant!(LevelIgnored) {
+            return None;
+        }
+        if needed > actual {
+            return Some(Rejection::FormatLevel { needed, actual });
+        }
+        let Operation::ChangeSettings { settings, .. } = operation else { return None };
+        if settings.format_level == actual {
+            return None;
+        }
+        if settings.format_level != actual + 1 {
+            return Some(Rejection::Settings(SettingsError::FormatLevel { actual }));
+        }
+        let Some(proposer) = self.proposer.as_ref().filter(|p| p.is_serving()) else {
+            let leader = self.election.leader.map(|b| b.member);
+            return Some(leader.map_or(Rejection::NoLeader, |leader| Rejection::NotLeader { leader }));
+        };
+        // A member that is being added has not reported its level yet.
+        let adding = proposer.pending_change.as_ref().map(|pending| pending.entry.change.member());
+        let members = self.shared.state().configurations.latest().members.keys().copied().chain(adding);
+        let level = settings.format_level;
+        let mut behind = members.filter(|member| !self.reads_level(now, *member, level));
+        behind.next().map(|member| Rejection::NotEveryMember { member, level })
+    }
+
+    /// Whether `member` has recently told this leader that it can read `level`.
+    pub(crate) fn reads_level(&self, now: Instant, member: MemberId, level: u32) -> bool {
+        if member == self.shared.me {
+            return self.readable_level >= level;
+        }
+        let progress = self.proposer.as_ref().and_then(|proposer| proposer.progress.get(&member));
+        let is_recent = |span: Duration| span < self.shared.settings().timeout;
+        progress.is_some_and(|p| p.format_level >= level && p.silent_for(now).is_some_and(is_recent))
+    }
+
+    /// Passes queued calls to the leader, on whatever member it is. They are held while no leader is known or
+    /// reachable, because a call that was sent once is never sent to another leader.
+    pub(crate) fn dispatch_queued(&mut self, now: Instant) {
+        let Some(leader) = self.election.leader else { return };
+        if leader.member != self.shared.me && !self.is_leader_reachable(now, leader) {
+            return;
+        }
+        if mutant!(Reforwarded) {
+            self.appends.requeue_forwarded(leader);
+        }
+        let bounds = self.shared.bounds;
+        let me = self.shared.me;
+        while let Some(request) = self
+            .appends
+            .queued
+            .front()
+            .copied()
+            .filter(|r| leader.member == me || self.appends.has_capacity(*r, leader, &bounds))
+        {
+            self.appends.queued.pop_front();
+            if leader.member != me {
+                self.appends.forward(&mut self.shared, now, request, leader);
+                continue;
+            }
+            let Some(own) = self.appends.commands.get_mut(&request) else { continue };
+            own.stage = Stage::Waiting(leader);
+            let command = own.command.clone();
+            if !self.enqueue(QueuedCommand { command, forwarded: false }) {
+                self.appends.complete(&mut self.shared, request, Err(Rejection::Backpressure));
+            }
+        }
+    }
+
+    /// Adds a call to the leader's queue. Returns false if the queue is full or this member does not lead.
+    pub(crate) fn enqueue(&mut self, queued: QueuedCommand) -> bool {
+        self.proposer.as_mut().filter(|p| p.is_leading()).is_some_and(|p| p.queue.add(queued))
+    }
+
+    /// Rejects calls that could not be read back unchanged from a batch, so that none of them reaches the
+    /// log.
+    pub(crate) fn reject_unreadable(&mut self, slot: Slot, commands: Vec<Command>) {
+        for Command { origin, .. } in commands {
+            self.shared.notice(Notice::NotProposed { slot });
+            self.reject_queued(origin, Rejection::Unreadable);
+        }
+    }
+
+    /// Rejects a queued call that may no longer be proposed.
+    pub(crate) fn reject_queued(&mut self, origin: Origin, rejection: Rejection) {
+        if origin.member != self.shared.me {
+            let ballot = self.proposer.as_ref().map_or(Ballot::ZERO, |proposer| proposer.ballot);
+            self.reject_forward(origin, ballot, &rejection.to_string());
+        } else {
+            self.appends.complete(&mut self.shared, origin.request, Err(rejection));
+        }
+    }
+
+    /// Answers an applied call. The member that took it from its client does so. The leader also tells a
+    /// forwarding follower at once, before that one applies the slot.
+    pub(crate) fn complete_command(&mut self, outcome: CommandOutcome) {
+        let CommandOutcome { origin, result } = outcome;
+        if origin.member != self.shared.me {
+            let Some(ballot) = self.proposer.as_ref().filter(|p| p.is_leading()).map(|p| p.ballot) else {
+                return;
+            };
+            let outcome = match result {
+                Ok(Reply::Appended { first, last, duplicate }) => {
+                    ForwardOutcome::Appended { first, last, duplicate }
+                }
+                Ok(Reply::SessionOpened(session)) => ForwardOutcome::SessionOpened(session),
+                Err(ApplyError::UnexpectedIndex { tail }) => ForwardOutcome::UnexpectedIndex { tail },
+                // The member that took the call answers it when it applies the slot.
+                Ok(_) | Err(_) => return,
+            };
+            let Origin { member, incarnation, request } = origin;
+            return self.shared.send(member, ForwardReply { request, incarnation, ballot, outcome });
+        }
+        if origin.incarnation == self.shared.incarnation {
+            self.appends.note_request_taken(origin.request);
+            self.appends.complete(&mut self.shared, origin.request, result.map_err(Rejection::from));
+        }
+    }
+
+    /// Returns the queue of an ended leadership to its senders, since it was never proposed.
+    pub(crate) fn return_queue(&mut self, ballot: Ballot, queue: Queue) {
+        for QueuedCommand { command, forwarded } in queue.into_commands() {
+            if forwarded {
+                self.reject_forward(command.origin, ballot, "leadership moved");
+            } else {
+                self.appends.requeue(command.origin.request);
+            }
+        }
+    }
+
+    /// Drops a call that its client cancelled. It is certainly not appended if it was not proposed yet;
+    /// otherwise the outcome is unknown.
+    pub(crate) fn handle_cancel(&mut self, request: RequestId) {
+        self.reads.cancel(&mut self.shared, request, self.election.leader);
+        let Some(own) = self.appends.commands.remove(&request) else { return };
+        let outcome = match own.stage {
+            Stage::Queued => {
+                self.appends.compact_queue();
+                Rejection::NoLeader
+            }
+            Stage::Waiting(_) => {
+                if let Some(proposer) = self.proposer.as_mut() {
+                    proposer.queue.cancel(&own.command);
+                }
+                Rejection::NoLeader
+            }
+            Stage::Forwarded { .. } | Stage::Proposed(_) => {
+                self.appends.abandon(request, &own);
+                Rejection::OutcomeUnknown
+            }
+        };
+        reply(&mut self.shared, request, Err(outcome));
+    }
+}

@@ -1,0 +1,133 @@
+//! The sender's side of forwarded commands: in order, bounded in bytes, and resent until the leader has them.
+
+use super::{ABANDONED_BYTES, Appends, InFlight, Stage};
+use crate::io::Rejection;
+use crate::limits::{ITEM_BYTES, REQUEST_ITEMS};
+use crate::messages::{Forward, ForwardOutcome, ForwardReply};
+use crate::node::shared::Shared;
+use crate::state_machine::Reply;
+use crate::types::{Ballot, Incarnation, Instant, RequestId};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+use alloc::vec::Vec;
+use bytes::Bytes;
+use core::time::Duration;
+
+impl Appends {
+    /// Sends a call to the leader.
+    pub(crate) fn forward(&mut self, shared: &mut Shared, now: Instant, request: RequestId, leader: Ballot) {
+        if self.forwarded.is_none_or(|(ballot, _)| ballot != leader) {
+            // Calls that were forwarded under another ballot are settled by its successor's LeaderStart.
+            (self.abandoned, self.abandoned_bytes) = (BTreeMap::new(), 0);
+            self.abandoned_sequences.clear();
+            (self.in_flight, self.in_flight_bytes) = (VecDeque::new(), 0);
+        }
+        if self.abandoned_bytes + self.abandoned.len() * REQUEST_ITEMS * ITEM_BYTES > ABANDONED_BYTES {
+            return self.complete(shared, request, Err(Rejection::Backpressure));
+        }
+        let Some(own) = self.commands.get_mut(&request) else { return };
+        let sequence = match self.forwarded {
+            Some((ballot, sequence)) if ballot == leader => sequence + 1,
+            _ => 1,
+        };
+        self.forwarded = Some((leader, sequence));
+        own.stage = Stage::Forwarded { ballot: leader, sequence };
+        let command = own.command.encode();
+        self.in_flight.push_back(InFlight { sequence, bytes: command.len(), sent: now });
+        self.in_flight_bytes += command.len();
+        shared.send(leader.member, Forward { request, ballot: leader, sequence, command });
+    }
+
+    /// Resends calls on a timer, once the slowest link would have delivered them.
+    pub(crate) fn resend_late(&mut self, shared: &mut Shared, now: Instant, leader: Option<Ballot>) {
+        let timeout = shared.settings().heartbeat * 4 + shared.bounds.transit(self.in_flight_bytes);
+        self.resend(shared, now, leader, timeout);
+    }
+
+    /// Resends all calls on a new connection to the leader, which has nothing in flight.
+    pub(crate) fn resend_all(&mut self, shared: &mut Shared, now: Instant, leader: Option<Ballot>) {
+        self.resend(shared, now, leader, Duration::ZERO);
+    }
+
+    /// Resends, in order, the calls that were forwarded under the leader's ballot at least `timeout` ago and
+    /// that it is not known to have taken. Their sequence numbers ensure that the leader takes each only
+    /// once.
+    fn resend(&mut self, shared: &mut Shared, now: Instant, leader: Option<Ballot>, timeout: Duration) {
+        let Some(leader) = leader.filter(|b| b.member != shared.me) else { return };
+        if self.forwarded.is_none_or(|(ballot, _)| ballot != leader) {
+            return;
+        }
+        let mut late = BTreeSet::new();
+        for command in self.in_flight.iter_mut().filter(|command| now.since(command.sent) >= timeout) {
+            command.sent = now;
+            late.insert(command.sequence);
+        }
+        if late.is_empty() {
+            return;
+        }
+        let mut again: Vec<(u64, RequestId, Bytes)> = Vec::new();
+        let abandoned = self.abandoned.iter().filter(|(sequence, _)| late.contains(sequence));
+        again.extend(abandoned.map(|(sequence, (request, command))| (*sequence, *request, command.clone())));
+        for (request, own) in &self.commands {
+            if let Stage::Forwarded { ballot, sequence } = own.stage
+                && ballot == leader
+                && late.contains(&sequence)
+            {
+                again.push((sequence, *request, own.command.encode()));
+            }
+        }
+        again.sort_unstable_by_key(|(sequence, _, _)| *sequence);
+        for (sequence, request, command) in again {
+            shared.send(leader.member, Forward { request, ballot: leader, sequence, command });
+        }
+    }
+
+    /// Records how many of this member's forwarded calls the leader under `ballot` has taken.
+    pub(crate) fn note_forwards_taken(
+        &mut self,
+        shared: &Shared,
+        ballot: Ballot,
+        taken: Option<(Incarnation, u64)>,
+    ) {
+        let own = taken.filter(|(incarnation, _)| *incarnation == shared.incarnation);
+        if let Some((_, through)) = own
+            && self.forwarded.is_some_and(|(under, _)| under == ballot)
+        {
+            self.note_taken(through);
+        }
+    }
+
+    /// Handles the leader's response to a forwarded call.
+    pub(crate) fn handle_forward_reply(
+        &mut self,
+        shared: &mut Shared,
+        reply: ForwardReply,
+        leader: Option<Ballot>,
+    ) {
+        let ForwardReply { request, incarnation, ballot: under, outcome } = reply;
+        if incarnation != shared.incarnation {
+            return;
+        }
+        if self.forwarded.is_some_and(|(ballot, _)| ballot == under) {
+            self.note_request_taken(request);
+        }
+        let Some(Stage::Forwarded { ballot, .. }) = self.commands.get(&request).map(|own| own.stage) else {
+            return;
+        };
+        let outcome = match outcome {
+            ForwardOutcome::Appended { first, last, duplicate } => {
+                Ok(Reply::Appended { first, last, duplicate })
+            }
+            ForwardOutcome::SessionOpened(session) => Ok(Reply::SessionOpened(session)),
+            ForwardOutcome::UnexpectedIndex { tail } => Err(Rejection::UnexpectedIndex { tail }),
+            ForwardOutcome::Rejected(_) if ballot != under => return,
+            ForwardOutcome::Rejected(_) if leader == Some(ballot) && shared.space.quorum_full => {
+                Err(Rejection::QuorumFull)
+            }
+            // The leader's queue is full: the call was not proposed.
+            ForwardOutcome::Rejected(_) if leader == Some(ballot) => Err(Rejection::Backpressure),
+            // The call was not proposed, so it waits for the next leader.
+            ForwardOutcome::Rejected(_) => return self.requeue(request),
+        };
+        self.complete(shared, request, outcome);
+    }
+}

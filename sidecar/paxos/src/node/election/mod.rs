@@ -1,0 +1,340 @@
+//! Elections: leader contact, pre-vote, prepare, stepping down (docs: protocol.md, "Leader" rules 1, 2 and
+//! 7, "Election under partial connectivity").
+
+pub(crate) mod leader_failure;
+
+use super::Node;
+use super::proposer::Proposer;
+use crate::io::{Notice, Output};
+use crate::messages::{Nack, PreVote, PreVoteReply, Prepare};
+use crate::storage::Gated;
+use crate::types::{Ballot, Incarnation, Instant, MemberId};
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+use core::time::Duration;
+use leader_failure::FailureEvidence;
+
+/// What this member knows about leaders, and its own pre-vote.
+#[derive(Debug)]
+pub(crate) struct Election {
+    /// The ballot of the leader that it follows: that of the last Accept or heartbeat at a ballot >=
+    /// promised.
+    pub(crate) leader: Option<Ballot>,
+    /// When a leader with a quorum was last heard; initially the start time.
+    heard: Instant,
+    /// The ballot of a candidate that is receiving this member's promise in chunks, and until when the last
+    /// chunk may take.
+    promise_in_transit: Option<(Ballot, Instant)>,
+    /// When it campaigns unless it hears a leader.
+    pub(crate) deadline: Instant,
+    /// The highest round seen in any message.
+    round: u64,
+    pre_vote: Option<PreVoteTally>,
+    last_pre_vote: u64,
+    /// Set while an announced stop prevents campaigns.
+    campaign_ban: Option<CampaignBan>,
+    /// Time of the last message from the leader that it follows.
+    last_contact: Instant,
+    /// Evidence that the process of the last heard leader is gone.
+    pub(crate) evidence: FailureEvidence,
+}
+
+/// An announced stop of this member's pod.
+#[derive(Clone, Copy, Debug)]
+struct CampaignBan {
+    since: Instant,
+    until: Instant,
+}
+
+/// How long a member does not campaign after its stop was announced: longer than a pod's grace period, after
+/// which the pod is gone.
+const STOP_BAN_DURATION: Duration = Duration::from_secs(120);
+/// An announced stop no longer prevents campaigns after this many election timeouts without a leader: any
+/// other member that could lead would have started an election.
+const STOP_BAN_TIMEOUTS: u32 = 4;
+/// Number of silent heartbeat intervals after which calls are held instead of being sent to the leader.
+const SILENT_HEARTBEATS: u32 = 3;
+
+/// This member's pre-vote, and who is willing to promise.
+#[derive(Debug)]
+struct PreVoteTally {
+    id: u64,
+    willing: BTreeSet<MemberId>,
+}
+
+impl Election {
+    pub(crate) fn new(now: Instant, incarnation: Incarnation) -> Election {
+        Election {
+            leader: None,
+            heard: now,
+            promise_in_transit: None,
+            deadline: now,
+            round: 0,
+            pre_vote: None,
+            last_pre_vote: incarnation.0 << 40,
+            campaign_ban: None,
+            last_contact: now,
+            evidence: FailureEvidence::none(),
+        }
+    }
+
+    pub(crate) fn note_round(&mut self, round: u64) {
+        self.round = self.round.max(round);
+    }
+}
+
+impl Node {
+    pub(crate) fn reset_election_timer(&mut self, now: Instant) {
+        let timeout = self.shared.settings().timeout;
+        self.election.deadline = now.after(timeout + self.shared.random.up_to(timeout));
+    }
+
+    /// Records a leader's Accept or heartbeat at `ballot` >= promised. Only a leader with a quorum counts as
+    /// heard: one that cannot reach a quorum must not block members that can.
+    pub(crate) fn note_leader_contact(&mut self, now: Instant, ballot: Ballot, has_quorum: bool) {
+        self.election.note_round(ballot.round);
+        self.election.evidence.note_leader_message(ballot, has_quorum);
+        self.election.last_contact = now;
+        if self.proposer.as_ref().is_some_and(|p| p.ballot < ballot) {
+            self.step_down("another member leads under a higher ballot");
+        }
+        if self.election.leader.is_none_or(|leader| leader < ballot) {
+            self.election.leader = Some(ballot);
+            self.shared.output(Output::LeaderChanged { leader: Some(ballot) });
+            self.catch_up.reset();
+            self.membership.note_leader(&mut self.shared, ballot.member);
+        }
+        if has_quorum {
+            self.election.heard = now;
+            self.election.pre_vote = None;
+            self.reset_election_timer(now);
+        }
+    }
+
+    pub(crate) fn forget_leader(&mut self) {
+        if self.election.leader.take().is_some() {
+            self.shared.output(Output::LeaderChanged { leader: None });
+        }
+    }
+
+    /// Records that a candidate is receiving this member's promise in chunks, of which `bytes` are in
+    /// transit. Meanwhile this member neither campaigns nor agrees to other candidates. Otherwise no
+    /// candidate would ever finish reading a backlog that takes longer than an election timeout, or two
+    /// candidates would interrupt each other forever.
+    pub(crate) fn note_promise_in_transit(&mut self, now: Instant, ballot: Ballot, bytes: usize) {
+        if ballot == self.promised {
+            let until = now.after(self.shared.settings().timeout + self.shared.bounds.transit(bytes));
+            self.election.promise_in_transit = Some((ballot, until));
+            if !mutant!(LongPromiseOvertaken) {
+                self.wait_for_promise(now, bytes);
+            }
+        }
+    }
+
+    /// Postpones the next campaign while `bytes` of a promise are in transit, perhaps on a slow link.
+    pub(crate) fn wait_for_promise(&mut self, now: Instant, bytes: usize) {
+        self.reset_election_timer(now);
+        self.election.deadline = self.election.deadline.after(self.shared.bounds.transit(bytes));
+    }
+
+    /// Whether a promise is in transit in chunks: from this member to the candidate that it promised, or to
+    /// this member as the candidate.
+    fn is_promise_in_transit(&self, now: Instant) -> bool {
+        let is_current = |(ballot, until): (Ballot, Instant)| ballot == self.promised && now < until;
+        self.election.promise_in_transit.is_some_and(is_current) || self.is_receiving_promise(now)
+    }
+
+    /// Whether a leader was heard within an election timeout, without later evidence that it is gone.
+    fn has_recent_leader(&self, now: Instant) -> bool {
+        now.since(self.election.heard) < self.shared.settings().timeout
+            && !self.election.evidence.is_present()
+    }
+
+    /// Records that this member's pod is about to stop, so that it leaves campaigning to others for a while.
+    pub(crate) fn announce_stop(&mut self, now: Instant) {
+        self.election.campaign_ban = Some(CampaignBan { since: now, until: now.after(STOP_BAN_DURATION) });
+    }
+
+    /// Whether an announced stop prevents a campaign. This expires, since the stop may have been cancelled.
+    /// It also ends after several election timeouts without a leader, when no other member seems able to
+    /// lead.
+    fn is_campaign_banned(&self, now: Instant) -> bool {
+        let Some(CampaignBan { since, until }) = self.election.campaign_ban else { return false };
+        let heard = self.election.heard.max(since);
+        let is_over = now >= until || now.since(heard) >= self.shared.settings().timeout * STOP_BAN_TIMEOUTS;
+        !is_over || mutant!(StopBarsForEver)
+    }
+
+    /// Whether the leader appears able to take calls. A call that is sent to a dead leader is settled only by
+    /// the next LeaderStart, whereas a held call can go to the next leader.
+    pub(crate) fn is_leader_reachable(&self, now: Instant, leader: Ballot) -> bool {
+        let silence = self.shared.settings().heartbeat * SILENT_HEARTBEATS;
+        let is_silent = now.since(self.election.last_contact) >= silence;
+        // A superseded leader may still send heartbeats, but its batches are void.
+        let is_able = self.shared.connected.contains(&leader.member) && !self.is_superseded(leader);
+        (is_able && !is_silent) || mutant!(ForwardedToTheDead)
+    }
+
+    /// Whether this member may campaign: it granted no lease to another that is still valid, it is a voter of
+    /// conf(chosen_through + 1), and everything chosen is applied.
+    pub(crate) fn may_campaign(&self, now: Instant, leader_transfer: Option<Ballot>) -> bool {
+        self.is_active()
+            && !self.is_campaign_banned(now)
+            && self.rows.damaged().is_empty()
+            && self.lease_wait(now, self.shared.me, leader_transfer).is_none()
+            && self.shared.system.as_ref().is_some_and(|s| {
+                s.applied == self.shared.chosen_through
+                    && s.configurations.at(self.shared.chosen_through.next()).is_voter(self.shared.me)
+            })
+    }
+
+    pub(crate) fn handle_election_timeout(&mut self, now: Instant) {
+        self.reset_election_timer(now);
+        match &self.proposer {
+            Some(proposer) if proposer.is_leading() => return,
+            Some(_) => self.step_down("phase 1 took too long"),
+            None => {}
+        }
+        if now.since(self.election.last_contact) >= self.shared.settings().timeout {
+            // A member that may not campaign also stops following a leader that is silent.
+            self.forget_leader();
+        }
+        if !self.may_campaign(now, None) {
+            return;
+        }
+        self.forget_leader();
+        self.pre_vote(now);
+    }
+
+    /// Asks whether the quorums that phase 1 needs would promise.
+    pub(crate) fn pre_vote(&mut self, now: Instant) {
+        self.election.last_pre_vote += 1;
+        let id = self.election.last_pre_vote;
+        self.election.pre_vote = Some(PreVoteTally { id, willing: BTreeSet::from([self.shared.me]) });
+        let ballot = self.next_ballot();
+        let from = self.shared.chosen_through.next();
+        for voter in self.phase_one_voters() {
+            self.shared.send(voter, PreVote { id, ballot, from, leader_transfer: None });
+        }
+        self.count_pre_vote(now);
+    }
+
+    /// Returns a ballot above this member's durable promise and all rounds seen.
+    fn next_ballot(&self) -> Ballot {
+        let promised = if mutant!(BallotReused) { 0 } else { self.promised.round };
+        // A member can learn a LeaderStart without ever promising its ballot.
+        let started = self.shared.state().highest_ballot().round;
+        Ballot { round: self.election.round.max(promised).max(started) + 1, member: self.shared.me }
+    }
+
+    /// All other members whose promise may be needed: the voters of every configuration in force or pending.
+    pub(crate) fn phase_one_voters(&self) -> Vec<MemberId> {
+        let next = self.shared.chosen_through.next();
+        let configurations = self.shared.state().configurations.from(next);
+        let voters: BTreeSet<_> = configurations.flat_map(|c| c.voters()).collect();
+        voters.into_iter().filter(|voter| *voter != self.shared.me).collect()
+    }
+
+    /// Answers whether this member would promise `ballot` now. It changes no promise.
+    pub(crate) fn handle_pre_vote(
+        &mut self,
+        now: Instant,
+        from: MemberId,
+        PreVote { id, ballot, from: first, leader_transfer }: PreVote,
+    ) {
+        if !self.is_active() {
+            return;
+        }
+        let transferred = leader_transfer.is_some() && leader_transfer == self.election.leader;
+        let heard = !transferred && (self.has_recent_leader(now) || self.leads_with_quorum(now));
+        let leased = self.lease_wait(now, from, leader_transfer).is_some();
+        let promise_in_transit = self.is_promise_in_transit(now) && !mutant!(LongPromiseInterrupted);
+        let is_intact = self.rows.damaged().is_empty() && !self.has_lost(first);
+        let willing = !heard && !leased && !promise_in_transit && ballot > self.promised && is_intact;
+        // Do not report slots whose rows this member has lost: a candidate would wait for them before it
+        // campaigns.
+        let reported =
+            self.row_repair.slots().first().map_or(self.shared.chosen_through, |lost| lost.previous());
+        let (promised, chosen_through) = (self.promised, reported);
+        if willing && first > self.shared.chosen_through {
+            self.election.evidence.postpone(&mut self.shared, now);
+        }
+        self.shared.send(from, PreVoteReply { id, willing, promised, chosen_through });
+    }
+
+    pub(crate) fn handle_pre_vote_reply(
+        &mut self,
+        now: Instant,
+        from: MemberId,
+        PreVoteReply { id, willing, promised, chosen_through }: PreVoteReply,
+    ) {
+        self.election.note_round(promised.round);
+        self.catch_up.note_chosen(from, chosen_through);
+        let behind = chosen_through > self.shared.chosen_through;
+        let Some(pre_vote) = self.election.pre_vote.as_mut().filter(|c| c.id == id) else { return };
+        if behind {
+            // Learn the chosen values first, then pre-vote again.
+            self.election.pre_vote = None;
+            self.catch_up.request(&mut self.shared, now, self.election.leader, Some(from));
+            let pause = self.shared.settings().heartbeat;
+            self.election.deadline = now.after(pause + self.shared.random.up_to(pause));
+        } else if willing {
+            pre_vote.willing.insert(from);
+            self.count_pre_vote(now);
+        }
+    }
+
+    fn count_pre_vote(&mut self, now: Instant) {
+        let Some(pre_vote) = &self.election.pre_vote else { return };
+        let next = self.shared.chosen_through.next();
+        if self.shared.state().configurations.from(next).all(|c| c.has_quorum(&pre_vote.willing)) {
+            self.campaign(now, None);
+        }
+    }
+
+    /// Starts an election with a new ballot. `Prepare` is sent only after this member's own promise is
+    /// durable.
+    pub(crate) fn campaign(&mut self, now: Instant, leader_transfer: Option<Ballot>) {
+        self.election.pre_vote = None;
+        if !self.may_campaign(now, leader_transfer) {
+            return;
+        }
+        let ballot = self.next_ballot();
+        self.election.note_round(ballot.round);
+        self.promise(now, ballot);
+        self.shared.notice(Notice::Campaigning(ballot));
+        let from = self.shared.chosen_through.next();
+        self.proposer = Some(Proposer::new(ballot, from, leader_transfer, now));
+        self.shared.disk.gate(Gated::OwnPromise(ballot));
+        for voter in self.phase_one_voters() {
+            if mutant!(PrepareBeforeSync) {
+                self.shared.emit(voter, Prepare { ballot, from, leader_transfer });
+            }
+            self.shared.disk.gate(Gated::Send(voter, Prepare { ballot, from, leader_transfer }.into()));
+        }
+    }
+
+    /// Handles a rejection: a peer has promised a higher ballot than this member's.
+    pub(crate) fn handle_nack(&mut self, now: Instant, Nack { promised, .. }: Nack) {
+        self.election.note_round(promised.round);
+        if self.proposer.as_ref().is_some_and(|p| promised > p.ballot) {
+            self.step_down("a peer has promised a higher ballot");
+            self.reset_election_timer(now);
+        }
+    }
+
+    /// Ends a candidacy or leadership, whose ballot is never used again. Calls that were never proposed go to
+    /// the next leader. The log settles those that may be chosen.
+    pub(crate) fn step_down(&mut self, why: &'static str) {
+        let Some(proposer) = self.proposer.take() else { return };
+        if proposer.is_leading() {
+            self.shared.notice(Notice::SteppedDown { ballot: proposer.ballot, why });
+        }
+        if self.election.leader == Some(proposer.ballot) {
+            self.forget_leader();
+        }
+        self.return_queue(proposer.ballot, proposer.queue);
+        self.reject_leader_reads(proposer.reads);
+        self.fail_pending_change(proposer.pending_change);
+    }
+}

@@ -1,0 +1,500 @@
+//! The member's identity, the cluster that its disk belongs to, and whether it may vote (docs: protocol.md,
+//! "Configurations", genesis; "Identity and amnesia").
+
+pub(crate) mod incarnations;
+pub(crate) mod wal_recovery;
+
+use super::Node;
+use super::shared::Shared;
+use crate::configuration::Configuration;
+use crate::genesis::Genesis;
+use crate::io::{AdminOutcome, Notice, Output, Rejection};
+use crate::messages::{Counters, Hello, Learned, Message, Retire, Welcome};
+use crate::row::Row;
+use crate::state_machine::SystemState;
+use crate::status::MemberState;
+use crate::storage::{Gated, Write};
+use crate::types::{ClusterId, Digest, Instant, MemberId, RequestId, Slot};
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+use incarnations::Successors;
+
+/// Number of election timeouts that a start waits for voters that do not answer.
+const HANDSHAKE_WAIT_TIMEOUTS: u32 = 2;
+
+/// What this member has learnt from its peers since it started.
+#[derive(Debug, Default)]
+pub(crate) struct Handshake {
+    nonce: u64,
+    began: Instant,
+    /// Whether the wait for voters that do not answer is over.
+    has_waited: bool,
+    /// Peers that answered the nonce of this start.
+    responders: BTreeSet<MemberId>,
+    /// Peers that have the same genesis.
+    agreed: BTreeSet<MemberId>,
+    /// Peers that were asked over a connection, including members of configurations that this member does not
+    /// know.
+    joining_peers: BTreeSet<MemberId>,
+    /// Peers that were told in this heartbeat interval that their messages are dropped.
+    superseded: BTreeSet<MemberId>,
+    successors: Successors,
+}
+
+/// The highest counters that were seen of each peer; durable with the next write.
+#[derive(Debug)]
+pub(crate) struct Peers(BTreeMap<MemberId, Counters>);
+
+impl Peers {
+    pub(crate) fn new(known: BTreeMap<MemberId, Counters>) -> Peers {
+        Peers(known)
+    }
+
+    /// The counters of a peer; zeros if it was never heard from.
+    pub(crate) fn of(&self, member: MemberId) -> Counters {
+        self.0.get(&member).copied().unwrap_or_default()
+    }
+
+    pub(crate) fn members(&self) -> impl Iterator<Item = MemberId> {
+        self.0.keys().copied()
+    }
+
+    fn remember(&mut self, shared: &mut Shared, member: MemberId, counters: Counters) {
+        let known = self.0.entry(member).or_default();
+        let highest = Counters {
+            incarnation: known.incarnation.max(counters.incarnation),
+            written: known.written.max(counters.written),
+        };
+        if *known != highest {
+            *known = highest;
+            shared.disk.note_peer(member, highest);
+        }
+    }
+}
+
+impl Handshake {
+    pub(crate) fn new(now: Instant) -> Handshake {
+        Handshake { began: now, ..Handshake::default() }
+    }
+
+    /// Starts the wait for voters that do not answer again.
+    fn wait_again(&mut self, now: Instant) {
+        (self.began, self.has_waited) = (now, false);
+    }
+}
+
+impl Node {
+    /// Loads the stored rows above the applied slot, and applies those that are durably known to be chosen.
+    pub(crate) fn load_rows(&mut self, rows: BTreeMap<Slot, Row>, chosen_through: Slot) {
+        let Some(cluster) = self.shared.cluster else { return };
+        if !mutant!(MissingPromised) {
+            // When the watermark was written, every slot up to it had a row.
+            let missing = self.shared.chosen_through.0 + 1..=chosen_through.0;
+            for slot in missing.map(Slot).filter(|slot| !rows.contains_key(slot)) {
+                self.rows.add_damaged(slot);
+                self.shared.notice(Notice::Damaged { slot, from: None });
+            }
+        }
+        for (slot, mut row) in rows {
+            if slot <= self.shared.chosen_through {
+                continue;
+            }
+            if !row.is_intact(cluster) {
+                if !mutant!(DamagedReadAsEmpty) {
+                    self.rows.add_damaged(slot);
+                }
+                self.shared.notice(Notice::Damaged { slot, from: None });
+                continue;
+            }
+            row.chosen |= slot <= chosen_through;
+            self.rows.load(row);
+        }
+        self.advance();
+    }
+
+    pub(crate) fn init_lifecycle(&mut self, removed: bool, fenced: Option<String>) {
+        self.handshake.nonce = self.shared.random.next();
+        if self.halted {
+            // The member halted while its rows were loaded, at a value that it cannot read.
+            return;
+        }
+        self.lifecycle = match (&self.genesis, fenced) {
+            _ if removed && !mutant!(TombstoneIgnored) => MemberState::Removed,
+            (_, Some(why)) => MemberState::Fenced(why),
+            (None, None) if self.joined.is_some() => MemberState::Joining,
+            (None, None) => MemberState::Uninitialized,
+            (Some(_), None) if self.genesis_confirmed => MemberState::Recovering,
+            (Some(_), None) => MemberState::Joining,
+        };
+        self.try_activate();
+    }
+
+    pub(crate) fn initialize(&mut self, request: RequestId, genesis: Genesis) {
+        let digest = genesis.digest();
+        let outcome = match (&self.genesis, genesis.validate()) {
+            (Some(held), _) if held.is_same_cluster(&genesis) => Ok(AdminOutcome::Initialized(held.digest())),
+            (_, Err(error)) => Err(Rejection::Genesis(error)),
+            (Some(_), Ok(())) => Err(Rejection::OtherGenesis),
+            (None, Ok(())) if !genesis.members.contains_key(&self.shared.me) => {
+                Err(Rejection::NotListed(self.shared.me))
+            }
+            (None, Ok(())) if self.joined.is_some_and(|j| j != (genesis.cluster, digest)) => {
+                Err(Rejection::OtherGenesis)
+            }
+            (None, Ok(())) => {
+                self.adopt_genesis(genesis);
+                self.lifecycle = MemberState::Joining;
+                self.handshake.wait_again(self.clock);
+                for peer in self.shared.connected.clone() {
+                    self.send_hello(peer);
+                }
+                self.try_activate();
+                Ok(AdminOutcome::Initialized(digest))
+            }
+        };
+        self.reply_when_durable(request, outcome);
+    }
+
+    pub(crate) fn join(&mut self, request: RequestId, cluster: ClusterId, digest: Digest) {
+        let held = self.genesis.as_ref().map(|g| (g.cluster, g.digest())).or(self.joined);
+        let outcome = match held {
+            Some(held) if held == (cluster, digest) => Ok(AdminOutcome::Joined),
+            Some((actual, _)) if actual != cluster => Err(Rejection::OtherCluster { actual }),
+            Some(_) => Err(Rejection::OtherGenesis),
+            None => {
+                self.joined = Some((cluster, digest));
+                self.shared.cluster = Some(cluster);
+                self.shared.disk.write(Write::Joined { cluster, digest });
+                self.lifecycle = MemberState::Joining;
+                for peer in self.shared.connected.clone() {
+                    self.send_hello(peer);
+                }
+                Ok(AdminOutcome::Joined)
+            }
+        };
+        self.reply_when_durable(request, outcome);
+    }
+
+    fn reply_when_durable(&mut self, request: RequestId, outcome: Result<AdminOutcome, Rejection>) {
+        match outcome {
+            Ok(outcome) => self.shared.disk.gate(Gated::Admin(request, outcome)),
+            Err(_) => self.shared.output(Output::AdminReply { request, outcome }),
+        }
+    }
+
+    fn adopt_genesis(&mut self, genesis: Genesis) {
+        self.shared.cluster = Some(genesis.cluster);
+        self.shared.system = Some(SystemState::new(&genesis));
+        self.shared.record_chain();
+        self.shared.disk.write(Write::Genesis(genesis.clone()));
+        self.genesis = Some(genesis);
+    }
+
+    /// Whether a message is dropped because its sender has restarted since, or may have.
+    pub fn is_stale(&self, from: MemberId, counters: Counters, message: &Message) -> bool {
+        let is_superseded = counters.incarnation < self.peers.of(from).incarnation;
+        let is_challenged = || self.handshake.successors.challenge(from, counters.incarnation).is_some();
+        // Answer a Hello whatever its counters are: it may be from a disk that was restored from an old copy.
+        (is_superseded || message.is_gated() && is_challenged())
+            && !matches!(message, Message::Hello(_))
+            && !mutant!(IncarnationUnchecked)
+    }
+
+    /// Records the sender's counters, if it has passed its handshake: until then it may be a copy of a member that
+    /// is still running. Returns false if the message is from an earlier incarnation and must be dropped.
+    pub(crate) fn note_counters(&mut self, from: MemberId, counters: Counters, message: &Message) -> bool {
+        if self.is_stale(from, counters, message) {
+            let is_superseded = counters.incarnation < self.peers.of(from).incarnation;
+            let challenge = self.handshake.successors.challenge(from, counters.incarnation);
+            self.report_dropped(from, challenge.filter(|_| !is_superseded));
+            return false;
+        }
+        let successors = &mut self.handshake.successors;
+        match message {
+            Message::Hello(hello) => successors.note_hello(from, counters.incarnation, hello.nonce),
+            Message::Welcome(welcome) => successors.note_welcome(from, counters.incarnation, welcome.nonce),
+            _ => {}
+        }
+        if message.proves_handshake() || mutant!(UnconfirmedPeerRemembered) {
+            self.peers.remember(&mut self.shared, from, counters);
+        }
+        true
+    }
+
+    /// Tells a peer that its message is dropped, at most once per heartbeat interval: with the incarnation that
+    /// has superseded it, or with a challenge to prove that it is running. If the message was only late, the newer
+    /// incarnation gets this, and nothing follows.
+    fn report_dropped(&mut self, to: MemberId, challenge: Option<u64>) {
+        if let Some(genesis) = &self.genesis
+            && self.handshake.superseded.insert(to)
+        {
+            let genesis = genesis.digest();
+            match challenge {
+                Some(nonce) => self.send_after_genesis(to, Hello { nonce, genesis, needs_genesis: false }),
+                None => self.send_after_genesis(to, self.welcome(to, 0, genesis)),
+            }
+        }
+    }
+
+    /// The counters that heartbeats carry, so that followers can recognize an old copy of each other's disks.
+    pub(crate) fn member_counters(&self) -> Vec<(MemberId, Counters)> {
+        let members = self.shared.state().configurations.latest().members.keys();
+        members.filter_map(|member| Some((*member, *self.peers.0.get(member)?))).collect()
+    }
+
+    /// Records the counters that peer `from` has seen.
+    pub(crate) fn note_gossip(&mut self, from: MemberId, gossip: &[(MemberId, Counters)]) {
+        for &(member, counters) in gossip {
+            if member == self.shared.me {
+                self.fence_if_behind(from, counters);
+            } else {
+                self.peers.remember(&mut self.shared, member, counters);
+            }
+        }
+    }
+
+    fn wants_handshake(&self) -> bool {
+        matches!(self.lifecycle, MemberState::Recovering | MemberState::Joining)
+    }
+
+    pub(crate) fn send_hello(&mut self, to: MemberId) {
+        if !self.wants_handshake() || self.shared.cluster.is_none() {
+            return;
+        }
+        let digest = self.genesis.as_ref().map(Genesis::digest).or(self.joined.map(|(_, digest)| digest));
+        let Some(genesis) = digest else { return };
+        self.handshake.joining_peers.insert(to);
+        let needs_genesis = self.genesis.is_none();
+        self.send_after_genesis(to, Hello { nonce: self.handshake.nonce, genesis, needs_genesis });
+    }
+
+    /// Sends a message that tells a peer that this member holds the genesis. Before that is on disk, the message waits
+    /// for it: a crash would make it false, and the peer may vote because of it.
+    fn send_after_genesis(&mut self, to: MemberId, message: impl Into<Message>) {
+        if self.lifecycle == MemberState::Joining && self.genesis.is_some() && !self.shared.disk.is_settled()
+        {
+            self.shared.disk.gate(Gated::Send(to, message.into()));
+        } else {
+            self.shared.send(to, message);
+        }
+    }
+
+    pub(crate) fn resend_hello(&mut self, now: Instant) {
+        self.handshake.superseded.clear();
+        let waited = now.since(self.handshake.began);
+        self.handshake.has_waited |= waited >= self.shared.settings().timeout * HANDSHAKE_WAIT_TIMEOUTS;
+        // The members whose responses are needed may have changed: a recovering member learns newer
+        // configurations.
+        self.try_activate();
+        if !self.wants_handshake() {
+            return;
+        }
+        let mut peers = self.handshake.joining_peers.clone();
+        if let Some(system) = &self.shared.system {
+            peers.extend(system.configurations.latest().members.keys());
+            peers.extend(self.phase_one_voters());
+        }
+        peers.remove(&self.shared.me);
+        for peer in peers {
+            let done = match self.lifecycle {
+                MemberState::Joining => self.handshake.agreed.contains(&peer),
+                _ => self.handshake.responders.contains(&peer) && !self.is_polling_voters(),
+            };
+            if !done {
+                self.send_hello(peer);
+            }
+        }
+    }
+
+    /// Answers a handshake. This needs no vote, so recovering members can answer each other.
+    pub(crate) fn handle_hello(&mut self, from: MemberId, hello: Hello) {
+        let Hello { nonce, genesis, needs_genesis } = hello;
+        let Some(held) = &self.genesis else { return };
+        let (digest, encoded) = (held.digest(), held.encode());
+        if digest != genesis {
+            return;
+        }
+        let full_genesis = needs_genesis.then_some(encoded);
+        if !needs_genesis {
+            self.handshake.agreed.insert(from);
+            self.try_activate();
+        }
+        let welcome = Welcome { full_genesis, ..self.welcome(from, nonce, digest) };
+        self.send_after_genesis(from, welcome);
+    }
+
+    fn welcome(&self, to: MemberId, nonce: u64, genesis: Digest) -> Welcome {
+        Welcome {
+            nonce,
+            remembered: self.peers.of(to),
+            gossip: self.peers.0.iter().map(|(&member, &counters)| (member, counters)).collect(),
+            genesis,
+            full_genesis: None,
+            chosen_through: self.shared.chosen_through,
+            promised: self.promised,
+            last_slot: self.last_slot(),
+        }
+    }
+
+    pub(crate) fn handle_welcome(&mut self, from: MemberId, mut welcome: Welcome) {
+        let Welcome { nonce, remembered, genesis, chosen_through, .. } = welcome;
+        self.catch_up.note_chosen(from, chosen_through);
+        if nonce != self.handshake.nonce {
+            if remembered.incarnation > self.shared.incarnation {
+                self.fence_if_behind(from, remembered);
+            }
+            return;
+        }
+        let full_genesis = welcome.full_genesis.take();
+        if let (None, Some((_, digest)), Some(bytes)) = (&self.genesis, self.joined, full_genesis) {
+            match Genesis::decode(bytes) {
+                Ok(full) if full.digest() == digest => {
+                    let is_bootstrap_member = full.members.contains_key(&self.shared.me);
+                    self.adopt_genesis(full);
+                    // A bootstrap member that was told to join still has to know that every other bootstrap member
+                    // holds the genesis: others conclude that from its vote.
+                    if !is_bootstrap_member {
+                        self.confirm_genesis();
+                        self.lifecycle = MemberState::Active;
+                    }
+                }
+                _ => return,
+            }
+        }
+        if self.genesis.as_ref().map(Genesis::digest) != Some(genesis) {
+            return;
+        }
+        self.fence_if_behind(from, remembered);
+        self.note_gossip(from, &welcome.gossip);
+        self.note_voter_state(from, &welcome);
+        self.handshake.agreed.insert(from);
+        self.handshake.responders.insert(from);
+        self.try_activate();
+    }
+
+    /// Fences this member if a live peer remembers higher counters than this disk shows. The disk was then
+    /// restored from an old copy and has forgotten promises, so it must never vote again.
+    fn fence_if_behind(&mut self, by: MemberId, remembered: Counters) {
+        let own =
+            Counters { incarnation: self.shared.incarnation, written: self.shared.disk.durable_written() };
+        let is_behind = remembered.incarnation > own.incarnation || remembered.written > own.written;
+        let is_inactive =
+            matches!(self.lifecycle, MemberState::Fenced(_) | MemberState::Halted(_) | MemberState::Removed);
+        if !is_behind || is_inactive || mutant!(IncarnationUnchecked) {
+            return;
+        }
+        let cause = match self.lifecycle == MemberState::Active && remembered.incarnation > own.incarnation {
+            true => "it has a duplicate identity, was superseded by a running copy of its volume,",
+            false => "it was restored from an older copy",
+        };
+        let why = format!(
+            "this disk shows boot {} and write {}, but {by} remembers boot {} and write {}: {cause} and is \
+             fenced; replace this member",
+            own.incarnation, own.written, remembered.incarnation, remembered.written
+        );
+        self.shared.disk.write(Write::Fenced(why.clone()));
+        self.shared.notice(Notice::Fenced(why.clone()));
+        self.lifecycle = MemberState::Fenced(why);
+        self.deactivate("fenced");
+    }
+
+    /// Ends the wait of a bootstrap member that has waited for a while and hears a candidate or a leader. That member
+    /// knows that every bootstrap member has this genesis, and a bootstrap member that has not answered yet may be lost
+    /// permanently. This disk may be an old copy, so the member continues as after a restart.
+    pub(crate) fn note_voter_contact(&mut self, from: MemberId) {
+        let waits = self.lifecycle == MemberState::Joining && self.genesis.is_some();
+        if waits && self.handshake.has_waited && self.handshake.agreed.contains(&from) {
+            self.confirm_genesis();
+            self.lifecycle = MemberState::Recovering;
+            // The peer that remembers the highest counters of this disk may be slower than a quorum.
+            self.handshake.wait_again(self.clock);
+            self.try_activate();
+        }
+    }
+
+    fn confirm_genesis(&mut self) {
+        if !self.genesis_confirmed {
+            self.genesis_confirmed = true;
+            self.shared.disk.write(Write::GenesisConfirmed);
+        }
+    }
+
+    /// Activates the member if it may vote. Joining ends when every bootstrap member has this genesis.
+    /// Recovering ends when every voter of every configuration in force or pending has answered, or after a
+    /// wait, when a quorum including this member has. The wait is needed because the peer that remembers this
+    /// disk's highest counters may be slower than a quorum (docs: decisions/0008).
+    fn try_activate(&mut self) {
+        let Some(genesis) = &self.genesis else { return };
+        match self.lifecycle {
+            MemberState::Joining => {
+                let mut agreed = self.handshake.agreed.clone();
+                agreed.insert(self.shared.me);
+                if genesis.members.keys().all(|m| agreed.contains(m)) {
+                    self.confirm_genesis();
+                    self.lifecycle = MemberState::Active;
+                }
+            }
+            MemberState::Recovering => {
+                let mut responders = self.handshake.responders.clone();
+                responders.insert(self.shared.me);
+                let next = self.shared.chosen_through.next();
+                let configurations = &self.shared.state().configurations;
+                let waits = !self.handshake.has_waited && !mutant!(StartDoesNotWait);
+                let suffices = |c: &Configuration| match waits {
+                    true => c.voters().all(|voter| responders.contains(&voter)),
+                    false => c.has_quorum(&responders),
+                };
+                if configurations.from(next).all(suffices) && self.try_adopt_promise() {
+                    self.lifecycle = MemberState::Active;
+                }
+            }
+            MemberState::Uninitialized
+            | MemberState::Active
+            | MemberState::Fenced(_)
+            | MemberState::Halted(_)
+            | MemberState::Removed => {}
+        }
+    }
+
+    /// Whether to ignore a message because its sender was removed. Removed members may not campaign once the
+    /// configuration without them is in force. As acceptors they are heard until they retire.
+    pub(crate) fn is_rejected_sender(&self, from: MemberId, message: &Message) -> bool {
+        let campaigns = matches!(message, Message::PreVote(_) | Message::Prepare(_));
+        let configurations = &self.shared.state().configurations;
+        campaigns
+            && configurations.removed_in(from).is_some()
+            && configurations.from(self.shared.chosen_through.next()).all(|c| !c.is_voter(from))
+    }
+
+    /// Tells a lagging member how far the log goes, so that it asks for the entry that removed it.
+    pub(crate) fn send_chosen_position(&mut self, to: MemberId) {
+        let (trim_through, chosen_through) = (self.shared.trim_through, self.shared.chosen_through);
+        self.shared.send(
+            to,
+            Learned { from: chosen_through.next(), trim_through, chosen_through, rows: Vec::new() },
+        );
+    }
+
+    /// Retires this member: the prefix in which it voted is safe without it. Only an applied entry that
+    /// removes this very id creates a tombstone.
+    pub(crate) fn handle_retire(&mut self, Retire { version, slot }: Retire) {
+        if self.shared.state().configurations.removed_in(self.shared.me) != Some(slot) {
+            return;
+        }
+        self.shared.disk.write(Write::Tombstone { version, slot });
+        self.lifecycle = MemberState::Removed;
+        self.shared.notice(Notice::Removed);
+        self.deactivate("removed");
+    }
+
+    /// Ends every role of this member and answers all waiting requests.
+    pub(crate) fn deactivate(&mut self, why: &'static str) {
+        self.step_down(why);
+        self.forget_leader();
+        self.appends.reject_all(&mut self.shared, &self.lifecycle);
+        self.reads.reject_all(&mut self.shared, &self.lifecycle);
+        self.membership.reject_all(&mut self.shared, &self.lifecycle);
+    }
+}

@@ -1,0 +1,99 @@
+//! Learning which slots are chosen, and applying them (docs: protocol.md, "Leader" rule 6).
+
+pub(crate) mod catch_up;
+pub(crate) mod catch_up_rate;
+pub(crate) mod row_repair;
+pub(crate) mod snapshots;
+
+use super::Node;
+use super::proposer::Phase;
+use crate::io::{Applied, Notice, Output};
+use crate::state_machine::Effect;
+use crate::status::MemberState;
+use crate::types::{Ballot, Index, Slot};
+use alloc::vec::Vec;
+use bytes::Bytes;
+
+impl Node {
+    /// The leader under `ballot` reports that every slot up to `through` is chosen. This member knows the
+    /// value of a slot only if its row has *exactly* that ballot; otherwise it asks for the value.
+    pub(crate) fn note_chosen_by_leader(&mut self, ballot: Ballot, through: Slot) {
+        self.catch_up.note_chosen(ballot.member, through);
+        if through <= self.shared.chosen_through {
+            return;
+        }
+        self.rows.note_chosen_through(ballot, through, self.shared.window());
+        self.advance();
+    }
+
+    /// Applies chosen rows up to the first gap.
+    pub(crate) fn advance(&mut self) {
+        while !self.halted
+            && let Some((slot, value)) = self.rows.take_chosen(&self.shared)
+        {
+            self.apply(slot, value);
+        }
+    }
+
+    fn apply(&mut self, slot: Slot, bytes: Bytes) {
+        let read = self.decode_cache.take(slot, &bytes).map_or_else(|| self.read_value(&bytes), Ok);
+        let Some(system) = self.shared.system.as_mut() else { return };
+        let effect = match read {
+            Ok(value) => system.apply_decoded(slot, &bytes, value),
+            Err(_) => {
+                // Guessing would make this member diverge, so it halts and reports why.
+                self.step_down("an undecodable value was chosen");
+                self.halted = true;
+                self.lifecycle = MemberState::Halted(
+                    "it met a chosen entry that it cannot read: run the version that wrote it, or a newer one".into(),
+                );
+                return self.shared.notice(Notice::Undecodable { slot });
+            }
+        };
+        self.shared.chosen_through = slot;
+        self.shared.record_chain();
+        self.catch_up.note_progress();
+        self.rate_limiter.note_applied(
+            bytes.len(),
+            matches!(&effect, Effect::Batch { entries, .. } if !entries.is_empty()),
+        );
+        if let Some(proposer) = self.proposer.as_mut() {
+            proposer.remove_in_flight(slot);
+        }
+        let (mut first, mut time, mut entries, mut skipped) = (Index(0), None, Vec::new(), Vec::new());
+        match effect {
+            Effect::None => {}
+            Effect::LeaderStart(ballot) => self.apply_leader_start(slot, ballot),
+            Effect::Batch { first: index, time: at, entries: added, skipped: not_added, commands } => {
+                self.log_time_seen = Some(self.clock);
+                self.shared.disk.note_applied(added.len());
+                (first, time, entries, skipped) = (index, at, added, not_added);
+                for command in commands {
+                    self.complete_command(command);
+                }
+            }
+            Effect::Configuration { operation, result } => self.apply_configuration(operation, result),
+            Effect::SnapshotPoint => self.snapshots.take(&mut self.shared, slot),
+            Effect::Trim(point) => self.snapshots.trim(&mut self.shared, point),
+        }
+        self.shared.output(Output::Applied(Applied { slot, first, time, entries, skipped }));
+        self.reads.complete_ready(&mut self.shared);
+    }
+
+    /// LeaderStart settles every earlier ballot: what was proposed under one and is not applied by now never
+    /// will be (docs: decisions/0002).
+    fn apply_leader_start(&mut self, slot: Slot, ballot: Ballot) {
+        self.shared.disk.note_system_changed();
+        let serving =
+            self.proposer.as_mut().filter(|p| p.ballot == ballot && p.phase == Phase::Proposed(slot));
+        if let Some(proposer) = serving {
+            proposer.phase = Phase::Serving(slot);
+            proposer.probe = None;
+            // Count the time since the last leader's newest batch, as far as this member saw it pass.
+            proposer.last_batch_at = proposer.last_batch_at.or(self.log_time_seen);
+            let epoch = self.shared.state().fencing_epoch();
+            self.shared.notice(Notice::Leading { ballot, epoch });
+        }
+        self.appends.settle_before(&mut self.shared, ballot);
+    }
+}

@@ -1,0 +1,119 @@
+//! Rows of applied slots that this disk has lost, fetched from other members (docs: protocol.md, "Integrity";
+//! decisions/0017).
+
+use super::catch_up::CatchUp;
+use crate::messages::LearnRequest;
+use crate::node::shared::Shared;
+use crate::types::{Instant, MemberId, Slot};
+use alloc::collections::BTreeSet;
+
+/// Lost rows are requested together if at most this number of other rows is between them.
+const GAP: u64 = 8;
+/// Maximum number of lost rows in one request. A response holds no more, and each request visits them all.
+const MAX_RUN: usize = 16_384;
+/// Maximum number of times that a leader doubles its wait before it steps down because of a lost row.
+const MAX_DOUBLINGS: u32 = 8;
+
+/// The repair of rows at or below the applied slot that this disk has lost.
+#[derive(Debug, Default)]
+pub(crate) struct RowRepair {
+    slots: BTreeSet<Slot>,
+    /// The next slot to request. Lower ones are skipped for now, since no peer could supply them.
+    resume_at: Slot,
+    /// Number of requests since rows last arrived.
+    failed_attempts: usize,
+    /// The member to ask next, once this disk has written enough of what arrived.
+    next: Option<MemberId>,
+    /// Since when rows are missing.
+    since: Option<Instant>,
+    /// Number of times that this member gave up leadership because of them.
+    step_downs: u32,
+}
+
+impl RowRepair {
+    pub(crate) fn slots(&self) -> &BTreeSet<Slot> {
+        &self.slots
+    }
+
+    pub(crate) fn add(&mut self, slot: Slot) {
+        self.slots.insert(slot);
+    }
+
+    /// Returns whether the row of the slot was missing. The caller writes it again.
+    pub(crate) fn remove(&mut self, slot: Slot) -> bool {
+        self.slots.remove(&slot)
+    }
+
+    /// The first and last of the next rows to request together. At least one row must be missing.
+    fn run(&self) -> (Slot, Slot) {
+        let first = self.slots.range(self.resume_at..).next().or(self.slots.first());
+        let first = first.copied().unwrap_or_default();
+        let mut last = first;
+        for slot in self.slots.range(first..).take(MAX_RUN) {
+            if slot.0 > last.0 + GAP {
+                break;
+            }
+            last = *slot;
+        }
+        (first, last)
+    }
+
+    /// Requests rows once per heartbeat interval, unless a fetch is paused until this disk catches up.
+    pub(crate) fn beat(&mut self, shared: &mut Shared, now: Instant, catch_up: &mut CatchUp) {
+        if self.next.is_none() {
+            self.fetch(shared, now, catch_up, None);
+        }
+    }
+
+    /// Records that `source` sent rows. It is asked for more, as fast as this disk can write them.
+    pub(crate) fn note_received(&mut self, source: MemberId) {
+        (self.since, self.failed_attempts) = (None, 0);
+        self.next = Some(source);
+    }
+
+    /// Requests more rows, unless too much is still waiting for the disk.
+    pub(crate) fn fetch_more(&mut self, shared: &mut Shared, now: Instant, catch_up: &mut CatchUp) {
+        if !shared.has_learn_backlog()
+            && let Some(from) = self.next.take()
+        {
+            self.fetch(shared, now, catch_up, Some(from));
+        }
+    }
+
+    /// Requests rows from `source`, or else from each peer in turn.
+    fn fetch(&mut self, shared: &mut Shared, now: Instant, catch_up: &mut CatchUp, source: Option<MemberId>) {
+        self.slots = self.slots.split_off(&shared.trim_through.next());
+        if self.slots.is_empty() || shared.connected.is_empty() {
+            (self.since, self.step_downs, self.failed_attempts) = (None, 0, 0);
+            return;
+        }
+        self.since.get_or_insert(now);
+        if self.failed_attempts >= shared.connected.len() {
+            let (_, through) = self.run();
+            (self.resume_at, self.failed_attempts) = (through.next(), 0);
+        }
+        let (from, through) = self.run();
+        let turn = usize::try_from(catch_up.next_attempt() % shared.connected.len() as u64).unwrap_or(0);
+        let source = source.filter(|source| shared.connected.contains(source));
+        if let Some(to) = source.or_else(|| shared.connected.iter().nth(turn).copied()) {
+            self.failed_attempts += 1;
+            shared.send(to, LearnRequest { from, through, retries: 0 });
+        }
+    }
+
+    /// Whether this leader should step down, because for two election timeouts no member could supply a row
+    /// that it has lost. It may be the only member that knows the slot to be chosen, while others have the
+    /// value only as accepted: then a new leader's phase 1 brings it back. This member may be elected again
+    /// before the others are ready, so it steps down again, but later each time: if no member has the value,
+    /// another leader does not help.
+    pub(crate) fn should_step_down(&mut self, shared: &Shared, now: Instant) -> bool {
+        let timeout = shared.settings().timeout * (2 << self.step_downs.min(MAX_DOUBLINGS));
+        let timed_out = self.since.is_some_and(|since| now.since(since) >= timeout);
+        if !timed_out || self.slots.is_empty() {
+            return false;
+        }
+        self.step_downs += 1;
+        self.since = None;
+        true
+    }
+}

@@ -1,0 +1,438 @@
+//! Snapshots: taken at snapshot points, fetched by a member that is behind the trim, installed in one step (docs:
+//! protocol.md, "Snapshots, checkpoints, trim").
+//!
+//! All members take snapshots at the same slots, so a snapshot has the same bytes everywhere and an
+//! interrupted fetch may continue from another member. A member serves the snapshot that its log begins with,
+//! so the receiver can then learn every slot that is not trimmed.
+
+use super::catch_up_rate::{CatchUpRequest, RateLimiter};
+use crate::io::{Notice, Output, Rejection};
+use crate::limits;
+use crate::messages::{SnapshotChunk, SnapshotRequest};
+use crate::node::Node;
+use crate::node::shared::Shared;
+use crate::state_machine::{SnapshotPoint, SystemState};
+use crate::storage::{Gated, Write};
+use crate::types::{Instant, MemberId, Slot};
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use bytes::Bytes;
+use core::time::Duration;
+use xxhash_rust::xxh3::xxh3_128;
+
+/// Number of heartbeat intervals after which an unused snapshot is dropped from memory.
+const IDLE_BEATS: u32 = 20;
+/// How often each peer is asked for a damaged snapshot.
+const REPAIR_ROUNDS: usize = 3;
+
+/// The snapshots of this disk, and the one that is being fetched. However many there are, at most one is kept
+/// in memory, while it is served (docs: reliability.md, "Bounds").
+#[derive(Debug, Default, Clone)]
+pub(crate) struct Snapshots {
+    /// Snapshots that are on disk or being written, with their digests if known.
+    held: BTreeMap<Slot, Option<u128>>,
+    /// The newest snapshot that is on disk.
+    durable: Slot,
+    loaded: Option<CachedSnapshot>,
+    /// The snapshot that is being read from disk, and the offset that each waiting member asked for.
+    reading: Option<(Slot, BTreeMap<MemberId, u64>)>,
+    repair: Option<Repair>,
+    fetch: Option<Fetch>,
+}
+
+/// The snapshot in memory.
+#[derive(Debug, Clone)]
+struct CachedSnapshot {
+    slot: Slot,
+    digest: u128,
+    state: Bytes,
+    idle: u32,
+}
+
+/// A damaged snapshot that is being fetched from a peer, since all members have the same bytes for the same
+/// slot.
+#[derive(Debug, Clone)]
+struct Repair {
+    slot: Slot,
+    bytes: Vec<u8>,
+    requested_at: Instant,
+    /// Number of requests since the last received part.
+    tries: usize,
+    /// Number of complete copies that were not the right bytes.
+    bad_copies: usize,
+}
+
+/// The consecutive parts of one snapshot from its first byte on. All but the last are on disk or being
+/// written.
+#[derive(Debug, Clone)]
+struct Fetch {
+    parts: Vec<SnapshotChunk>,
+    /// When the next part was requested, and since when no part arrived; both since this start.
+    requested_at: Option<Instant>,
+    since: Option<Instant>,
+}
+
+impl Fetch {
+    fn slot(&self) -> Slot {
+        self.parts.last().map_or(Slot(0), |part| part.slot)
+    }
+
+    /// Whether a part belongs to the same snapshot.
+    fn is_of(&self, part: &SnapshotChunk) -> bool {
+        self.parts.last().is_some_and(|last| part.is_same_snapshot(last))
+    }
+
+    /// The offset of the next part.
+    fn end(&self) -> u64 {
+        self.parts.last().map_or(0, SnapshotChunk::end)
+    }
+
+    fn bytes(&self) -> Bytes {
+        let mut bytes = Vec::with_capacity(usize::try_from(self.end()).unwrap_or(0));
+        self.parts.iter().for_each(|part| bytes.extend_from_slice(&part.bytes));
+        bytes.into()
+    }
+}
+
+impl Snapshots {
+    /// Takes the contents of a disk: its snapshots, and the parts of one that was being fetched.
+    pub(crate) fn new(held: BTreeMap<Slot, Bytes>, parts: Vec<SnapshotChunk>) -> Snapshots {
+        let durable = held.last_key_value().map_or(Slot(0), |(slot, _)| *slot);
+        let fetch = (!parts.is_empty()).then_some(Fetch { parts, requested_at: None, since: None });
+        // A snapshot without bytes is only listed: it was not read.
+        let digest = |state: Bytes| (!state.is_empty()).then(|| xxh3_128(&state));
+        let held = held.into_iter().map(|(slot, state)| (slot, digest(state))).collect();
+        Snapshots { held, durable, fetch, ..Snapshots::default() }
+    }
+
+    /// Bytes of the snapshots in memory, without the one that is being fetched.
+    pub(crate) fn bytes(&self) -> usize {
+        let loaded = self.loaded.as_ref().map_or(0, |loaded| loaded.state.len());
+        loaded + self.repair.as_ref().map_or(0, |repair| repair.bytes.len())
+    }
+
+    pub(crate) fn durable_through(&self) -> Slot {
+        self.durable
+    }
+
+    /// Writes a snapshot of the system state at a snapshot point that was just applied.
+    pub(crate) fn take(&mut self, shared: &mut Shared, slot: Slot) {
+        let Some(system) = &shared.system else { return };
+        let state = system.encode();
+        let digest = Some(xxh3_128(&state));
+        if self.held.get(&slot) == Some(&digest) {
+            // The snapshot point is applied again after a start; its snapshot is already on disk.
+            return;
+        }
+        self.held.insert(slot, digest);
+        shared.disk.write(Write::Snapshot { slot, state });
+        shared.disk.gate(Gated::Snapshot(slot));
+    }
+
+    /// Heals a snapshot that the driver found damaged on the disk: from memory, whose bytes were checked when
+    /// they were read, or else from a peer, which has the same bytes.
+    pub(crate) fn handle_damaged(&mut self, shared: &mut Shared, now: Instant, slot: Slot) {
+        let Some(digest) = self.held.get(&slot).copied().filter(|_| slot >= shared.trim_through) else {
+            return;
+        };
+        let loaded = self.loaded.as_ref();
+        let intact = loaded.filter(|l| l.slot == slot && digest.is_none_or(|digest| digest == l.digest));
+        if let Some(state) = intact.map(|loaded| loaded.state.clone()) {
+            shared.notice(Notice::DamagedSnapshot { slot, healed: true });
+            return shared.disk.write(Write::Snapshot { slot, state });
+        }
+        if self.repair.is_none() {
+            self.repair =
+                Some(Repair { slot, bytes: Vec::new(), requested_at: now, tries: 0, bad_copies: 0 });
+            self.request_repair(shared, now);
+        }
+    }
+
+    /// Asks the next peer for the missing part of a damaged snapshot.
+    fn request_repair(&mut self, shared: &mut Shared, now: Instant) {
+        let Some(repair) = &mut self.repair else { return };
+        let (slot, offset, turn) = (repair.slot, repair.bytes.len() as u64, repair.tries + repair.bad_copies);
+        let peers = shared.connected.len();
+        let is_exhausted =
+            repair.tries >= peers * REPAIR_ROUNDS || repair.bad_copies >= peers * REPAIR_ROUNDS;
+        (repair.requested_at, repair.tries) = (now, repair.tries + 1);
+        if is_exhausted || slot < shared.trim_through {
+            self.repair = None;
+            return shared.notice(Notice::DamagedSnapshot { slot, healed: false });
+        }
+        if let Some(to) = shared.connected.iter().nth(turn % peers).copied() {
+            shared.send(to, SnapshotRequest { slot, offset });
+        }
+    }
+
+    /// Handles a part of a snapshot that is damaged on this disk.
+    fn handle_repair_part(
+        &mut self,
+        shared: &mut Shared,
+        now: Instant,
+        from: MemberId,
+        part: &SnapshotChunk,
+    ) {
+        let SnapshotChunk { total, offset, ref bytes, .. } = *part;
+        let Some(repair) = &mut self.repair else { return };
+        let slot = repair.slot;
+        if offset != repair.bytes.len() as u64 || total > limits::SNAPSHOT_BYTES || bytes.is_empty() {
+            return;
+        }
+        repair.bytes.extend_from_slice(bytes);
+        (repair.requested_at, repair.tries) = (now, 0);
+        let end = repair.bytes.len() as u64;
+        if end < total {
+            return shared.send(from, SnapshotRequest { slot, offset: end });
+        }
+        let state: Bytes = core::mem::take(&mut repair.bytes).into();
+        let digest = xxh3_128(&state);
+        let known = self.held.get(&slot).copied().flatten();
+        let is_valid = known.is_none_or(|known| known == digest)
+            && SystemState::decode(state.clone()).is_ok_and(|system| system.applied == slot);
+        if !is_valid {
+            repair.bad_copies += 1;
+            return self.request_repair(shared, now);
+        }
+        self.repair = None;
+        self.held.insert(slot, Some(digest));
+        shared.notice(Notice::DamagedSnapshot { slot, healed: true });
+        shared.disk.write(Write::Snapshot { slot, state });
+    }
+
+    /// Drops an unused snapshot from memory, and asks the next peer if one does not answer.
+    pub(crate) fn beat(&mut self, shared: &mut Shared, now: Instant) {
+        self.loaded.iter_mut().for_each(|loaded| loaded.idle += 1);
+        self.loaded = self.loaded.take().filter(|loaded| loaded.idle < IDLE_BEATS);
+        let timeout = shared.settings().heartbeat * 3;
+        if self.repair.as_ref().is_some_and(|repair| now.since(repair.requested_at) >= timeout) {
+            self.request_repair(shared, now);
+        }
+    }
+
+    /// A snapshot was read from the disk: sends the waiting members their parts.
+    pub(crate) fn handle_read(
+        &mut self,
+        shared: &mut Shared,
+        rate_limiter: &mut RateLimiter,
+        now: Instant,
+        slot: Slot,
+        state: Option<Bytes>,
+    ) {
+        if self.reading.as_ref().is_none_or(|(reading, _)| *reading != slot) {
+            return;
+        }
+        let Some((_, waiting)) = self.reading.take() else { return };
+        let Some(state) = state else { return };
+        let Some(held) = self.held.get_mut(&slot) else { return };
+        let digest = xxh3_128(&state);
+        if *held.get_or_insert(digest) != digest {
+            return self.handle_damaged(shared, now, slot);
+        }
+        self.loaded = Some(CachedSnapshot { slot, digest, state, idle: 0 });
+        for (member, offset) in waiting {
+            self.send_part(shared, rate_limiter, now, member, SnapshotRequest { slot, offset });
+        }
+    }
+
+    pub(crate) fn note_durable(&mut self, slot: Slot) {
+        self.durable = self.durable.max(slot);
+    }
+
+    /// Applies a trim to `point`. This member deletes only what its own snapshot covers.
+    pub(crate) fn trim(&mut self, shared: &mut Shared, point: SnapshotPoint) {
+        if point.slot <= shared.trim_through || !self.held.contains_key(&point.slot) {
+            return;
+        }
+        shared.trim_through = point.slot;
+        self.held.retain(|slot, _| *slot >= point.slot);
+        shared.disk.write(Write::Trim { through: point.slot });
+        shared.disk.note_system_changed();
+        shared.output(Output::Trimmed { slot: point.slot, index: point.index });
+    }
+
+    /// Asks for a snapshot, one at a time, because `from` cannot serve the log from this member's position. A
+    /// fetch without progress for two election timeouts is dropped, since no member may have the rest of that
+    /// snapshot any more.
+    pub(crate) fn request(&mut self, shared: &mut Shared, now: Instant, from: MemberId) {
+        let limit = shared.settings().timeout * 2;
+        let bounds = shared.bounds;
+        let transit = |fetch: &Fetch| bounds.transit(fetch.parts.last().map_or(0, |part| part.bytes.len()));
+        let is_alive =
+            |fetch: &Fetch| fetch.since.is_none_or(|since| now.since(since) < limit + transit(fetch));
+        self.fetch = self.fetch.take().filter(is_alive);
+        let timeout = shared.settings().heartbeat * 3 + self.fetch.as_ref().map_or(Duration::ZERO, transit);
+        let (slot, offset) = match &mut self.fetch {
+            Some(Fetch { requested_at: Some(requested_at), .. }) if now.since(*requested_at) < timeout => {
+                return;
+            }
+            Some(fetch) => {
+                fetch.requested_at = Some(now);
+                fetch.since.get_or_insert(now);
+                (fetch.slot(), fetch.end())
+            }
+            None => (Slot(0), 0),
+        };
+        shared.send(from, SnapshotRequest { slot, offset });
+    }
+
+    /// Serves a part of the snapshot that this member's log begins with. If the requested one is gone, it
+    /// sends the beginning of the current one.
+    pub(crate) fn send_part(
+        &mut self,
+        shared: &mut Shared,
+        rate_limiter: &mut RateLimiter,
+        now: Instant,
+        to: MemberId,
+        request: SnapshotRequest,
+    ) {
+        let SnapshotRequest { slot, offset } = request;
+        // Only a member whose own copy is damaged asks for another snapshot.
+        let is_repair = slot > shared.trim_through && self.held.contains_key(&slot);
+        let serves = if is_repair { slot } else { shared.trim_through };
+        let offset = if slot == serves { offset } else { 0 };
+        if !self.held.contains_key(&serves) {
+            return;
+        }
+        let loaded = self.loaded.as_mut().filter(|loaded| loaded.slot == serves);
+        let Some(CachedSnapshot { digest, state, idle, .. }) = loaded else {
+            return self.read(shared, serves, to, offset);
+        };
+        *idle = 0;
+        let (digest, state) = (*digest, state.clone());
+        let begin = usize::try_from(offset).unwrap_or(usize::MAX).min(state.len());
+        let end = begin.saturating_add(rate_limiter.part_bytes(&shared.bounds)).min(state.len());
+        let chunk = SnapshotChunk {
+            slot: serves,
+            total: state.len() as u64,
+            digest,
+            offset: begin as u64,
+            bytes: state.slice(begin..end),
+        };
+        shared.send(to, chunk);
+        rate_limiter.note_served(&shared.bounds, now, to, CatchUpRequest::Snapshot(request), end - begin);
+        rate_limiter.charge(shared, now, end - begin, 0);
+    }
+
+    /// Reads a snapshot from the disk, one at a time. A member that waits for another one has to ask again.
+    fn read(&mut self, shared: &mut Shared, slot: Slot, to: MemberId, offset: u64) {
+        let begins = self.reading.is_none();
+        let (of, waiting) = self.reading.get_or_insert((slot, BTreeMap::new()));
+        if *of != slot {
+            return;
+        }
+        waiting.insert(to, offset);
+        if begins {
+            // Drop the last snapshot from memory before the next is read.
+            self.loaded = None;
+            shared.output(Output::ReadSnapshot { slot });
+        }
+    }
+
+    /// Handles a part of a snapshot. The next one is requested when this one has arrived. Returns the whole
+    /// snapshot, decoded and encoded, when this was its last part.
+    fn handle_part(
+        &mut self,
+        shared: &mut Shared,
+        now: Instant,
+        from: MemberId,
+        part: SnapshotChunk,
+    ) -> Option<(SystemState, Bytes)> {
+        let SnapshotChunk { slot, total, digest, offset, .. } = part;
+        if self.repair.as_ref().is_some_and(|repair| repair.slot == slot) {
+            self.handle_repair_part(shared, now, from, &part);
+            return None;
+        }
+        if slot <= shared.chosen_through || total > limits::SNAPSHOT_BYTES {
+            self.fetch = self.fetch.take().filter(|fetch| fetch.slot() != slot);
+            return None;
+        }
+        if part.bytes.is_empty() {
+            return None;
+        }
+        let begins = offset == 0;
+        let next = match &mut self.fetch {
+            Some(fetch) if fetch.parts.last().is_some_and(|last| part.follows(last)) => fetch,
+            // A newer snapshot replaces the one that is being fetched. Parts of an older one and duplicates are late.
+            Some(fetch) if !begins || fetch.slot() > slot || fetch.is_of(&part) => return None,
+            None if !begins => return None,
+            other => other.insert(Fetch { parts: Vec::new(), requested_at: None, since: None }),
+        };
+        if part.end() > total {
+            return None;
+        }
+        let end = part.end();
+        next.parts.push(part.clone());
+        (next.requested_at, next.since) = (Some(now), Some(now));
+        if end < total {
+            shared.disk.write(Write::SnapshotPart(part));
+            shared.send(from, SnapshotRequest { slot, offset: end });
+            return None;
+        }
+        let state = self.fetch.take()?.bytes();
+        if xxh3_128(&state) == digest
+            && let Ok(system) = SystemState::decode(state.clone())
+            && system.applied == slot
+        {
+            return Some((system, state));
+        }
+        // Use nothing of it: it is fetched again from another member.
+        shared.notice(Notice::Damaged { slot, from: Some(from) });
+        None
+    }
+
+    /// Records that the snapshot at `slot` replaced all others.
+    fn note_installed(&mut self, slot: Slot, state: &Bytes) {
+        self.held = BTreeMap::from([(slot, Some(xxh3_128(state)))]);
+        self.loaded = None;
+    }
+}
+
+impl Node {
+    pub(crate) fn handle_snapshot_chunk(&mut self, now: Instant, from: MemberId, part: SnapshotChunk) {
+        if let Some((system, state)) = self.snapshots.handle_part(&mut self.shared, now, from, part) {
+            self.install(from, system, state);
+        }
+    }
+
+    /// Makes the snapshot the system state. The promised ballot, rows above its slot, identity and
+    /// incarnation do not change.
+    fn install(&mut self, from: MemberId, mut system: SystemState, state: Bytes) {
+        let slot = system.applied;
+        // A leader must not continue if a snapshot goes past what it knows to be chosen.
+        self.step_down("a snapshot shows that the log went on without this leader");
+        if mutant!(SnapshotWithoutSessions) {
+            system.sessions = crate::state_machine::sessions::Sessions::default();
+        }
+        if mutant!(SnapshotWithoutConfiguration) {
+            system.configurations.forget_pending(slot);
+        }
+        if mutant!(SessionRowLost) {
+            system.sessions.lose_one();
+        }
+        let index = system.last_index;
+        // The snapshot's log time corresponds to now: it includes the time that passed here since the last
+        // batch.
+        self.log_time_seen = Some(self.clock);
+        (self.shared.chosen_through, self.shared.trim_through) = (slot, slot);
+        self.shared.system = Some(system);
+        self.shared.record_chain();
+        self.rows.note_installed(slot);
+        if mutant!(InstallLowersPromised) {
+            self.promised = crate::types::Ballot::ZERO;
+            self.shared.disk.write(Write::Promised(self.promised));
+        }
+        self.snapshots.note_installed(slot, &state);
+        self.shared.disk.write(Write::Install { slot, state });
+        self.shared.disk.gate(Gated::Snapshot(slot));
+        self.shared.disk.note_installed(slot);
+        self.catch_up.note_progress();
+        self.catch_up.note_installed();
+        self.shared.notice(Notice::Installed { slot, from });
+        self.shared.output(Output::Installed { slot, index });
+        // The outcomes of calls in the skipped slots cannot be determined here.
+        self.appends.reject_in_flight(&mut self.shared, &Rejection::OutcomeUnknown);
+        self.reads.complete_ready(&mut self.shared);
+        self.advance();
+    }
+}

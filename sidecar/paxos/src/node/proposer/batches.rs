@@ -1,0 +1,198 @@
+//! Calls that wait at the leader, and the batches that it forms of them.
+
+use crate::io::Rejection;
+use crate::limits;
+use crate::node::Node;
+use crate::types::{Ballot, Instant, RequestId, Slot, Time};
+use crate::value::{Command, Fields, Operation, Origin, Value};
+use alloc::collections::{BTreeSet, VecDeque};
+use alloc::vec::Vec;
+use bytes::Bytes;
+use core::time::Duration;
+
+/// Maximum size of the calls in a leader's queue, in bytes as [`memory`] counts them.
+const QUEUE_BYTES: usize = 64 << 20;
+
+/// A call that waits to be proposed.
+#[derive(Debug)]
+pub(crate) struct QueuedCommand {
+    pub(crate) command: Command,
+    /// Whether a follower forwarded it.
+    pub(crate) forwarded: bool,
+}
+
+/// Approximate memory of a waiting call, in bytes. A call without a payload counts, too.
+fn memory(command: &Command) -> usize {
+    command.payload_bytes() + (limits::REQUEST_ITEMS + command.entry_count()) * limits::ITEM_BYTES
+}
+
+/// The calls that wait to be proposed, oldest first.
+///
+/// Cancelled calls are deleted lazily, since many may time out together and a search for each would be quadratic.
+#[derive(Debug, Default)]
+pub(crate) struct Queue {
+    commands: VecDeque<QueuedCommand>,
+    /// Total size of those that are not cancelled.
+    bytes: usize,
+    /// The cancelled ones among `calls`, and their total size. It is at most `bytes`.
+    cancelled: BTreeSet<RequestId>,
+    cancelled_bytes: usize,
+}
+
+impl Queue {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.commands.is_empty()
+    }
+
+    /// Adds a call. Returns false if the queue is full.
+    pub(crate) fn add(&mut self, queued: QueuedCommand) -> bool {
+        let bytes = memory(&queued.command);
+        if self.bytes + bytes > QUEUE_BYTES {
+            return false;
+        }
+        self.bytes += bytes;
+        self.commands.push_back(queued);
+        true
+    }
+
+    /// Cancels a call of this member's own client, which must be in the queue.
+    pub(crate) fn cancel(&mut self, command: &Command) {
+        self.cancelled.insert(command.origin.request);
+        self.bytes -= memory(command);
+        self.cancelled_bytes += memory(command);
+        if self.cancelled_bytes > self.bytes {
+            self.delete_cancelled();
+        }
+    }
+
+    fn delete_cancelled(&mut self) {
+        let cancelled = core::mem::take(&mut self.cancelled);
+        self.commands
+            .retain(|queued| queued.forwarded || !cancelled.contains(&queued.command.origin.request));
+        self.cancelled_bytes = 0;
+    }
+
+    /// Removes the calls that fit into one slot.
+    fn take_batch(&mut self) -> Vec<Command> {
+        let (mut commands, mut bytes, mut entries) = (Vec::new(), 0, 0);
+        while let Some(queued) = self.commands.front() {
+            if !queued.forwarded && self.cancelled.remove(&queued.command.origin.request) {
+                self.cancelled_bytes -= memory(&queued.command);
+                self.commands.pop_front();
+                continue;
+            }
+            let (payload, size) = (queued.command.payload_bytes(), memory(&queued.command));
+            bytes += payload;
+            entries += queued.command.entry_count().max(1);
+            if !commands.is_empty() && (bytes > limits::BATCH_BYTES || entries > limits::BATCH_ENTRIES) {
+                break;
+            }
+            let Some(queued) = self.commands.pop_front() else { break };
+            self.bytes -= size;
+            commands.push(queued.command);
+        }
+        if self.cancelled_bytes > self.bytes {
+            self.delete_cancelled();
+        }
+        commands
+    }
+
+    pub(crate) fn into_commands(mut self) -> VecDeque<QueuedCommand> {
+        self.delete_cancelled();
+        self.commands
+    }
+}
+
+impl Node {
+    /// Forms a batch of waiting calls, within the bounds of a slot. Returns `None` if none of them may be
+    /// proposed.
+    pub(crate) fn form_batch(&mut self, now: Instant, slot: Slot) -> Option<Bytes> {
+        let (ballot, advance, mut commands) = self.take_commands(now)?;
+        let fields = Fields::timed(self.next_entry_time());
+        // Calls may have waited since they were checked: a member may have been added, the level may have
+        // changed, or disks may have filled.
+        for (origin, rejection) in self.remove_rejected(now, &mut commands) {
+            self.reject_queued(origin, rejection);
+        }
+        let mut batch = Value::Batch { ballot, advance, fields, commands };
+        let mut encoded = batch.encode_and_read();
+        if encoded.is_none()
+            && let Value::Batch { commands, .. } = &mut batch
+        {
+            // The check on arrival should have rejected one of the calls. Reject only that one.
+            let (good, bad) = core::mem::take(commands).into_iter().partition(Command::is_readable);
+            *commands = good;
+            self.reject_unreadable(slot, bad);
+            encoded = batch.encode_and_read();
+        }
+        let Value::Batch { commands, .. } = &batch else { return None };
+        if commands.is_empty() {
+            return None;
+        }
+        if encoded.is_none() {
+            let commands = commands.clone();
+            self.reject_unreadable(slot, commands);
+            return None;
+        }
+        let me = self.shared.me;
+        for command in commands.iter().filter(|command| command.origin.member == me) {
+            self.appends.note_proposed(command.origin.request, ballot);
+            if mutant!(AcknowledgedEarly) {
+                let tail = self.shared.system.as_ref().map(|s| s.last_index).unwrap_or_default();
+                let (first, last) = (tail.next(), tail.plus(command.entry_count() as u64));
+                let outcome = Ok(crate::Reply::Appended { first, last, duplicate: false });
+                self.shared.output(crate::Output::CommandReply { request: command.origin.request, outcome });
+            }
+        }
+        let (bytes, read) = encoded?;
+        self.decode_cache.insert(slot, &bytes, read);
+        Some(bytes)
+    }
+
+    /// Removes the calls that may not be proposed: those above the log's format level, and appends that no quorum has
+    /// space for.
+    fn remove_rejected(&self, now: Instant, commands: &mut Vec<Command>) -> Vec<(Origin, Rejection)> {
+        let mut rejected = Vec::new();
+        let check = |command: &Command| match self.shared.space.quorum_full
+            && command.operation.as_append().is_some()
+        {
+            true => Some(Rejection::QuorumFull),
+            false => self.check_format_level(now, &command.operation),
+        };
+        commands.retain(|command| match check(command) {
+            Some(rejection) => {
+                rejected.push((command.origin, rejection));
+                false
+            }
+            None => true,
+        });
+        rejected
+    }
+
+    /// The time for the next entries: that of the wall clock, but not before the newest entry's, since a
+    /// clock may be behind another or be set back.
+    fn next_entry_time(&mut self) -> Option<Time> {
+        let system = self.shared.system.as_ref()?;
+        let proposer = self.proposer.as_mut()?;
+        let mut time = self.wall.min(Time::LATEST);
+        if !mutant!(EntryTimeGoesBack) {
+            time = time.max(system.entry_time).max(proposer.entry_time);
+        }
+        proposer.entry_time = time;
+        Some(time)
+    }
+
+    /// Takes the calls of the next batch, and the time by which it advances log time.
+    fn take_commands(&mut self, now: Instant) -> Option<(Ballot, Duration, Vec<Command>)> {
+        let proposer = self.proposer.as_mut()?;
+        let mut commands = proposer.queue.take_batch();
+        let system = self.shared.system.as_ref()?;
+        for command in &mut commands {
+            if let Operation::FencedAppend { fence, .. } = &mut command.operation {
+                *fence = system.slot_of_fence(*fence);
+            }
+        }
+        let advance = proposer.advance(now, system);
+        Some((proposer.ballot, advance, commands))
+    }
+}

@@ -1,0 +1,177 @@
+//! Comparing chains: members that applied the same log to different states must stop (docs: protocol.md,
+//! "Integrity"; reliability.md, fault 57).
+
+use super::Proposer;
+use crate::io::Notice;
+use crate::messages::{ChainPoint, Diverged, ReadPoint};
+use crate::node::Node;
+use crate::status::MemberState;
+use crate::storage::Write;
+use crate::types::{Index, Instant, MemberId, RequestId, Slot};
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
+use alloc::vec::Vec;
+
+impl Node {
+    /// The chain point that heartbeats name. It stays the same for a while, so that all members answer for one
+    /// slot: the newest of the replicated points, or the chosen prefix as it was when this leader started, a member
+    /// connected, or the last election timeout began.
+    pub(crate) fn chain_point_to_compare(&mut self, now: Instant) -> Option<ChainPoint> {
+        let (system, timeout) = (self.shared.system.as_ref()?, self.shared.settings().timeout);
+        let proposer = self.proposer.as_mut()?;
+        if proposer.diverged_since.is_none() {
+            proposer.probe.take_if(|(picked, _)| now.since(*picked) >= timeout);
+        }
+        let (_, probe) = *proposer
+            .probe
+            .get_or_insert((now, ChainPoint { slot: system.applied, chain: system.chain.head }));
+        let newer = system.chain.points.last().filter(|(slot, _)| *slot > probe.slot);
+        Some(newer.map_or(probe, |&(slot, chain)| ChainPoint { slot, chain }))
+    }
+
+    /// This member's chain at a recent slot or at a replicated chain point.
+    fn chain_at(&self, slot: Slot) -> Option<u128> {
+        let recent = self.shared.chains.at(slot).map(|point| point.chain);
+        recent.or_else(|| self.shared.system.as_ref()?.chain.at(slot))
+    }
+
+    /// The response to a heartbeat's chain point: this member's chain there, or at its newest earlier point.
+    pub(crate) fn chain_point_for(&self, requested: Option<ChainPoint>) -> Option<ChainPoint> {
+        let points = &self.shared.system.as_ref()?.chain.points;
+        let requested = requested?.slot;
+        let earlier = points.iter().rev().find(|(slot, _)| *slot <= requested);
+        self.shared.chains.at(requested).or(earlier.map(|&(slot, chain)| ChainPoint { slot, chain }))
+    }
+
+    /// Compares the leader's chain with this member's, which answers no read while they differ. Returns false if
+    /// they cannot be compared.
+    pub(crate) fn expect_chain(&mut self, leader: ChainPoint) -> bool {
+        let differed = self.shared.chains.differs();
+        let compared = self.shared.chains.expect(leader);
+        if differed {
+            self.reads.complete_ready(&mut self.shared);
+        }
+        compared
+    }
+
+    /// Sends a read point with this leader's chain there.
+    pub(crate) fn send_read_point(&mut self, to: MemberId, request: RequestId, slot: Slot) {
+        let chain = self.shared.chains.at(slot);
+        self.shared.send(to, ReadPoint { request, slot: Some(slot), chain });
+    }
+
+    /// Returns the read point, or a rejection if its chain cannot be compared, so that a newer one is requested.
+    pub(crate) fn verify_read_point(&mut self, point: ReadPoint) -> ReadPoint {
+        match point.chain.is_none_or(|chain| self.expect_chain(chain)) {
+            true => point,
+            false => ReadPoint { slot: None, chain: None, ..point },
+        }
+    }
+
+    /// Whether this leader has seen a chain that differs from its own, and no quorum has agreed on one since.
+    pub(crate) fn is_chain_disputed(&self) -> bool {
+        self.proposer.as_ref().is_some_and(|proposer| proposer.diverged_since.is_some())
+    }
+
+    /// Compares a member's response with the others for the same slot. A member that differs from an agreeing
+    /// quorum is fenced, even if it is the leader. Without such a quorum every member stops, and none is
+    /// replaced.
+    pub(crate) fn compare_chains(&mut self, now: Instant, point: ChainPoint) {
+        if mutant!(ChainNotCompared) {
+            return;
+        }
+        let (me, timeout) = (self.shared.me, self.shared.settings().timeout);
+        let Some(own) = self.chain_at(point.slot) else { return };
+        let Some(proposer) = self.proposer.as_mut() else { return };
+        if point.chain == own && proposer.diverged_since.is_none() && !differs(proposer, point) {
+            return;
+        }
+        let mut groups: BTreeMap<u128, BTreeSet<MemberId>> = BTreeMap::from([(own, BTreeSet::from([me]))]);
+        for (member, progress) in &proposer.progress {
+            if let Some(held) = progress.chain.filter(|held| held.slot == point.slot && *member != me) {
+                groups.entry(held.chain).or_default().insert(*member);
+            }
+        }
+        let (since, disputed) = *proposer.diverged_since.get_or_insert((now, point.slot));
+        let Some(system) = &self.shared.system else { return };
+        let configuration = system.configurations.at(point.slot.next());
+        let agreed = groups.iter().find(|(_, members)| configuration.has_quorum(members));
+        match agreed.map(|(chain, members)| (*chain, members.iter().copied().collect::<Vec<_>>())) {
+            Some((chain, agreed)) => {
+                if point.slot >= disputed {
+                    proposer.diverged_since = None;
+                }
+                let at = ChainPoint { slot: point.slot, chain };
+                groups.remove(&chain);
+                let history = if chain == own { self.shared.chains.history(at.slot) } else { Vec::new() };
+                for member in groups.into_values().flatten() {
+                    if member == me {
+                        self.fence_as_diverged(at, None);
+                    } else {
+                        let (agreed, history) = (agreed.clone(), history.clone());
+                        self.shared.send(member, Diverged { at, agreed, history });
+                    }
+                }
+            }
+            // More responses may arrive.
+            None if groups.len() < 2 || now.since(since) < timeout => {}
+            None => {
+                for member in groups.into_values().flatten().filter(|member| *member != me) {
+                    self.shared.send(member, Diverged { at: point, agreed: Vec::new(), history: Vec::new() });
+                }
+                self.halt_as_diverged(point);
+            }
+        }
+    }
+
+    /// Handles the leader's report of a difference. Each member checks its own chain and the quorum that
+    /// disagrees with it.
+    pub(crate) fn handle_diverged(&mut self, Diverged { at, agreed, history }: Diverged) {
+        let Some(own) = self.chain_at(at.slot) else { return };
+        let agreed: BTreeSet<MemberId> = agreed.into_iter().collect();
+        if agreed.is_empty() {
+            return self.halt_as_diverged(at);
+        }
+        let quorum = self.shared.state().configurations.at(at.slot.next()).has_quorum(&agreed);
+        if own != at.chain && quorum && !agreed.contains(&self.shared.me) {
+            self.fence_as_diverged(at, self.shared.chains.common_index(&history));
+        }
+    }
+
+    /// Fences this member. `common` is the last index at which its log is known to equal the quorum's.
+    fn fence_as_diverged(&mut self, at: ChainPoint, common: Option<Index>) {
+        let last = self.shared.state().last_index;
+        let entries = match common {
+            Some(common) if common >= last => format!("its entries, up to index {last}, are the quorum's"),
+            Some(common) => format!("its entries {} to {last} may exist on no other member", common.next()),
+            None => format!("some of its entries up to index {last} may exist on no other member"),
+        };
+        let why = format!(
+            "{} at slot {}: {entries}; its volume is kept until a person decides: save it with `synod-sidecar \
+             export`, then replace this member",
+            MemberState::DIVERGED,
+            at.slot
+        );
+        self.shared.disk.write(Write::Fenced(why.clone()));
+        self.shared.notice(Notice::Diverged { slot: at.slot });
+        self.lifecycle = MemberState::Fenced(why);
+        self.deactivate("its state differs from a quorum's");
+    }
+
+    fn halt_as_diverged(&mut self, at: ChainPoint) {
+        self.shared.notice(Notice::Diverged { slot: at.slot });
+        self.lifecycle = MemberState::Halted(format!(
+            "the members' states differ at slot {} and no quorum agrees: nobody serves; keep all volumes and \
+             compare the members' exports",
+            at.slot
+        ));
+        self.deactivate("the members' states differ");
+        self.halted = true;
+    }
+}
+
+/// Whether a member's last response has another chain at the slot of `point`.
+fn differs(proposer: &Proposer, point: ChainPoint) -> bool {
+    let mut reported = proposer.progress.values().filter_map(|progress| progress.chain);
+    reported.any(|held| held.slot == point.slot && held.chain != point.chain)
+}

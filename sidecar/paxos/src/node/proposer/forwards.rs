@@ -1,0 +1,77 @@
+//! The leader's side of forwarded commands: each is taken once, in the order of its sequence number.
+
+use super::batches::QueuedCommand;
+use crate::messages::{Forward, ForwardOutcome, ForwardReply};
+use crate::node::Node;
+use crate::types::{Ballot, Incarnation, MemberId, RequestId};
+use crate::value::{Command, Origin};
+use alloc::collections::BTreeMap;
+use alloc::string::String;
+use alloc::vec::Vec;
+use bytes::Bytes;
+
+/// Maximum number of a peer's forwarded calls that are kept until earlier ones arrive, and maximum size of
+/// each.
+const MAX_OUT_OF_ORDER: usize = 64;
+const MAX_OUT_OF_ORDER_BYTES: usize = 64 << 10;
+
+/// A peer's forwarded calls at the leader, which are taken in order, each once.
+#[derive(Debug, Default)]
+pub(crate) struct ReceivedForwards {
+    through: u64,
+    /// Calls that arrived before an earlier one. Only few and small ones are kept; the others are sent again.
+    out_of_order: BTreeMap<u64, (RequestId, Bytes)>,
+}
+
+impl Node {
+    /// Sequence number of the last forwarded call that this leader took from a peer, with the peer's
+    /// incarnation.
+    pub(crate) fn forwards_taken(&self, peer: MemberId) -> Option<(Incarnation, u64)> {
+        let incarnation = self.peers.of(peer).incarnation;
+        let taken = self.proposer.as_ref()?.taken.get(&(peer, incarnation))?;
+        Some((incarnation, taken.through))
+    }
+
+    /// Handles a call that a peer forwarded. A call is taken once, under the ballot that it was meant for.
+    /// Duplicates, calls after a gap and calls that arrive after the leadership ended are not taken. They are
+    /// not answered either, because an earlier copy may have been proposed.
+    pub(crate) fn handle_forward(&mut self, from: MemberId, forward: Forward) {
+        let Forward { request, ballot, sequence, command } = forward;
+        let incarnation = self.peers.of(from).incarnation;
+        let leads = self.proposer.as_ref().is_some_and(|p| p.ballot == ballot && p.is_leading());
+        let Some(proposer) = self.proposer.as_mut().filter(|_| leads) else { return };
+        let taken = proposer.taken.entry((from, incarnation)).or_default();
+        if sequence > taken.through + 1
+            && taken.out_of_order.len() < MAX_OUT_OF_ORDER
+            && command.len() <= MAX_OUT_OF_ORDER_BYTES
+        {
+            taken.out_of_order.insert(sequence, (request, command.clone()));
+        }
+        if sequence != taken.through + 1 && !mutant!(ForwardTakenTwice) {
+            return;
+        }
+        taken.through = sequence;
+        let mut commands = Vec::from([(request, command)]);
+        while let Some(next) = taken.out_of_order.remove(&(taken.through + 1)) {
+            taken.through += 1;
+            commands.push(next);
+        }
+        for (request, command) in commands {
+            self.take_forwarded(Origin { member: from, incarnation, request }, ballot, command);
+        }
+    }
+
+    fn take_forwarded(&mut self, origin: Origin, ballot: Ballot, command: Bytes) {
+        let decoded = Command::decode(command).ok().filter(|command| command.origin == origin);
+        if !decoded.is_some_and(|command| self.enqueue(QueuedCommand { command, forwarded: true })) {
+            self.reject_forward(origin, ballot, "the leader's queue is full");
+        }
+    }
+
+    /// Rejects a forwarded call that was taken and not proposed, so that nothing was appended.
+    pub(crate) fn reject_forward(&mut self, origin: Origin, ballot: Ballot, why: &str) {
+        let Origin { member, incarnation, request } = origin;
+        let outcome = ForwardOutcome::Rejected(String::from(why));
+        self.shared.send(member, ForwardReply { request, incarnation, ballot, outcome });
+    }
+}

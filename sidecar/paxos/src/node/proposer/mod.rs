@@ -1,0 +1,457 @@
+//! Candidate and leader: collect promises, recover, propose LeaderStart, then one round trip per batch (docs:
+//! protocol.md, "Leader" rules 2 to 6).
+
+pub(crate) mod batches;
+pub(crate) mod divergence;
+pub(crate) mod forwards;
+pub(crate) mod heartbeat;
+pub(crate) mod phase_one;
+pub(crate) mod pipeline;
+pub(crate) mod read_rounds;
+pub(crate) mod retention;
+pub(crate) mod slow_disk;
+
+use super::Node;
+use crate::configuration::Configuration;
+use crate::messages::{Accept, ChainPoint};
+use crate::row::{self, Row};
+use crate::storage::Gated;
+use crate::types::{Ballot, Instant, MemberId, Slot, Time};
+use crate::value::Value;
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+use batches::Queue;
+use bytes::Bytes;
+use forwards::ReceivedForwards;
+use heartbeat::{PeerProgress, SentHeartbeats};
+use phase_one::PartialPromise;
+use pipeline::Pipeline;
+use read_rounds::LeaderReads;
+use retention::{Housekeeping, TrimContext};
+use slow_disk::DiskMonitor;
+
+/// Progress of a proposer up to its first new entry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Phase {
+    /// Phase 1 is not complete.
+    Preparing,
+    /// Phase 1 is complete, and slots are being recovered.
+    Recovering,
+    /// LeaderStart is proposed in this slot.
+    Proposed(Slot),
+    /// LeaderStart is applied in this slot, which is the fencing epoch.
+    Serving(Slot),
+}
+
+/// A slot that is proposed under this ballot and not yet known to be chosen.
+#[derive(Debug)]
+pub(crate) struct InFlight {
+    pub(crate) votes: BTreeSet<MemberId>,
+    /// Size of the value.
+    pub(crate) bytes: usize,
+}
+
+/// The state of a candidate or leader. It lasts as long as its ballot.
+#[derive(Debug)]
+pub(crate) struct Proposer {
+    pub(crate) ballot: Ballot,
+    pub(crate) from: Slot,
+    /// The ballot of the leader that transferred leadership to this member, if one did.
+    pub(crate) leader_transfer: Option<Ballot>,
+    pub(crate) since: Instant,
+    pub(crate) phase: Phase,
+    pub(crate) partial: BTreeMap<MemberId, PartialPromise>,
+    /// Members whose promise is complete, with their trim points.
+    pub(crate) promised: BTreeMap<MemberId, Slot>,
+    /// Those of them that may have forgotten votes; empty once LeaderStart is proposed.
+    pub(crate) undecided: BTreeSet<MemberId>,
+    /// From complete promises: the row with the highest ballot for each slot.
+    pub(crate) reports: BTreeMap<Slot, Row>,
+    /// For each slot, the members that reported a value that this member cannot read.
+    pub(crate) unreadable: BTreeMap<Slot, BTreeSet<MemberId>>,
+    /// The highest chosen prefix in a complete promise. No slot at or below it gets a no-op.
+    pub(crate) reported_chosen: Slot,
+    /// The last slot that was reported as withheld, and the first heartbeat at which it blocked recovery.
+    pub(crate) withheld: Slot,
+    pub(crate) withheld_since: Option<Instant>,
+    /// The next slot to propose in. Invariant: `chosen_through < next_slot` once recovery has begun.
+    pub(crate) next_slot: Slot,
+    pub(crate) in_flight: BTreeMap<Slot, InFlight>,
+    /// Total size of the values in flight.
+    pub(crate) in_flight_bytes: usize,
+    pub(crate) pipelines: BTreeMap<MemberId, Pipeline>,
+    pub(crate) queue: Queue,
+    /// The forwarded calls that were taken from each peer's incarnation.
+    pub(crate) taken: BTreeMap<(MemberId, crate::types::Incarnation), ReceivedForwards>,
+    pub(crate) progress: BTreeMap<MemberId, PeerProgress>,
+    pub(crate) sequence: u64,
+    /// When recent heartbeats were sent.
+    pub(crate) sent: SentHeartbeats,
+    pub(crate) reads: LeaderReads,
+    /// A configuration entry that is proposed or waiting to be.
+    pub(crate) pending_change: Option<super::membership::PendingChange>,
+    pub(crate) housekeeping: Housekeeping,
+    /// When the previous batch was formed: the next one advances log time by the time since then.
+    pub(crate) last_batch_at: Option<Instant>,
+    /// The time of the newest entries proposed under this ballot.
+    pub(crate) entry_time: Time,
+    /// When and at which slot the members' chains were first seen to differ, until a quorum agrees.
+    pub(crate) diverged_since: Option<(Instant, Slot)>,
+    /// The recent chain that heartbeats ask members to compare, and when it was picked.
+    pub(crate) probe: Option<(Instant, ChainPoint)>,
+    pub(crate) disk_monitor: DiskMonitor,
+}
+
+impl Proposer {
+    pub(crate) fn new(ballot: Ballot, from: Slot, leader_transfer: Option<Ballot>, now: Instant) -> Proposer {
+        Proposer {
+            ballot,
+            from,
+            leader_transfer,
+            since: now,
+            phase: Phase::Preparing,
+            partial: BTreeMap::new(),
+            promised: BTreeMap::new(),
+            undecided: BTreeSet::new(),
+            reports: BTreeMap::new(),
+            unreadable: BTreeMap::new(),
+            withheld: Slot(0),
+            withheld_since: None,
+            reported_chosen: Slot(0),
+            next_slot: from,
+            in_flight: BTreeMap::new(),
+            in_flight_bytes: 0,
+            pipelines: BTreeMap::new(),
+            queue: Queue::default(),
+            taken: BTreeMap::new(),
+            progress: BTreeMap::new(),
+            sequence: 0,
+            sent: SentHeartbeats::new(),
+            reads: LeaderReads::default(),
+            pending_change: None,
+            housekeeping: Housekeeping::default(),
+            last_batch_at: None,
+            entry_time: Time(0),
+            diverged_since: None,
+            probe: None,
+            disk_monitor: DiskMonitor::new(now),
+        }
+    }
+
+    /// Whether phase 1 is complete for the next slot.
+    pub(crate) fn is_leading(&self) -> bool {
+        self.phase != Phase::Preparing
+    }
+
+    pub(crate) fn is_serving(&self) -> bool {
+        matches!(self.phase, Phase::Serving(_))
+    }
+
+    /// Members whose promise counts: it is complete, and the candidate's chosen prefix reaches that member's
+    /// trim point.
+    pub(crate) fn promisers(&self, chosen_through: Slot) -> BTreeSet<MemberId> {
+        self.promised.iter().filter(|(_, trim)| **trim <= chosen_through).map(|(m, _)| *m).collect()
+    }
+
+    /// Whether phase 1 is complete for a configuration. The promise of a member that may have forgotten a vote
+    /// counts only together with those of all voters, among which is every intact copy of that vote.
+    fn is_promised_by(&self, configuration: &Configuration, chosen_through: Slot) -> bool {
+        let mut promisers = self.promisers(chosen_through);
+        if configuration.voters().any(|voter| !promisers.contains(&voter)) {
+            promisers.retain(|member| !self.undecided.contains(member));
+        }
+        configuration.has_quorum(&promisers)
+    }
+
+    /// Records that a slot is proposed.
+    fn add_in_flight(&mut self, slot: Slot, bytes: usize) {
+        self.in_flight_bytes += bytes;
+        self.in_flight.insert(slot, InFlight { votes: BTreeSet::new(), bytes });
+    }
+
+    /// Records that a slot is known to be chosen.
+    pub(crate) fn remove_in_flight(&mut self, slot: Slot) {
+        if let Some(flight) = self.in_flight.remove(&slot) {
+            self.in_flight_bytes -= flight.bytes;
+        }
+    }
+
+    pub(crate) fn has_promise_of(&self, member: MemberId) -> bool {
+        self.promised.contains_key(&member)
+    }
+
+    pub(crate) fn report(&mut self, rows: impl IntoIterator<Item = Row>) {
+        for row in rows {
+            let better = self.reports.get(&row.slot).is_none_or(|held| {
+                !held.chosen && (row.chosen || row.ballot > held.ballot || mutant!(LowestBallotAdopted))
+            });
+            if better {
+                self.reports.insert(row.slot, row);
+            }
+        }
+    }
+}
+
+impl Node {
+    /// Does everything that a proposer can do now. It is called before every flush, so that inputs that
+    /// arrive together share slots and writes.
+    pub(crate) fn drive(&mut self, now: Instant) {
+        self.step_down_if_superseded(now);
+        self.become_leader(now);
+        self.dispatch_queued(now);
+        self.drive_leader_transfer(now);
+        while self.drive_next_slot(now) {
+            // Recovery learns and applies slots within this loop.
+            self.step_down_if_superseded(now);
+        }
+        self.drive_reads(now);
+    }
+
+    /// Steps down if the applied log has the LeaderStart of a higher ballot, as after a Nack. That entry made this
+    /// ballot's calls void and their clients may know it, so a LeaderStart of this ballot must never follow it.
+    fn step_down_if_superseded(&mut self, now: Instant) {
+        if self.proposer.as_ref().is_some_and(|proposer| self.is_superseded(proposer.ballot)) {
+            self.step_down("a leader with a higher ballot has started");
+            self.reset_election_timer(now);
+        }
+    }
+
+    /// Whether the applied log has the LeaderStart of a ballot above `ballot`.
+    pub(crate) fn is_superseded(&self, ballot: Ballot) -> bool {
+        self.shared.system.as_ref().is_some_and(|system| system.highest_ballot() > ballot)
+            && !mutant!(HigherLeaderStartIgnored)
+    }
+
+    fn become_leader(&mut self, now: Instant) {
+        let next = self.shared.chosen_through.next();
+        let Some(proposer) = self.proposer.as_mut().filter(|p| !p.is_leading()) else { return };
+        let Some(system) = &self.shared.system else { return };
+        if !proposer.is_promised_by(system.configurations.at(next), self.shared.chosen_through) {
+            return;
+        }
+        proposer.phase = Phase::Recovering;
+        proposer.since = now;
+        let ballot = proposer.ballot;
+        self.election.leader = Some(ballot);
+        self.shared.output(crate::Output::LeaderChanged { leader: Some(ballot) });
+        self.membership.note_leader(&mut self.shared, ballot.member);
+        self.beat_space(now);
+        self.send_heartbeats(now);
+    }
+
+    /// Proposes in the next slot, if possible. Returns false if there is nothing more to do now.
+    fn drive_next_slot(&mut self, now: Instant) -> bool {
+        let chosen_through = self.shared.chosen_through;
+        let Some(proposer) = self.proposer.as_mut().filter(|p| p.is_leading()) else { return false };
+        if proposer.next_slot <= chosen_through {
+            proposer.next_slot = chosen_through.next();
+        }
+        let slot = proposer.next_slot;
+        let reports_below = proposer.reports.split_off(&slot);
+        proposer.reports = reports_below;
+        let Some(system) = &self.shared.system else { return false };
+        // The alpha-window: no proposal in slot j before every slot up to j - alpha is chosen.
+        let unchecked = mutant!(AlphaUnchecked) && proposer.phase == Phase::Recovering;
+        if slot.0 > chosen_through.0 + system.configurations.alpha() && !unchecked {
+            return false;
+        }
+        if !system.configurations.at(slot).is_voter(self.shared.me) {
+            // A removed leader finishes what it may propose, then transfers leadership. It does not wait for promises
+            // here: members that know of its removal give none.
+            self.transfer_leadership_when_removed(now);
+            return false;
+        }
+        // Phase 1 for a slot needs a quorum of the slot's own configuration.
+        if !proposer.is_promised_by(system.configurations.at(slot), chosen_through) {
+            return false;
+        }
+        if self.rows.get(slot).is_some_and(|row| row.chosen) {
+            proposer.next_slot = slot.next();
+            return true;
+        }
+        if let Some(report) = proposer.reports.get(&slot).cloned() {
+            if report.chosen {
+                self.learn(report);
+                return true;
+            }
+            let Some(value) = self.value_to_adopt(slot, report.value) else { return false };
+            self.propose(now, value);
+            return true;
+        }
+        if slot <= proposer.reported_chosen && !mutant!(NoOpBelowChosen) {
+            // Others know that the slot is chosen: learn its value, never propose a no-op.
+            return false;
+        }
+        if proposer.reports.last_key_value().is_some_and(|(top, _)| slot < *top) {
+            self.propose(now, Value::NoOp.encode());
+            return true;
+        }
+        self.drive_new_slot(now, slot)
+    }
+
+    /// Proposes in a slot that recovery does not have to decide.
+    fn drive_new_slot(&mut self, now: Instant, slot: Slot) -> bool {
+        let Some(proposer) = self.proposer.as_mut() else { return false };
+        let Some(system) = &self.shared.system else { return false };
+        match proposer.phase {
+            Phase::Preparing | Phase::Proposed(_) => false,
+            Phase::Recovering => {
+                // LeaderStart settles the calls of every earlier ballot. So everything that recovery proposed
+                // must be applied first, and every known configuration must have promised.
+                let chosen_through = self.shared.chosen_through;
+                let covered =
+                    system.configurations.from(slot).all(|c| proposer.is_promised_by(c, chosen_through));
+                if slot != self.shared.chosen_through.next() || !covered {
+                    return false;
+                }
+                proposer.phase = Phase::Proposed(slot);
+                proposer.reports.clear();
+                proposer.unreadable.clear();
+                proposer.undecided.clear();
+                let ballot = proposer.ballot;
+                self.propose(now, Value::LeaderStart { ballot }.encode());
+                true
+            }
+            Phase::Serving(_) => self.drive_serving_slot(now, slot),
+        }
+    }
+
+    fn drive_serving_slot(&mut self, now: Instant, slot: Slot) -> bool {
+        let transferring = self.is_transferring();
+        let Some(system) = &self.shared.system else { return false };
+        let filling = system.configurations.latest().effective_from > slot;
+        let Some(proposer) = self.proposer.as_mut() else { return false };
+        if transferring && !filling {
+            return false;
+        }
+        if let Some(change) = proposer.pending_change.as_mut().filter(|c| c.slot.is_none()) {
+            let value = Value::Configuration(change.entry.clone());
+            let within = value.level() <= system.settings.format_level;
+            let value = value.encode_checked().filter(|_| within);
+            if value.is_some() {
+                change.slot = Some(slot);
+            }
+            match value {
+                Some(value) => self.propose(now, value),
+                None => self.reject_unreadable_change(slot),
+            }
+            return true;
+        }
+        if !transferring && let Some(value) = proposer.housekeeping.take() {
+            let own_snapshot = self.snapshots.durable_through();
+            if (TrimContext { progress: &proposer.progress, own_snapshot }).is_still_due(&self.shared, &value)
+            {
+                proposer.housekeeping.note_proposed(slot);
+                self.propose(now, value.encode());
+            }
+            return true;
+        }
+        let fits = proposer.in_flight_bytes < self.shared.bounds.proposed;
+        if !proposer.queue.is_empty() && self.shared.disk.is_idle() && fits && !transferring {
+            if let Some(value) = self.form_batch(now, slot) {
+                self.propose(now, value);
+            }
+            // One batch per write of this member's own disk: the next batch collects calls meanwhile.
+            return false;
+        }
+        if filling && (proposer.queue.is_empty() || transferring) {
+            self.propose(now, Value::NoOp.encode());
+            return true;
+        }
+        false
+    }
+
+    /// Phase 2a in the next slot. The Accepts are sent while this member's own write is in progress.
+    fn propose(&mut self, now: Instant, value: Bytes) {
+        let (Some(cluster), Some(proposer)) = (self.shared.cluster, self.proposer.as_mut()) else { return };
+        let (ballot, slot) = (proposer.ballot, proposer.next_slot);
+        proposer.next_slot = slot.next();
+        assert!(ballot == self.promised, "proposing under {ballot:?} but promised {:?}", self.promised);
+        let checksum = row::checksum(cluster, slot, ballot, &value);
+        proposer.add_in_flight(slot, value.len());
+        self.rows.accept(&mut self.shared, Row { slot, ballot, chosen: false, value, checksum });
+        for to in self.followers_of(slot) {
+            self.fill_pipeline(now, to);
+        }
+        if mutant!(SelfVoteBeforeSync) {
+            return self.handle_accepted(now, self.shared.me, ballot, &[slot]);
+        }
+        self.shared.disk.gate(Gated::OwnVote(ballot, slot));
+    }
+
+    pub(crate) fn send_accept(&mut self, now: Instant, to: MemberId, row: &Row) {
+        let (chosen_through, has_quorum) = (self.shared.chosen_through, self.leads_with_quorum(now));
+        let Row { slot, ballot, value, checksum, .. } = row.clone();
+        self.shared.send(to, Accept { ballot, slot, value, checksum, chosen_through, has_quorum });
+    }
+
+    /// Voters of the slot's configuration and all members of the newest one, without this member.
+    pub(crate) fn followers_of(&self, slot: Slot) -> Vec<MemberId> {
+        let configurations = &self.shared.state().configurations;
+        let mut all: BTreeSet<MemberId> = configurations.at(slot).voters().collect();
+        all.extend(configurations.latest().members.keys());
+        all.remove(&self.shared.me);
+        all.into_iter().collect()
+    }
+
+    /// Whether `member` is among [`Node::followers_of`] the slot.
+    pub(crate) fn is_follower(&self, slot: Slot, member: MemberId) -> bool {
+        let configurations = &self.shared.state().configurations;
+        let follows =
+            configurations.at(slot).is_voter(member) || configurations.latest().members.contains_key(&member);
+        follows && member != self.shared.me
+    }
+
+    /// Phase 2b. Only votes under this ballot from voters of conf(slot) count.
+    pub(crate) fn handle_accepted(&mut self, now: Instant, from: MemberId, ballot: Ballot, slots: &[Slot]) {
+        let me = self.shared.me;
+        let counts = |p: &&mut Proposer| p.ballot == ballot || mutant!(OlderBallotVotes);
+        let Some(proposer) = self.proposer.as_mut().filter(counts) else { return };
+        let Some(system) = &self.shared.system else { return };
+        if from != me {
+            proposer.progress.entry(from).or_default().note_response(now);
+        }
+        for slot in slots {
+            let Some(flight) = proposer.in_flight.get_mut(slot) else { continue };
+            flight.votes.insert(from);
+            if system.configurations.at(*slot).has_quorum(&flight.votes) {
+                let votes = core::mem::take(&mut flight.votes);
+                proposer.remove_in_flight(*slot);
+                if proposer.in_flight.is_empty() && !votes.contains(&me) {
+                    proposer.disk_monitor.note_chosen_without(now, votes);
+                }
+                self.rows.note_quorum(*slot, ballot);
+            }
+        }
+        self.advance();
+        if from != me {
+            self.note_accepts_answered(now, from, slots);
+        }
+    }
+
+    /// Compares a learnt row with this leader's own proposal for the slot. The leader may pass the slot only
+    /// if exactly its value was chosen; otherwise it steps down first.
+    pub(crate) fn check_learnt_against_proposal(&mut self, row: &Row) {
+        let Some(proposer) = self.proposer.as_mut() else { return };
+        if !proposer.in_flight.contains_key(&row.slot) {
+            return;
+        }
+        let own = self.rows.get(row.slot);
+        if own.is_some_and(|own| own.value == row.value) || mutant!(LeaderAdopts) {
+            proposer.remove_in_flight(row.slot);
+        } else {
+            self.step_down("another batch was chosen in a slot of ours");
+        }
+    }
+
+    /// Stores a learnt row. Its value is chosen, so it replaces any other.
+    pub(crate) fn learn(&mut self, row: Row) {
+        if row.slot <= self.shared.chosen_through {
+            return;
+        }
+        self.check_learnt_against_proposal(&row);
+        if self.rows.learn(&mut self.shared, row) {
+            self.advance();
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! Phase 1: collecting promises, and repeating requests that were not answered (docs: protocol.md, "Leader"
+//! rules 2 and 3).
+
+use super::{Phase, Proposer};
+use crate::messages::{Prepare, Promise, PromiseMore, ViewId};
+use crate::node::Node;
+use crate::row::Row;
+use crate::storage::Gated;
+use crate::types::{Ballot, Instant, MemberId, Slot};
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+
+/// A promise of which some chunks are missing.
+#[derive(Debug)]
+pub(crate) struct PartialPromise {
+    view: ViewId,
+    next_chunk: u32,
+    rows: Vec<Row>,
+    last_activity: Instant,
+    /// The largest expected size of the next chunk's values, in bytes.
+    expected: usize,
+}
+
+impl Node {
+    /// Counts the candidate's own promise, which is now on disk.
+    pub(crate) fn handle_own_promise(&mut self, now: Instant, ballot: Ballot) {
+        let rows: Vec<Row> = self.rows.all().cloned().collect();
+        let (trim, chosen_through, me) =
+            (self.shared.trim_through, self.shared.chosen_through, self.shared.me);
+        self.note_promise_flag(me, ballot, self.undecided.is_some());
+        self.complete_promise(now, me, ballot, trim, chosen_through, rows);
+    }
+
+    pub(crate) fn handle_promise(&mut self, now: Instant, from: MemberId, promise: Promise) {
+        let Some(cluster) = self.shared.cluster else { return };
+        let bounds = self.shared.bounds;
+        let Promise { ballot, from: first, view, chunk, last, trim_through, chosen_through, rows, undecided } =
+            promise;
+        let Some(proposer) = self.proposer.as_mut().filter(|p| p.ballot == ballot) else { return };
+        if proposer.promised.contains_key(&from) || rows.iter().any(|row| !row.is_intact(cluster)) {
+            return;
+        }
+        if chunk == 0 && proposer.partial.get(&from).is_none_or(|partial| partial.view != view) {
+            let partial =
+                PartialPromise { view, next_chunk: 0, rows: Vec::new(), last_activity: now, expected: 0 };
+            proposer.partial.insert(from, partial);
+        }
+        let Some(partial) = proposer.partial.get_mut(&from) else { return };
+        // Only the first and the last chunk of a promise may be empty.
+        let is_empty_middle = rows.is_empty() && chunk > 0 && !last;
+        if partial.view != view || partial.next_chunk != chunk || is_empty_middle {
+            return;
+        }
+        partial.next_chunk += 1;
+        partial.last_activity = now;
+        let bytes = rows.iter().map(|row| row.value.len()).sum::<usize>();
+        // An empty chunk announces large ones.
+        let expected = if rows.is_empty() || bytes > bounds.small_chunk { bounds.chunk } else { bytes };
+        partial.expected = expected;
+        partial.rows.extend(rows);
+        if last || mutant!(LastChunkOptional) {
+            let rows = proposer.partial.remove(&from).map(|p| p.rows).unwrap_or_default();
+            if lacks_chosen(&rows, first.max(trim_through.next()), chosen_through) {
+                // The member has lost a value that it knows to be chosen, and a quorum may not hear of what
+                // others voted for in that slot. The promise is asked for again, but its `chosen_through` is
+                // valid.
+                return self.catch_up.note_chosen(from, chosen_through);
+            }
+            self.note_promise_flag(from, ballot, undecided);
+            self.complete_promise(now, from, ballot, trim_through, chosen_through, rows);
+        } else {
+            self.shared.send(from, PromiseMore { ballot, view, chunk: chunk + 1 });
+            // A long backlog needs many chunks: the candidacy continues as long as they arrive.
+            self.wait_for_promise(now, expected);
+        }
+    }
+
+    /// Whether this member is a candidate that is receiving a promise in chunks.
+    pub(crate) fn is_receiving_promise(&self, now: Instant) -> bool {
+        let timeout = self.shared.settings().timeout;
+        let preparing = self.proposer.as_ref().filter(|p| !p.is_leading());
+        preparing.is_some_and(|p| {
+            p.partial.values().any(|part| {
+                now.since(part.last_activity) < timeout + self.shared.bounds.transit(part.expected)
+            })
+        })
+    }
+
+    /// Records that a complete promise may lack forgotten votes. That matters only until LeaderStart is proposed,
+    /// since later reports are not used.
+    fn note_promise_flag(&mut self, from: MemberId, ballot: Ballot, undecided: bool) {
+        let recovers = |p: &Proposer| matches!(p.phase, Phase::Preparing | Phase::Recovering);
+        if let Some(proposer) = self.proposer.as_mut().filter(|p| p.ballot == ballot && recovers(p))
+            && undecided
+            && !mutant!(UndecidedPromiseCounts)
+        {
+            proposer.undecided.insert(from);
+        }
+    }
+
+    fn complete_promise(
+        &mut self,
+        now: Instant,
+        from: MemberId,
+        ballot: Ballot,
+        trim_through: Slot,
+        chosen_through: Slot,
+        rows: Vec<Row>,
+    ) {
+        let unreadable = rows.iter().filter(|row| self.read_value(&row.value).is_err());
+        let unreadable: Vec<Slot> = unreadable.map(|row| row.slot).collect();
+        let Some(proposer) = self.proposer.as_mut().filter(|p| p.ballot == ballot) else { return };
+        proposer.promised.insert(from, trim_through);
+        proposer.reported_chosen = proposer.reported_chosen.max(chosen_through);
+        // Once LeaderStart is proposed, every configuration that an earlier ballot could have proposed in has
+        // promised. What a later promise reports was not chosen, and adopting it would contradict what
+        // LeaderStart settled (docs: decisions/0002).
+        let recovers = match proposer.phase {
+            Phase::Preparing => true,
+            Phase::Recovering => !mutant!(LaterReportsIgnored),
+            Phase::Proposed(_) | Phase::Serving(_) => mutant!(LateReport),
+        };
+        if recovers {
+            for slot in unreadable {
+                proposer.unreadable.entry(slot).or_default().insert(from);
+            }
+            proposer.report(rows);
+        }
+        proposer.progress.entry(from).or_default().note_response(now);
+        self.catch_up.note_chosen(from, chosen_through);
+    }
+
+    /// Asks `member` again for its promise and sends unanswered Accepts again, because its connection is new.
+    pub(crate) fn resend_to(&mut self, now: Instant, member: MemberId) {
+        self.request_promise(now, member);
+        self.restart_pipeline(now, member);
+    }
+
+    /// Asks for a promise that is needed and has not begun to arrive. The acceptor does not restart a promise
+    /// that it is already sending.
+    fn request_promise(&mut self, now: Instant, member: MemberId) {
+        let from = self.shared.chosen_through.next();
+        let Some(proposer) = &self.proposer else { return };
+        let ballot = proposer.ballot;
+        let timeout = self.shared.settings().heartbeat * 2;
+        // Do not interrupt a promise whose chunks are still arriving.
+        let is_arriving = proposer.partial.get(&member).is_some_and(|p| now.since(p.last_activity) < timeout);
+        let asks = !is_arriving && !proposer.has_promise_of(member) && self.needs_promise_of(member);
+        if asks && self.disk_has_own_promise() {
+            let from = if proposer.is_leading() { from } else { proposer.from };
+            // This candidate's own promise is on disk, so the Prepare waits only for the order of writes.
+            let leader_transfer = self.proposer.as_ref().and_then(|p| p.leader_transfer);
+            self.shared.disk.gate(Gated::Send(member, Prepare { ballot, from, leader_transfer }.into()));
+        }
+    }
+
+    fn disk_has_own_promise(&self) -> bool {
+        self.proposer.as_ref().is_some_and(|p| p.has_promise_of(self.shared.me))
+    }
+
+    /// Whether the promise of `member` may be needed: it is a voter in force or pending, or a learner that is
+    /// about to vote.
+    fn needs_promise_of(&self, member: MemberId) -> bool {
+        let configurations = &self.shared.state().configurations;
+        let voter = configurations.from(self.shared.chosen_through.next()).any(|c| c.is_voter(member));
+        let caught_up =
+            self.proposer.as_ref().and_then(|p| p.progress.get(&member)).is_some_and(|p| p.caught_up);
+        voter || (caught_up && configurations.latest().members.contains_key(&member))
+    }
+
+    /// Resends unanswered requests on a timer. A new connection also resends them.
+    pub(crate) fn resend_unanswered(&mut self, now: Instant) {
+        if self.proposer.is_none() {
+            return;
+        }
+        let configurations = &self.shared.state().configurations;
+        let mut peers: BTreeSet<MemberId> = configurations.latest().members.keys().copied().collect();
+        peers.extend(self.phase_one_voters());
+        peers.remove(&self.shared.me);
+        for peer in peers {
+            self.request_promise(now, peer);
+            self.resend_late(now, peer);
+        }
+    }
+}
+
+/// Whether a promise from `first` on lacks the row of a slot that its sender knows to be chosen. The sender
+/// cannot report what it has lost, so the promise is not complete (docs: decisions/0017).
+fn lacks_chosen(rows: &[Row], first: Slot, chosen_through: Slot) -> bool {
+    let mut next = first;
+    for row in rows {
+        if row.slot == next {
+            next = next.next();
+        }
+    }
+    next <= chosen_through && !mutant!(MissingPromised)
+}

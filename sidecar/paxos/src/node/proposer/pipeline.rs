@@ -1,0 +1,122 @@
+//! The Accepts that a leader has in flight to each follower, bounded in bytes.
+//!
+//! A connection delivers Accepts in order and loses none while it is open. Accepts that a slow link cannot
+//! take yet wait here, where they cost nothing. In the transport's queue they would be dropped when it is
+//! full. An Accept is sent again only after the slowest link would have delivered everything before it.
+
+use crate::node::Node;
+use crate::types::{Instant, MemberId, Slot};
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+/// The Accepts in flight to one member.
+#[derive(Debug, Default)]
+pub(crate) struct Pipeline {
+    /// Sent and unanswered Accepts: the time of sending and the size of the value.
+    sent: BTreeMap<Slot, (Instant, usize)>,
+    /// Total size of the values in `sent`.
+    bytes: usize,
+    /// The next slot to send; all lower ones in flight were sent or need not be.
+    next: Slot,
+}
+
+impl Pipeline {
+    fn has_capacity(&self, bytes: usize, limit: usize) -> bool {
+        self.sent.is_empty() || self.bytes + bytes <= limit
+    }
+
+    fn note_sent(&mut self, now: Instant, slot: Slot, bytes: usize) {
+        if self.sent.insert(slot, (now, bytes)).is_none() {
+            self.bytes += bytes;
+        }
+    }
+
+    fn note_answered(&mut self, slot: Slot) {
+        if let Some((_, bytes)) = self.sent.remove(&slot) {
+            self.bytes -= bytes;
+        }
+    }
+
+    /// Records that the member holds every slot up to `through`.
+    fn note_held(&mut self, through: Slot) {
+        let above = self.sent.split_off(&through.next());
+        self.bytes -=
+            core::mem::replace(&mut self.sent, above).values().map(|(_, bytes)| bytes).sum::<usize>();
+    }
+}
+
+impl Node {
+    /// Sends `member` its waiting Accepts, as far as its pipeline has room.
+    pub(crate) fn fill_pipeline(&mut self, now: Instant, member: MemberId) {
+        let limit = self.shared.bounds.pipeline;
+        while let Some(proposer) = self.proposer.as_mut() {
+            let pipeline = proposer.pipelines.entry(member).or_default();
+            let Some((&slot, flight)) = proposer.in_flight.range(pipeline.next..).next() else { return };
+            let row = self.rows.get(slot).filter(|row| row.ballot == proposer.ballot).cloned();
+            let wanted = row.filter(|_| !flight.votes.contains(&member));
+            let wanted = wanted.filter(|_| self.is_follower(slot, member));
+            let Some(proposer) = self.proposer.as_mut() else { return };
+            let pipeline = proposer.pipelines.entry(member).or_default();
+            if let Some(row) = &wanted {
+                if !pipeline.has_capacity(row.value.len(), limit) && !mutant!(PipelineUnbounded) {
+                    return;
+                }
+                pipeline.note_sent(now, slot, row.value.len());
+            }
+            pipeline.next = slot.next();
+            if let Some(row) = wanted {
+                self.send_accept(now, member, &row);
+            }
+        }
+    }
+
+    /// Records that `member` answered the Accepts of `slots`, which makes room for others.
+    pub(crate) fn note_accepts_answered(&mut self, now: Instant, member: MemberId, slots: &[Slot]) {
+        let Some(proposer) = self.proposer.as_mut() else { return };
+        if let Some(pipeline) = proposer.pipelines.get_mut(&member) {
+            slots.iter().for_each(|slot| pipeline.note_answered(*slot));
+        }
+        self.fill_pipeline(now, member);
+    }
+
+    /// Records that `member` holds every slot up to `through`, from whatever source.
+    pub(crate) fn note_held(&mut self, now: Instant, member: MemberId, through: Slot) {
+        let Some(proposer) = self.proposer.as_mut() else { return };
+        if let Some(pipeline) = proposer.pipelines.get_mut(&member) {
+            pipeline.note_held(through);
+        }
+        self.fill_pipeline(now, member);
+    }
+
+    /// Starts the pipeline over, because a new connection has nothing in flight.
+    pub(crate) fn restart_pipeline(&mut self, now: Instant, member: MemberId) {
+        let Some(proposer) = self.proposer.as_mut() else { return };
+        proposer.pipelines.insert(member, Pipeline::default());
+        self.fill_pipeline(now, member);
+    }
+
+    /// Resends Accepts that the slowest link would have delivered by now, with time for the response.
+    pub(crate) fn resend_late(&mut self, now: Instant, member: MemberId) {
+        let timeout = self.shared.settings().heartbeat * 2;
+        let Some(proposer) = self.proposer.as_mut() else { return };
+        let Some(pipeline) = proposer.pipelines.get(&member) else { return self.fill_pipeline(now, member) };
+        let timeout = timeout + self.shared.bounds.transit(pipeline.bytes);
+        let late = pipeline.sent.iter().filter(|(_, (sent, _))| now.since(*sent) >= timeout);
+        let late: Vec<Slot> = late.map(|(slot, _)| *slot).collect();
+        for slot in late {
+            let row = self.rows.get(slot).cloned();
+            let Some(proposer) = self.proposer.as_mut() else { return };
+            let open = proposer.in_flight.get(&slot).is_some_and(|flight| !flight.votes.contains(&member));
+            let pipeline = proposer.pipelines.entry(member).or_default();
+            match row.filter(|row| open && row.ballot == proposer.ballot) {
+                Some(row) => {
+                    pipeline.note_sent(now, slot, row.value.len());
+                    self.send_accept(now, member, &row);
+                }
+                // The slot was chosen without this member, which learns the value later.
+                None => pipeline.note_answered(slot),
+            }
+        }
+        self.fill_pipeline(now, member);
+    }
+}

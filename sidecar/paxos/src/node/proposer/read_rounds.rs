@@ -1,0 +1,130 @@
+//! The leader's side of linearizable reads: a heartbeat round confirms the read points of all reads that arrived before
+//! it began (ReadIndex; docs: protocol.md, "Leases and reads").
+
+use super::Proposer;
+use crate::configuration::Configuration;
+use crate::messages::{ReadPoint, ReadPointRequest};
+use crate::node::Node;
+use crate::types::{Instant, MemberId, RequestId, Slot};
+use alloc::collections::{BTreeSet, VecDeque};
+use alloc::vec::Vec;
+
+/// What waits for a read point at a leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Reader {
+    /// The leader's own reads.
+    Own,
+    /// The request of a follower.
+    Peer(MemberId, RequestId),
+}
+
+/// Reads that wait at a leader: the first heartbeat that may confirm each, and its read point.
+#[derive(Debug, Default)]
+pub(crate) struct LeaderReads(VecDeque<(u64, Slot, Reader)>);
+
+impl LeaderReads {
+    /// Removes the reads that the heartbeat `confirmed` confirms.
+    fn take_confirmed(&mut self, confirmed: u64) -> Vec<(Slot, Reader)> {
+        let mut ready = Vec::new();
+        while let Some((_, point, reader)) = self.0.pop_front_if(|(first, _, _)| *first <= confirmed) {
+            ready.push((point, reader));
+        }
+        ready
+    }
+
+    /// Whether to start a round: a read needs a heartbeat after `newest`, and no round for other reads is in flight.
+    fn want_round(&self, confirmed: u64, newest: u64) -> bool {
+        let wants = self.0.front().is_some_and(|(first, _, _)| *first > newest);
+        let in_flight = confirmed < newest && self.0.iter().any(|(first, _, _)| *first <= newest);
+        wants && !in_flight
+    }
+}
+
+impl Proposer {
+    pub(crate) fn queue_read(&mut self, point: Slot, reader: Reader) {
+        let first = self.sequence + u64::from(!mutant!(ReadJoinsOlderRound));
+        self.reads.0.push_back((first, point, reader));
+    }
+
+    /// The newest heartbeat that a quorum has answered under this ballot; this member counts as answering its
+    /// own.
+    fn confirmed_round(&self, me: MemberId, configuration: &Configuration) -> u64 {
+        if configuration.quorum() == 1 && configuration.is_voter(me) {
+            // A single voter confirms every round by itself.
+            return u64::MAX;
+        }
+        let mut sequences: Vec<u64> = configuration
+            .voters()
+            .map(|voter| match self.progress.get(&voter) {
+                _ if voter == me => self.sequence,
+                progress => progress.map_or(0, |p| p.sequence),
+            })
+            .collect();
+        sequences.sort_unstable_by(|a, b| b.cmp(a));
+        sequences.get(configuration.quorum() - 1).copied().unwrap_or(0)
+    }
+}
+
+impl Node {
+    /// Answers a follower's request for a read point. There is none before this leader's LeaderStart is
+    /// applied: until then the leader does not know everything that is chosen.
+    pub(crate) fn handle_read_point_request(
+        &mut self,
+        now: Instant,
+        from: MemberId,
+        ReadPointRequest { request, ballot }: ReadPointRequest,
+    ) {
+        let leased = self.has_lease(now) && !self.is_chain_disputed();
+        let point = self.shared.chosen_through;
+        let ready = |p: &&mut Proposer| p.ballot == ballot && (p.is_serving() || mutant!(ReadBeforeStart));
+        match self.proposer.as_mut().filter(ready) {
+            None => self.shared.send(from, ReadPoint { request, slot: None, chain: None }),
+            Some(_) if leased => {
+                self.reads.under_lease += 1;
+                self.send_read_point(from, request, point);
+            }
+            Some(proposer) => {
+                proposer.queue_read(point, Reader::Peer(from, request));
+                self.confirm_reads(now);
+            }
+        }
+    }
+
+    /// Answers reads whose round a quorum has confirmed, and starts the next round if needed.
+    pub(crate) fn confirm_reads(&mut self, now: Instant) {
+        let Some(proposer) = self.proposer.as_mut().filter(|p| !p.reads.0.is_empty()) else { return };
+        let Some(system) = &self.shared.system else { return };
+        let configuration = system.configurations.at(self.shared.chosen_through.next());
+        let confirmed = proposer.confirmed_round(self.shared.me, configuration);
+        // While chains differ, this leader's log may be the wrong one.
+        let disputed = proposer.diverged_since.is_some();
+        let ready = if disputed { Vec::new() } else { proposer.reads.take_confirmed(confirmed) };
+        if proposer.reads.want_round(confirmed, proposer.sequence) {
+            self.send_heartbeats(now);
+        }
+        for (point, reader) in ready {
+            match reader {
+                Reader::Own => self.reads.note_point(&mut self.shared, point),
+                Reader::Peer(to, request) => self.send_read_point(to, request, point),
+            }
+        }
+    }
+
+    /// Returns the reads of an ended leadership: its own ones ask the next leader, and followers are rejected
+    /// so that they do the same.
+    pub(crate) fn reject_leader_reads(&mut self, LeaderReads(waiting): LeaderReads) {
+        let peers: BTreeSet<(MemberId, RequestId)> = waiting
+            .into_iter()
+            .filter_map(|(_, _, reader)| match reader {
+                Reader::Peer(to, request) => Some((to, request)),
+                Reader::Own => None,
+            })
+            .collect();
+        for (to, request) in peers {
+            self.shared.send(to, ReadPoint { request, slot: None, chain: None });
+        }
+        if self.reads.outstanding.is_some_and(|(_, _, ballot)| ballot.member == self.shared.me) {
+            self.reads.retry();
+        }
+    }
+}

@@ -1,0 +1,204 @@
+//! Retention: what the leader may trim, and when it proposes snapshot points and trims (docs: protocol.md, "Snapshots,
+//! checkpoints, trim").
+
+use super::Proposer;
+use super::heartbeat::PeerProgress;
+use crate::node::Node;
+use crate::node::shared::Shared;
+use crate::settings::Retention;
+use crate::state_machine::{SnapshotPoint, SystemState};
+use crate::types::{Instant, MemberId, Slot};
+use crate::value::{Fields, Value};
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+use core::time::Duration;
+
+/// Number of snapshot points over the retained entries or bytes, approximately.
+const RETENTION_PARTS: u64 = 8;
+/// Number of snapshot points over the whole log, approximately, if there is no retention or one that is larger than the
+/// disk. With them, a lower retention can free space at once.
+const WHOLE_LOG_PARTS: u64 = 3;
+/// Minimum distance between such points, in bytes as [`bytes_after`] counts them.
+const MIN_DISTANCE_BYTES: u64 = 64 << 20;
+/// On a small volume that distance is one part in this many of its size.
+const VOLUME_PARTS: u64 = 16;
+/// Approximate size that a slot adds to the log beside its entries, in bytes.
+const SLOT_BYTES: u64 = 128;
+/// Approximate size that an entry adds to the log beside its payload, in bytes.
+const ENTRY_BYTES: u64 = 32;
+/// Number of snapshot points, and of empty batches in an idle log, over a retention by age. So an entry is deleted at
+/// the latest when it is three such parts older than the retention.
+const AGE_PARTS: u32 = 8;
+/// Minimum time between two such batches.
+const MIN_BATCH_INTERVAL: Duration = Duration::from_secs(1);
+/// A member that catches up delays the trim until the log holds this many times its retention.
+const MAX_RETENTION_FACTOR: u64 = 2;
+
+/// What a leader proposes for retention, one entry at a time: a snapshot point, a trim, or an empty batch.
+#[derive(Debug, Default)]
+pub(crate) struct Housekeeping {
+    /// Waits to be proposed.
+    due: Option<Value>,
+    /// The slot of the last entry. Until it is applied, the next one cannot be determined.
+    last: Slot,
+}
+
+impl Housekeeping {
+    /// Takes the entry that waits, which may no longer be due: see [`TrimContext::is_still_due`].
+    pub(crate) fn take(&mut self) -> Option<Value> {
+        self.due.take()
+    }
+
+    pub(crate) fn note_proposed(&mut self, slot: Slot) {
+        self.last = slot;
+    }
+}
+
+/// What a leader knows about the members' progress when it decides on a trim.
+pub(crate) struct TrimContext<'a> {
+    pub(crate) progress: &'a BTreeMap<MemberId, PeerProgress>,
+    /// The newest snapshot point whose snapshot is on this member's own disk.
+    pub(crate) own_snapshot: Slot,
+}
+
+impl TrimContext<'_> {
+    /// The latest snapshot point to which the log may be trimmed, considering retention, the slowest consumer, durable
+    /// snapshots on a quorum, and members that are catching up.
+    fn due_trim(&self, shared: &Shared) -> Option<SnapshotPoint> {
+        let system = shared.state();
+        let beyond = |point: &&SnapshotPoint| exceeds_retention(system, point, 1);
+        let limit = system.trim_limit();
+        let consumed = |point: &&SnapshotPoint| limit >= point.index || mutant!(TrimPastConsumer);
+        let mut snapshot_points = system.trimming.points.iter().filter(beyond).filter(consumed);
+        snapshot_points
+            .rfind(|point| self.is_on_quorum(shared, point.slot) && !self.is_pinned(shared, point))
+            .copied()
+    }
+
+    /// Whether a snapshot point or trim is still due when it is proposed. A lagging member may have reported since it
+    /// was decided.
+    pub(crate) fn is_still_due(&self, shared: &Shared, value: &Value) -> bool {
+        match value {
+            Value::Trim { through } => self.due_trim(shared).is_some_and(|point| point.slot >= *through),
+            _ => true,
+        }
+    }
+
+    /// Whether a quorum of the newest configuration has a snapshot at or after `slot` on disk.
+    fn is_on_quorum(&self, shared: &Shared, slot: Slot) -> bool {
+        let mut holding: BTreeSet<MemberId> =
+            self.progress.iter().filter(|(_, p)| p.snapshot_through >= slot).map(|(m, _)| *m).collect();
+        if self.own_snapshot >= slot {
+            holding.insert(shared.me);
+        }
+        shared.state().configurations.latest().has_quorum(&holding)
+    }
+
+    /// Whether a connected member still needs slots up to `point` to catch up. This delays the trim, within
+    /// bounds.
+    fn is_pinned(&self, shared: &Shared, point: &SnapshotPoint) -> bool {
+        if mutant!(TrimDuringTransfer) || exceeds_retention(shared.state(), point, MAX_RETENTION_FACTOR) {
+            return false;
+        }
+        let members = shared.state().configurations.latest().members.keys();
+        members.filter(|m| **m != shared.me && shared.connected.contains(m)).any(|member| {
+            let progress = self.progress.get(member);
+            progress.is_some_and(|p| p.chosen_through < point.slot)
+        })
+    }
+}
+
+/// Approximate size of the log after a snapshot point, in bytes.
+fn bytes_after(system: &SystemState, point: &SnapshotPoint) -> u64 {
+    let entries = system.last_index.0 - point.index.0;
+    let slots = system.applied.0 - point.slot.0;
+    system.payload_bytes - point.payload_bytes + entries * ENTRY_BYTES + slots * SLOT_BYTES
+}
+
+/// Whether the log after `point` exceeds `times` its retention.
+fn exceeds_retention(system: &SystemState, point: &SnapshotPoint, times: u64) -> bool {
+    let Retention { entries, bytes, age } = system.settings.retention;
+    let times_age = u32::try_from(times).unwrap_or(u32::MAX);
+    entries.is_some_and(|n| system.last_index.0 - point.index.0 >= n.saturating_mul(times))
+        || bytes.is_some_and(|n| system.payload_bytes - point.payload_bytes >= n.saturating_mul(times))
+        || age.is_some_and(|n: Duration| {
+            system.log_time.saturating_sub(point.log_time) >= n.saturating_mul(times_age)
+        })
+}
+
+/// Whether a snapshot point is due. `volume` is the size of the leader's volume in bytes, or 0 if that is unknown.
+///
+/// Snapshot points by retention stop at half of the limit, if the trim is held back. The other half is for points by
+/// size: each is half as far again from the start of the log as the one before, so they last until the log is far
+/// larger than its volume (docs: decisions/0108).
+fn is_snapshot_point_due(system: &SystemState, volume: u64) -> bool {
+    let many = system.trimming.points.len() >= crate::limits::SNAPSHOT_POINTS / 2;
+    if system.trimming.points.len() >= crate::limits::SNAPSHOT_POINTS || many && mutant!(MarksUsedUp) {
+        return false;
+    }
+    let last = system.trimming.points.last().copied().unwrap_or(system.trimming.base);
+    let min_distance =
+        if volume == 0 { MIN_DISTANCE_BYTES } else { MIN_DISTANCE_BYTES.min(volume / VOLUME_PARTS) };
+    if bytes_after(system, &last)
+        >= min_distance.max(bytes_after(system, &system.trimming.base) / WHOLE_LOG_PARTS)
+    {
+        return true;
+    }
+    if many || system.last_index == last.index {
+        return false;
+    }
+    let Retention { entries, bytes, age } = system.settings.retention;
+    entries.is_some_and(|n| system.last_index.0 - last.index.0 >= (n / RETENTION_PARTS).max(1))
+        || bytes.is_some_and(|n| system.payload_bytes - last.payload_bytes >= (n / RETENTION_PARTS).max(1))
+        || age.is_some_and(|n| system.log_time.saturating_sub(last.log_time) >= n / AGE_PARTS)
+}
+
+impl Proposer {
+    /// The time by which the next batch advances log time: that since the last one. A leader that saw no earlier leader's
+    /// batch applied adds nothing, since no clock measured the time before it.
+    ///
+    /// Where a consumer may expire, a log with a leader has a batch for each part of the expiry. More time than that
+    /// was an outage, in which the consumer's owner could not move it (docs: decisions/0041).
+    pub(crate) fn advance(&mut self, now: Instant, system: &SystemState) -> Duration {
+        let passed =
+            self.last_batch_at.replace(now).map_or(Duration::ZERO, |last_batch_at| now.since(last_batch_at));
+        let expiry = system.consumers.shortest_expiry();
+        expiry.map_or(passed, |expiry| passed.min(2 * (expiry / AGE_PARTS).max(MIN_BATCH_INTERVAL)))
+    }
+
+    /// Returns an empty batch if one is due. Log time advances only with batches, so an idle log needs one
+    /// now and then if entries are retained by age, as long as there are any to delete, or if a consumer
+    /// expires.
+    fn due_empty_batch(&mut self, now: Instant, system: &SystemState) -> Option<Value> {
+        let age = system.settings.retention.age.filter(|_| system.last_index != system.trimming.base.index);
+        let expiry = system.consumers.shortest_expiry();
+        let span = age.into_iter().chain(expiry).min()?;
+        let pause = (span / AGE_PARTS).max(MIN_BATCH_INTERVAL);
+        if !self.queue.is_empty()
+            || self.last_batch_at.is_some_and(|last_batch_at| now.since(last_batch_at) < pause)
+        {
+            return None;
+        }
+        let advance = self.advance(now, system);
+        Some(Value::Batch { ballot: self.ballot, advance, fields: Fields::NONE, commands: Vec::new() })
+    }
+}
+
+impl Node {
+    /// Decides once per heartbeat interval whether a snapshot point or trim is due, one at a time. It is proposed in
+    /// one of the next slots, even if the window is never empty.
+    pub(crate) fn beat_retention(&mut self, now: Instant) {
+        let Some(proposer) = self.proposer.as_mut().filter(|p| p.is_serving()) else { return };
+        if proposer.housekeeping.due.is_some() || self.shared.chosen_through < proposer.housekeeping.last {
+            return;
+        }
+        let system = self.shared.state();
+        let context =
+            TrimContext { progress: &proposer.progress, own_snapshot: self.snapshots.durable_through() };
+        let due = context.due_trim(&self.shared).map(|point| Value::Trim { through: point.slot });
+        let due = due.or_else(|| {
+            is_snapshot_point_due(system, self.shared.space.size).then_some(Value::SnapshotPoint)
+        });
+        proposer.housekeeping.due = due.or_else(|| proposer.due_empty_batch(now, system));
+    }
+}

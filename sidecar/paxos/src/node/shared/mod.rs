@@ -1,0 +1,154 @@
+//! The state that all modules of a [`super::Node`] use. Each module has its own state besides; its methods get
+//! this one.
+
+pub(crate) mod chains;
+pub(crate) mod disk;
+pub(crate) mod random;
+pub(crate) mod space;
+
+use crate::codec::DecodeError;
+use crate::io::{Notice, Output};
+use crate::limits::Bounds;
+use crate::messages::{Counters, Message, Outgoing};
+use crate::settings::ElectionSettings;
+use crate::state_machine::SystemState;
+use crate::storage::DurableState;
+use crate::types::{ClusterId, Incarnation, MemberId, Slot};
+use alloc::collections::{BTreeSet, VecDeque};
+use chains::Chains;
+use disk::Disk;
+use random::Random;
+use space::Space;
+
+/// This member's identity, the applied state, and the outputs: messages, replies, and writes to the disk.
+#[derive(Debug)]
+pub(crate) struct Shared {
+    pub(crate) me: MemberId,
+    pub(crate) incarnation: Incarnation,
+    /// The cluster that this member belongs to, or joins.
+    pub(crate) cluster: Option<ClusterId>,
+    pub(crate) connected: BTreeSet<MemberId>,
+    pub(crate) space: Space,
+
+    /// The replicated state; `None` before a genesis is known.
+    pub(crate) system: Option<SystemState>,
+    pub(crate) chosen_through: Slot,
+    pub(crate) trim_through: Slot,
+    pub(crate) chains: Chains,
+
+    /// Election timing that overrides the log's.
+    pub(crate) election_override: Option<ElectionSettings>,
+    pub(crate) bounds: Bounds,
+    pub(crate) random: Random,
+    pub(crate) disk: Disk,
+    outputs: VecDeque<Output>,
+    /// Bytes of values in the messages since [`Shared::take_sent`].
+    sent: u64,
+}
+
+impl Shared {
+    /// Loads the contents of a disk.
+    ///
+    /// # Errors
+    /// Returns an error if the stored system state cannot be decoded.
+    pub(crate) fn new(disk: &DurableState, seed: u64) -> Result<Shared, DecodeError> {
+        let system = match (&disk.genesis, disk.system.is_empty()) {
+            (None, _) => None,
+            (Some(genesis), true) => Some(SystemState::new(genesis)),
+            (Some(_), false) => Some(SystemState::decode(disk.system.clone())?),
+        };
+        let from_genesis = disk.genesis.as_ref().map(|genesis| genesis.cluster);
+        Ok(Shared {
+            me: disk.member,
+            incarnation: disk.incarnation,
+            cluster: from_genesis.or(disk.joined.map(|(cluster, _)| cluster)),
+            connected: BTreeSet::new(),
+            space: Space::default(),
+            chosen_through: system.as_ref().map_or(Slot(0), |s| s.applied),
+            trim_through: disk.trim_through,
+            chains: Chains::default(),
+            system,
+            election_override: None,
+            bounds: Bounds::default(),
+            random: Random::new(seed),
+            disk: Disk::new(disk),
+            outputs: VecDeque::new(),
+            sent: 0,
+        })
+    }
+
+    pub(crate) fn settings(&self) -> ElectionSettings {
+        let of_the_log = || self.system.as_ref().map(|s| s.settings.election);
+        self.election_override.or_else(of_the_log).unwrap_or_default()
+    }
+
+    /// The replicated state of a member that has a genesis; callers run only then.
+    pub(crate) fn state(&self) -> &SystemState {
+        self.system.as_ref().expect("rooms behind the envelope check are reached with a genesis only")
+    }
+
+    /// Records the chain of the replicated state, after each change of its applied slot.
+    pub(crate) fn record_chain(&mut self) {
+        if let Some(system) = &self.system {
+            self.chains.record(system);
+        }
+    }
+
+    /// Number of slots above the chosen prefix for which a member takes Accepts. It bounds memory; later
+    /// slots are learnt.
+    pub(crate) fn window(&self) -> u64 {
+        2 * self.state().configurations.alpha() + 64
+    }
+
+    /// Whether so much waits for the disk that no more rows may be fetched.
+    pub(crate) fn has_learn_backlog(&self) -> bool {
+        self.disk.memory(&self.bounds) > self.bounds.learn_backlog
+    }
+
+    /// The durable counters that every message carries.
+    pub(crate) fn counters(&self) -> Counters {
+        Counters { incarnation: self.incarnation, written: self.disk.durable_written() }
+    }
+
+    /// Sends a message that waits for no write, or a promise, whose view was opened after its write.
+    pub(crate) fn send(&mut self, to: MemberId, message: impl Into<Message>) {
+        let message = message.into();
+        debug_assert!(!message.is_gated() || matches!(message, Message::Promise(_)), "gated: {message:?}");
+        self.emit(to, message);
+    }
+
+    pub(crate) fn emit(&mut self, to: MemberId, message: impl Into<Message>) {
+        let message = message.into();
+        let Some(cluster) = self.cluster else { return };
+        let level = self
+            .system
+            .as_ref()
+            .map_or(crate::Settings::MIN_FORMAT_LEVEL, |system| system.settings.format_level);
+        debug_assert!(message.level() <= level, "level {level}: {message:?}");
+        if !matches!(message, Message::Forward(_)) {
+            self.sent += message.value_bytes() as u64;
+        }
+        self.output(Output::Send(Outgoing::new(cluster, self.me, self.counters(), to, message)));
+    }
+
+    pub(crate) fn notice(&mut self, notice: Notice) {
+        self.output(Output::Notice(notice));
+    }
+
+    pub(crate) fn output(&mut self, output: Output) {
+        self.outputs.push_back(output);
+    }
+
+    pub(crate) fn has_output(&self) -> bool {
+        !self.outputs.is_empty()
+    }
+
+    pub(crate) fn next_output(&mut self) -> Option<Output> {
+        self.outputs.pop_front()
+    }
+
+    /// Bytes of values that were sent since the last call, without forwarded calls.
+    pub(crate) fn take_sent(&mut self) -> u64 {
+        core::mem::take(&mut self.sent)
+    }
+}

@@ -1,0 +1,192 @@
+//! Decisions about full disks: when appends are rejected, who leads, and what a member without space stores (docs:
+//! storage.md, "A full disk"; decisions/0107).
+//!
+//! None of this affects safety: a member may drop any message, and vote in any slot.
+
+use crate::io::Notice;
+use crate::limits::Bounds;
+use crate::node::Node;
+use crate::row::Row;
+use crate::space::{DiskFull, SpaceEvent, SpaceLevel, Volume};
+use crate::types::{Instant, MemberId, Slot};
+use crate::value::Value;
+use alloc::collections::BTreeSet;
+
+/// Minimum time between two attempts to transfer leadership away from a full disk, in election timeouts. An attempt
+/// blocks proposals for up to one, including those that would free space.
+const TRANSFER_INTERVAL: u32 = 3;
+/// A spent member may use one part in this many of its free space to catch up.
+const CATCH_UP_PARTS: u64 = 4;
+/// Disk space of a row beside its value, in units of [`crate::limits::ITEM_BYTES`].
+const ROW_ITEMS: usize = 4;
+
+/// What a member knows about free space.
+#[derive(Debug, Default)]
+pub(crate) struct Space {
+    level: SpaceLevel,
+    /// Size of this member's volume in bytes; 0 if it is unknown.
+    pub(crate) size: u64,
+    /// Peers whose disks are too full for appends.
+    pub(crate) full_peers: BTreeSet<MemberId>,
+    /// Whether the voters that are up and have space are no quorum. The leader decides it, and its heartbeats carry it.
+    pub(crate) quorum_full: bool,
+    /// While spent: bytes of rows that may still be stored to catch up.
+    budget: u64,
+    /// While spent: a slot whose Accept was dropped and that the leader had not seen chosen, and when that was.
+    dropped: Option<(Slot, Instant)>,
+    /// The last attempt to transfer leadership: when, and to whom.
+    transfer: Option<(Instant, MemberId)>,
+}
+
+impl Space {
+    pub(crate) fn note_volume(&mut self, Volume { level, free, size }: Volume) {
+        if level != self.level {
+            (self.budget, self.dropped) = (free / CATCH_UP_PARTS, None);
+        }
+        (self.level, self.size) = (level, size);
+    }
+
+    /// Takes the space for a learnt row from the budget. Returns false if too little is left.
+    fn spend(&mut self, row: &Row, bounds: &Bounds) -> bool {
+        let left = self.budget.checked_sub((row.value.len() + ROW_ITEMS * bounds.item) as u64);
+        self.budget = left.unwrap_or(self.budget);
+        left.is_some()
+    }
+}
+
+/// Whether a row carries entries of clients. Trims, snapshot points and configurations are needed on a full disk, too.
+fn has_entries(row: &Row) -> bool {
+    match Value::decode(row.value.clone()) {
+        Ok(Value::Batch { commands, .. }) => {
+            commands.iter().any(|command| command.operation.as_append().is_some())
+        }
+        // The acceptor decides about a value that cannot be decoded.
+        Ok(_) | Err(_) => false,
+    }
+}
+
+impl Node {
+    /// Why this member's clients must not append now; `None` if they may. The driver checks it before it passes an
+    /// append on. Other requests need no check.
+    pub fn disk_full(&self) -> Option<DiskFull> {
+        let space = &self.shared.space;
+        if space.level >= SpaceLevel::Full {
+            return Some(DiskFull::Own);
+        }
+        let leader = self.election.leader?.member;
+        if space.quorum_full {
+            return Some(DiskFull::Quorum);
+        }
+        space.full_peers.contains(&leader).then_some(DiskFull::Leader)
+    }
+
+    /// Whether this member drops entries for lack of space. A proposer needs every value.
+    fn is_spent(&self) -> bool {
+        self.shared.space.level == SpaceLevel::Spent && self.proposer.is_none()
+    }
+
+    /// Whether this member votes for a proposal, as far as its window and its free space decide. `chosen` is the end of
+    /// the leader's chosen prefix.
+    ///
+    /// A spent member votes for entries only if the quorum needs it. Then it also votes beyond its window, since it has
+    /// no space to catch up; its free space bounds the number of such votes.
+    pub(crate) fn has_space_for_vote(&mut self, now: Instant, row: &Row, chosen: Slot) -> bool {
+        let in_window = row.slot <= self.shared.chosen_through.plus(self.shared.window());
+        if !self.is_spent() {
+            return in_window;
+        }
+        let held = self.rows.get(row.slot).is_some_and(|held| held.ballot == row.ballot);
+        if held || in_window && !has_entries(row) {
+            return true;
+        }
+        let timeout = self.shared.settings().timeout;
+        let space = &mut self.shared.space;
+        // The leader cannot see every reason why a voter does not vote, and an older version says nothing. So a
+        // proposal that is not chosen within an election timeout also shows that this member is needed.
+        let (slot, since) = space.dropped.filter(|(slot, _)| *slot > chosen).unwrap_or((row.slot, now));
+        space.dropped = Some((slot.min(row.slot), since));
+        space.quorum_full || now.since(since) >= timeout && !mutant!(AbsentVoterHasSpace)
+    }
+
+    /// Whether this member stores a learnt row, as far as its free space decides. A spent member closes a small gap if the
+    /// others need it: so it applies trims and takes snapshots, and can lead.
+    pub(crate) fn has_space_to_learn(&mut self, row: &Row) -> bool {
+        if !self.is_spent() || !has_entries(row) {
+            return true;
+        }
+        let needed = self.shared.space.quorum_full || self.election.leader.is_none();
+        needed && self.shared.space.spend(row, &self.shared.bounds)
+    }
+
+    /// A peer's log begins after `through`, so a trim to that snapshot point is chosen. A spent member carries it out
+    /// at once: it has no space for the entries that precede the trim in the log.
+    pub(crate) fn note_peer_trimmed(&mut self, through: Slot) {
+        if !self.is_spent() || mutant!(SpentMemberIgnoresTrims) {
+            return;
+        }
+        let point = self.shared.state().trimming.point_at(through);
+        if let Some(point) = point {
+            self.snapshots.trim(&mut self.shared, point);
+        }
+    }
+
+    /// Decides at a leader, once per heartbeat interval, whether a quorum has space and whether another member should lead.
+    pub(crate) fn beat_space(&mut self, now: Instant) {
+        let quorum_full = self.is_quorum_full(now);
+        if core::mem::replace(&mut self.shared.space.quorum_full, quorum_full) != quorum_full {
+            let event = if quorum_full { SpaceEvent::QuorumFull } else { SpaceEvent::QuorumHasSpace };
+            self.shared.notice(Notice::Space(event));
+        }
+        if self.shared.space.level >= SpaceLevel::Full && !quorum_full {
+            self.transfer_from_full_disk(now);
+        }
+    }
+
+    /// Whether a quorum is up only if voters with full disks are counted.
+    fn is_quorum_full(&self, now: Instant) -> bool {
+        let (shared, space) = (&self.shared, &self.shared.space);
+        let Some(proposer) = &self.proposer else { return false };
+        let mut full: BTreeSet<MemberId> = space.full_peers.clone();
+        full.extend((space.level >= SpaceLevel::Full).then_some(shared.me));
+        if full.is_empty() {
+            return false;
+        }
+        let timeout = shared.settings().timeout;
+        // A new leader does not know yet who keeps up.
+        let is_new = now.since(proposer.since) < timeout;
+        let is_up = |member: &MemberId| {
+            let progress = proposer.progress.get(member);
+            let responds = progress.and_then(|p| p.silent_for(now)).is_some_and(|silent| silent < timeout);
+            let keeps_up = responds && progress.is_some_and(|p| p.caught_up);
+            *member == shared.me
+                || shared.connected.contains(member) && (is_new || keeps_up)
+                || mutant!(AbsentVoterHasSpace)
+        };
+        shared.state().configurations.from(shared.chosen_through.next()).any(|configuration| {
+            let mut up: BTreeSet<MemberId> =
+                configuration.voters().filter(|voter| !full.contains(voter)).filter(is_up).collect();
+            let has_space = configuration.has_quorum(&up);
+            up.extend(&full);
+            !has_space && configuration.has_quorum(&up)
+        })
+    }
+
+    /// Transfers leadership to a voter that has space and keeps up; after a failed attempt, to another one if there is one.
+    fn transfer_from_full_disk(&mut self, now: Instant) {
+        let Some(proposer) = self.proposer.as_ref().filter(|p| p.is_serving()) else { return };
+        let space = &self.shared.space;
+        let interval = self.shared.settings().timeout * TRANSFER_INTERVAL;
+        if self.is_transferring() || space.transfer.is_some_and(|(at, _)| now.since(at) < interval) {
+            return;
+        }
+        let can_lead = |member: MemberId| {
+            !space.full_peers.contains(&member) && proposer.progress.get(&member).is_some_and(|p| p.caught_up)
+        };
+        let last = space.transfer.map(|(_, to)| to);
+        let other = self.best_successor(|member| can_lead(member) && Some(member) != last);
+        let Some(to) = other.or_else(|| self.best_successor(can_lead)) else { return };
+        self.shared.space.transfer = Some((now, to));
+        self.shared.notice(Notice::Space(SpaceEvent::Transfer(to)));
+        self.begin_leader_transfer(now, Some(to), None);
+    }
+}
