@@ -1,7 +1,7 @@
 //! Exhaustive search of small cases of the consensus core (docs: reliability.md, "Layers of testing", 3).
 //!
 //! The real [`synod_paxos::Node`] is driven through every order of a few messages, writes, timeouts and
-//! crashes. In every reached state the properties in [`properties`] are checked on the contents of the disks,
+//! crashes. In every reached state the properties in [`model::properties`] are checked on the contents of the disks,
 //! not on what the core reports.
 //!
 //! A state is not a copy of three cores, but a number for each member and for each message in transit. A
@@ -30,7 +30,7 @@
 //!
 //! # Reductions
 //!
-//! These make a search smaller ([`model::Reductions`]; `--without` disables them). Every property concerns
+//! These make a search smaller ([`bounds::Reductions`]; `--without` disables them). Every property concerns
 //! the contents of disks and the applied log, and a violation persists: all votes ever given are remembered,
 //! and the applied log is checked when it changes. So a reduction is sound if the members can still reach the
 //! same votes and the same applied log, in every combination. `tests/small.rs` checks this: with all
@@ -61,12 +61,11 @@
 //! | `growth`, two leaders compete, one crash | | 473,158 |
 //! | `growth`, three leaders compete, one crash: `make search` | | 16,976,460 |
 
-mod known;
+pub mod bounds;
+mod cache;
+pub mod fingerprint;
 pub mod mail;
 pub mod member;
 pub mod model;
-pub mod print;
-pub mod properties;
-mod purge;
 pub mod report;
-mod start;
+pub mod verdict;

@@ -1,8 +1,7 @@
 //! Messages in transit, and which of them a search follows.
 
-use crate::known::Known;
-use crate::model::Bounds;
-use crate::print::{Depth, Print};
+use crate::bounds::Bounds;
+use crate::fingerprint::{Depth, Fingerprint};
 use std::fmt;
 use std::sync::Arc;
 use synod_paxos::messages::{Accept, Accepted, Hello, Nack, Prepare, Promise, ViewId, Welcome};
@@ -10,9 +9,9 @@ use synod_paxos::{Incoming, Message};
 
 /// A message in transit. The sender's write counter and the number of its view do not distinguish messages.
 #[derive(Clone)]
-pub struct Mail(Arc<Letter>);
+pub struct Mail(Arc<Interned>);
 
-struct Letter {
+struct Interned {
     number: u32,
     incoming: Incoming,
 }
@@ -45,12 +44,12 @@ impl fmt::Debug for Mail {
 impl Mail {
     /// Returns a message with its number.
     pub(crate) fn new(number: u32, incoming: Incoming) -> Mail {
-        Mail(Arc::new(Letter { number, incoming }))
+        Mail(Arc::new(Interned { number, incoming }))
     }
 
-    /// Returns the message as a search follows it, without everything that no rule of agreement reads.
-    pub(crate) fn of(mut incoming: Incoming, known: &Known) -> Mail {
-        let mut print = Print::to(Depth::Traces);
+    /// Clears the fields of a message that no rule of agreement reads, and returns its fingerprint.
+    pub(crate) fn normalize(incoming: &mut Incoming) -> u128 {
+        let mut print = Fingerprint::to(Depth::Traces);
         // Two views with the same rows make the same promise.
         match &mut incoming.message {
             Message::Promise(Promise { view, rows, .. }) => {
@@ -68,7 +67,7 @@ impl Mail {
             _ => {}
         }
         print.masked(&(incoming.from, incoming.to, &incoming.message));
-        known.mail(print.finish(), incoming)
+        print.finish()
     }
 
     /// Number that identifies the message in the search.
@@ -82,7 +81,7 @@ impl Mail {
     }
 
     /// Whether a search follows it (see the crate's documentation).
-    pub(crate) fn travels(&self, bounds: &Bounds) -> bool {
+    pub(crate) fn is_explored(&self, bounds: &Bounds) -> bool {
         match &self.incoming().message {
             Message::Accept(Accept { slot, .. }) => slot.0 <= bounds.slots,
             Message::Prepare(_) | Message::Promise(_) | Message::Accepted(_) => true,

@@ -2,7 +2,7 @@
 
 use clap::Parser;
 use std::time::Duration;
-use synod_search::model::Reductions;
+use synod_search::bounds::Reductions;
 use synod_search::report::{Case, Limits, search};
 
 /// Visits every state that a small cluster can reach, and checks each.

@@ -1,7 +1,7 @@
 //! A member that is rebuilt from the events that happened to it.
 
+use crate::fingerprint::{Depth, Fingerprint};
 use crate::mail::Mail;
-use crate::print::{Depth, Print};
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -111,7 +111,7 @@ impl Default for Facts {
 impl Facts {
     /// Returns a fingerprint of the votes up to a slot and of the applied log.
     pub(crate) fn print(&self, through: Slot) -> u128 {
-        let mut print = Print::default();
+        let mut print = Fingerprint::default();
         for ((slot, ballot), value) in self.votes.iter().filter(|((slot, _), _)| *slot <= through) {
             print.masked(&(slot, ballot));
             print.bytes(value);
@@ -201,12 +201,12 @@ impl Member {
         }
         for event in events.into_iter().rev() {
             member.sent.clear();
-            member.happen(event);
+            member.apply(event);
         }
         member
     }
 
-    fn happen(&mut self, event: &Event) {
+    fn apply(&mut self, event: &Event) {
         match event {
             Event::Connected(peer) => self.input(Input::PeerConnected(*peer)),
             Event::Message(mail) => {
@@ -293,8 +293,8 @@ impl Member {
     /// Returns the newest known incarnation of a peer, since a response of an earlier one would be dropped.
     fn known_counters(&self, peer: MemberId) -> Counters {
         let status = self.node.status(self.now);
-        let known = status.peers.iter().find(|p| p.member == peer);
-        known.map(|p| Counters { incarnation: p.incarnation, ..Counters::default() }).unwrap_or_default()
+        let cache = status.peers.iter().find(|p| p.member == peer);
+        cache.map(|p| Counters { incarnation: p.incarnation, ..Counters::default() }).unwrap_or_default()
     }
 
     fn input(&mut self, input: Input) {
@@ -344,7 +344,7 @@ impl Member {
     /// Returns a fingerprint of this member: its core, its disk, its unfinished writes, all its votes, and
     /// the applied log.
     pub fn print(&self, depth: Depth) -> u128 {
-        let mut print = Print::to(depth);
+        let mut print = Fingerprint::to(depth);
         print.masked(&self.node);
         print.masked(&self.disk.state);
         for row in self.disk.state.rows.values() {

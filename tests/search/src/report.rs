@@ -1,6 +1,7 @@
 //! Runs a search, shows its progress, and reports the results.
 
-use crate::model::{Bounds, Model, Reductions};
+use crate::bounds::{Bounds, Reductions};
+use crate::model::Model;
 use stateright::{Checker, HasDiscoveries, Model as _};
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -83,7 +84,7 @@ pub struct Report {
     pub steps: usize,
     /// Number of different combinations of the members' votes and applied logs within the bound, and their
     /// sum: searches that checked the same have the same.
-    pub judged: (usize, u128),
+    pub checked: (usize, u128),
     /// Length of the longest path.
     pub depth: usize,
     /// Whether every state within the bounds was visited.
@@ -150,7 +151,7 @@ fn watch(case: Case, limits: Limits, began: Instant, checker: &impl Checker<Mode
         case,
         states,
         steps: checker.state_count(),
-        judged: checker.model().judged(),
+        checked: checker.model().checked(),
         depth: checker.max_depth(),
         complete: !cut && broken.is_empty(),
         broken,
@@ -169,7 +170,7 @@ impl Report {
     pub fn json(&self) -> serde_json::Value {
         let broken: BTreeMap<_, _> = self.broken.iter().cloned().collect();
         serde_json::json!({
-            "case": self.case.name(), "states": self.states, "steps": self.steps, "judged": self.judged.0, "depth": self.depth,
+            "case": self.case.name(), "states": self.states, "steps": self.steps, "judged": self.checked.0, "depth": self.depth,
             "complete": self.complete, "broken": broken, "unreached": self.unreached, "seconds": self.seconds,
         })
     }

@@ -1,6 +1,6 @@
 //! Complete searches of the small cases.
 
-use synod_search::model::{Bounds, Reductions};
+use synod_search::bounds::{Bounds, Reductions};
 use synod_search::report::{Case, Limits, Report, search};
 
 fn check(case: Case, crashes: u8, slow_disks: bool) {
@@ -34,7 +34,7 @@ fn two_members_become_three() {
     check(Case::Growth, 1, false);
 }
 
-fn judged(case: Case, change: impl Fn(&mut Bounds)) -> Report {
+fn checked(case: Case, change: impl Fn(&mut Bounds)) -> Report {
     let mut bounds = case.bounds(false);
     change(&mut bounds);
     let report = search(case, bounds, Limits { depth_first: true, ..Limits::default() });
@@ -58,12 +58,12 @@ fn reductions_hide_nothing() {
     ];
     for (slots, crashes) in [(2, 0), (1, 1)] {
         let search = |reductions| {
-            judged(Case::Leaders, |b| (b.slots, b.crashes, b.reductions) = (slots, crashes, reductions))
+            checked(Case::Leaders, |b| (b.slots, b.crashes, b.reductions) = (slots, crashes, reductions))
         };
         let with = search(all);
         for reductions in fewer {
             let without = search(reductions);
-            assert_eq!(with.judged, without.judged, "{slots} slots, {crashes} crashes, {reductions:?}");
+            assert_eq!(with.checked, without.checked, "{slots} slots, {crashes} crashes, {reductions:?}");
             assert!(with.states <= without.states, "{reductions:?}");
         }
     }
@@ -85,13 +85,13 @@ fn reductions_hide_nothing_in_later_rounds() {
         ([2, 1], 0, Reductions { mail: false, ..all }),
     ] {
         let search = |reductions| {
-            judged(Case::Leaders, |b| {
+            checked(Case::Leaders, |b| {
                 (b.slots, b.crashes, b.reductions) = (1, crashes, reductions);
                 b.timeouts.values_mut().zip(rounds).for_each(|(left, rounds)| *left = rounds);
             })
         };
         let (with, without) = (search(all), search(reductions));
-        assert_eq!(with.judged, without.judged, "{rounds:?}, {crashes} crashes, {reductions:?}");
+        assert_eq!(with.checked, without.checked, "{rounds:?}, {crashes} crashes, {reductions:?}");
         assert!(with.states < without.states);
     }
 }
@@ -100,8 +100,8 @@ fn reductions_hide_nothing_in_later_rounds() {
 #[test]
 #[ignore = "suite: search"]
 fn reductions_hide_nothing_while_a_member_gets_a_vote() {
-    let search = |reductions| judged(Case::Growth, |b| (b.crashes, b.reductions) = (0, reductions));
+    let search = |reductions| checked(Case::Growth, |b| (b.crashes, b.reductions) = (0, reductions));
     let (with, without) = (search(Reductions::ALL), search(Reductions::NONE));
-    assert_eq!(with.judged, without.judged);
+    assert_eq!(with.checked, without.checked);
     assert!(with.states < without.states);
 }

@@ -237,7 +237,7 @@ pub enum Action {
         /// The member.
         member: u64,
         /// What happens.
-        action: crate::world::space::SpaceAction,
+        action: SpaceAction,
     },
     /// A clock jumps forward.
     Jump {
@@ -419,4 +419,35 @@ pub enum Change {
     Promote,
     /// Remove a member.
     Remove,
+}
+
+/// An event that concerns a member's volume.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SpaceAction {
+    /// The member measures its free space.
+    Measure,
+    /// From now on, another program takes this many bytes of the volume.
+    Fill(u64),
+    /// The volume grows so far that it never fills.
+    Grow,
+    /// An administrator registers a consumer at the end of the log.
+    AddConsumer {
+        /// The id of the request.
+        request: u64,
+        /// The consumer's name.
+        name: String,
+    },
+    /// An administrator removes a consumer.
+    RemoveConsumer {
+        /// The id of the request.
+        request: u64,
+        /// The consumer's name.
+        name: String,
+    },
+    /// An administrator lowers the retention to one entry.
+    RetainOne {
+        /// The id of the request.
+        request: u64,
+    },
 }

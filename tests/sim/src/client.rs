@@ -1,20 +1,14 @@
 //! Simulated applications: each sends one operation after the other to a member, and gives up after a while.
 
 use crate::action::{Identity, Operation};
-use crate::coverage::Rule;
-use crate::faults::Fault;
-use crate::history::Event;
-use crate::oracle::{Outcome, Violation};
-use crate::world::{Effect, World};
 use bytes::Bytes;
 use std::time::Duration;
-use synod_paxos::state_machine::sessions::IdentityRejected;
 use synod_paxos::value::{self, Append, Entry};
-use synod_paxos::{Consistency, Digest, Index, Input, MemberId, Rejection, RequestId, SessionId, limits};
+use synod_paxos::{Consistency, Digest, Index, Input, MemberId, RequestId, SessionId, limits};
 
 /// An operation in flight.
 #[derive(Clone, Debug)]
-pub struct PendingCall {
+pub struct PendingRequest {
     /// The member that it was sent to.
     pub at: MemberId,
     /// Its id at that member.
@@ -31,8 +25,8 @@ pub struct PendingCall {
     pub tries: u32,
 }
 
-impl PendingCall {
-    fn input(&self, client: usize) -> Input {
+impl PendingRequest {
+    pub(crate) fn input(&self, client: usize) -> Input {
         let request = self.request;
         let operation = match &self.operation {
             Operation::Append { number, expected, identity, .. } => {
@@ -82,13 +76,13 @@ impl PendingCall {
     }
 
     /// Whether the operation is safe to retry.
-    fn has_identity(&self) -> bool {
+    pub(crate) fn has_identity(&self) -> bool {
         matches!(self.operation, Operation::Append { identity: Some(_), .. })
     }
 }
 
 /// Returns the entries of an append. Every third append has some entries with headers.
-fn entries(client: usize, operation: &Operation, padding: usize) -> Vec<Entry> {
+pub(crate) fn entries(client: usize, operation: &Operation, padding: usize) -> Vec<Entry> {
     let Operation::Append { number, entries, .. } = operation else { return Vec::new() };
     let entry = |part| {
         let payload = padded(payload(client, *number, part), padding);
@@ -103,9 +97,9 @@ fn entries(client: usize, operation: &Operation, padding: usize) -> Vec<Entry> {
 #[derive(Debug, Default)]
 pub struct Client {
     /// The current operation.
-    pub open: Option<PendingCall>,
+    pub open: Option<PendingRequest>,
     /// An append with an identity and an unknown outcome, which is retried until the outcome is known.
-    pub unresolved: Option<PendingCall>,
+    pub unresolved: Option<PendingRequest>,
     /// The last index that it has seen.
     pub seen: Index,
     /// Its session, and the sequence number of the last call.
@@ -128,195 +122,4 @@ fn padded(payload: Bytes, padding: usize) -> Bytes {
     filled.extend_from_slice(&payload);
     filled.resize(payload.len() + padding, b'.');
     Bytes::from(filled)
-}
-
-/// Whether the response decides the outcome of an append with an identity.
-fn is_settled(outcome: &Outcome) -> bool {
-    match outcome {
-        Outcome::Rejected(rejection) => {
-            matches!(
-                rejection,
-                Rejection::UnexpectedIndex { .. } | Rejection::Identity(_) | Rejection::Invalid(_)
-            )
-        }
-        Outcome::Unknown => false,
-        Outcome::Appended(..)
-        | Outcome::Read(_)
-        | Outcome::Session(_)
-        | Outcome::Consumer(_)
-        | Outcome::Checkpoint
-        | Outcome::Settings(_) => true,
-    }
-}
-
-impl World {
-    /// Starts an operation of a client without one, or retries an earlier one. Returns whether it was sent.
-    ///
-    /// # Errors
-    /// Returns the first violation.
-    pub fn call(
-        &mut self,
-        client: usize,
-        at: MemberId,
-        request: RequestId,
-        operation: &Operation,
-    ) -> Result<bool, Violation> {
-        let Some(state) = self.clients.get_mut(client).filter(|c| c.open.is_none()) else {
-            return Ok(false);
-        };
-        if self.members.get(&at).is_none_or(|m| m.node.is_none()) {
-            return Ok(false);
-        }
-        let mut open = match state.unresolved.take() {
-            // For a retry, keep the time of the first attempt.
-            Some(earlier) if earlier.operation == *operation => earlier,
-            earlier => {
-                state.unresolved = earlier;
-                let (floor, begun) = (self.oracle.floor(), self.now);
-                let entries = entries(client, operation, self.padding);
-                let operation = operation.clone();
-                PendingCall { at, request, operation, entries, begun, floor, tries: 0 }
-            }
-        };
-        (open.at, open.request) = (at, request);
-        open.tries += 1;
-        if open.entries.iter().any(Entry::has_fields) {
-            self.coverage.rule(Rule::HeadersSent);
-        }
-        let input = open.input(client);
-        self.trace.step(self.now, 5, client as u64, request.0);
-        self.trace.line(self.now, || {
-            format!("client {client} at {at:?} {request:?}, try {}: {operation:?}", open.tries)
-        });
-        if matches!(operation, Operation::SetConsumer { .. }) {
-            // The consumer may move before the client gets the response.
-            self.clients[client].consumer = None;
-        }
-        self.clients[client].open = Some(open);
-        self.input(at, input)?;
-        Ok(true)
-    }
-
-    /// Makes a client give up. Returns whether it was still waiting.
-    ///
-    /// # Errors
-    /// Returns the first violation.
-    pub fn cancel(&mut self, client: usize, request: RequestId) -> Result<bool, Violation> {
-        let Some(client_state) = self.clients.get_mut(client) else { return Ok(false) };
-        let Some(open) = client_state.open.as_ref().filter(|open| open.request == request) else {
-            return Ok(false);
-        };
-        let at = open.at;
-        self.coverage.fault(Fault::ClientTimeout);
-        self.input(at, Input::Cancel(request))?;
-        // A member that does not even answer a cancellation can no longer answer at all.
-        if self.clients[client].open.as_ref().is_some_and(|open| open.request == request) {
-            self.close(client, &Outcome::Unknown)?;
-        }
-        Ok(true)
-    }
-
-    pub(crate) fn respond(
-        &mut self,
-        id: MemberId,
-        request: RequestId,
-        outcome: &Outcome,
-    ) -> Result<(), Violation> {
-        let waits = |c: &Client| c.open.as_ref().is_some_and(|o| o.request == request && o.at == id);
-        match self.clients.iter().position(waits) {
-            Some(client) => self.close(client, outcome),
-            None => Ok(()),
-        }
-    }
-
-    /// Ends the operation of `client` with `outcome`.
-    pub(crate) fn close(&mut self, client: usize, outcome: &Outcome) -> Result<(), Violation> {
-        let Some(open) = self.clients[client].open.take() else { return Ok(()) };
-        self.trace.step(self.now, 4, client as u64, open.request.0);
-        self.trace.line(self.now, || format!("client {client} {:?} gets {outcome:?}", open.request));
-        self.count_response(outcome, &open);
-        self.effects.push(Effect::Responded(client));
-        if open.has_identity() && !is_settled(outcome) {
-            // Whatever the result of this attempt, an earlier one may have been appended.
-            self.clients[client].unresolved = Some(open);
-            return Ok(());
-        }
-        if open.tries > 1 && matches!(outcome, Outcome::Appended(..)) {
-            self.coverage.rule(Rule::RetryAnswered);
-        }
-        self.record_response(client, &open, outcome);
-        self.oracle.record_response(&open, outcome, self.now)?;
-        if matches!(outcome, Outcome::Appended(..)) {
-            self.last_acked_append_start = self.last_acked_append_start.max(Some(open.begun));
-        }
-        if let Some(history) = &mut self.history {
-            history.push(Event::of(client, &open, outcome, self.now));
-        }
-        Ok(())
-    }
-
-    /// Updates what the client knows after a response.
-    fn record_response(&mut self, client: usize, open: &PendingCall, outcome: &Outcome) {
-        let state = &mut self.clients[client];
-        let seen = match outcome {
-            Outcome::Appended(_, last) => *last,
-            Outcome::Read(index) => *index,
-            Outcome::Rejected(Rejection::UnexpectedIndex { tail }) => *tail,
-            Outcome::Session(id) => {
-                state.session = Some((*id, 0));
-                Index(0)
-            }
-            Outcome::Consumer(index) => {
-                state.consumer = Some(*index);
-                Index(0)
-            }
-            Outcome::Checkpoint | Outcome::Settings(_) | Outcome::Rejected(_) | Outcome::Unknown => Index(0),
-        };
-        state.seen = state.seen.max(seen);
-        if let Operation::Append { identity: Some(Identity::Session { sequence, .. }), .. } = open.operation {
-            match outcome {
-                Outcome::Rejected(Rejection::Identity(_)) => state.session = None,
-                _ => {
-                    if let Some((_, last)) = &mut state.session {
-                        *last = (*last).max(sequence);
-                    }
-                }
-            }
-        }
-    }
-
-    /// Whether the operation requests a higher format level than the initial one.
-    fn raises(&self, operation: &Operation) -> bool {
-        let began = self.genesis.settings.format_level;
-        matches!(operation, Operation::ChangeSettings { wanted, .. } if wanted.format_level > began)
-    }
-
-    fn count_response(&mut self, outcome: &Outcome, open: &PendingCall) {
-        let read = matches!(open.operation, Operation::Read | Operation::ReadStale { .. });
-        self.coverage.rule(match outcome {
-            Outcome::Appended(..) => Rule::AppendAcknowledged,
-            Outcome::Read(_) if open.operation == Operation::Read => Rule::ReadAnswered,
-            Outcome::Read(_) => Rule::StaleReadAnswered,
-            Outcome::Session(_) => Rule::SessionOpened,
-            Outcome::Consumer(_) => Rule::ConsumerSet,
-            Outcome::Checkpoint => Rule::CheckpointSaved,
-            Outcome::Settings(_) if self.raises(&open.operation) => Rule::LevelRaised,
-            Outcome::Settings(_) => Rule::SettingsChanged,
-            Outcome::Rejected(Rejection::NotEveryMember { .. }) => Rule::LevelHeldBack,
-            Outcome::Rejected(Rejection::Settings(_)) => Rule::SettingsMoved,
-            Outcome::Rejected(Rejection::Invalid(_)) => Rule::OutOfBounds,
-            Outcome::Rejected(_) | Outcome::Unknown if read => Rule::ReadRejected,
-            Outcome::Rejected(Rejection::UnexpectedIndex { .. }) => Rule::AppendUnexpected,
-            Outcome::Rejected(Rejection::NotActive(_)) => Rule::AppendNotActive,
-            Outcome::Rejected(Rejection::Identity(why)) => match why {
-                IdentityRejected::KeyExpired => Rule::KeyExpired,
-                IdentityRejected::TooManySessions => Rule::SessionsFull,
-                _ => Rule::SessionGone,
-            },
-            Outcome::Rejected(Rejection::QuorumFull) => Rule::AppendDiskFull,
-            Outcome::Rejected(Rejection::Consumer(_)) => Rule::ConsumerRejected,
-            Outcome::Rejected(_) => Rule::AppendNoLeader,
-            Outcome::Unknown => Rule::AppendUnknown,
-        });
-    }
 }

@@ -7,8 +7,8 @@
 //! ```
 
 use crate::image::{Image, Rows};
-use crate::oracle::{Violation, violation};
 use crate::real::{DiskError, RealDisk, ScrubFindings, reconcile};
+use crate::violation::{Violation, violation};
 use crate::wal::{Undo, WalDamage};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;

@@ -6,7 +6,7 @@
 //! Numbers are those of the catalogue in docs: reliability.md. Each fault says what a member must survive,
 //! and within which bound the simulator keeps it: anything beyond the bound is not survivable by design.
 
-use crate::coverage::kinds;
+use crate::kinds::kinds;
 
 kinds! {
     /// A fault of a member's disk.

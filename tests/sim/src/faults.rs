@@ -3,8 +3,8 @@
 //! Faults of the disk have a separate list, [`crate::disk_faults`], against which the real storage engine is
 //! also tested.
 
-use crate::coverage::kinds;
 use crate::disk_faults::DiskFault;
+use crate::kinds::kinds;
 
 kinds! {
     /// A kind of fault. A sweep's report lists those that never occurred.

@@ -1,7 +1,7 @@
 //! The history of a run for an external checker: one JSON object per line.
 
 use crate::action::Operation;
-use crate::client::PendingCall;
+use crate::client::PendingRequest;
 use crate::oracle::Outcome;
 use serde::Serialize;
 use synod_paxos::Rejection;
@@ -27,7 +27,7 @@ pub struct Event {
 
 impl Event {
     /// Returns the event of an operation that ended at `now`.
-    pub fn of(client: usize, open: &PendingCall, outcome: &Outcome, now: u64) -> Event {
+    pub fn of(client: usize, open: &PendingRequest, outcome: &Outcome, now: u64) -> Event {
         let input = match &open.operation {
             Operation::Append { expected, identity, .. } => {
                 let entries: Vec<String> =

@@ -1,6 +1,6 @@
 //! The contents of a simulated disk, and the comparison of what a storage engine reads with them.
 
-use crate::oracle::{Violation, violation};
+use crate::violation::{Violation, violation};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;

@@ -9,7 +9,6 @@ use synod_sim::action::Step;
 use synod_sim::director::FILES;
 use synod_sim::director::space::SMALL_VOLUMES;
 use synod_sim::explain;
-use synod_sim::oracle::Violation;
 use synod_sim::progress::Progress;
 use synod_sim::replay::{read_events, replay, write_events};
 use synod_sim::run::{Effort, Keep, Outcome, run};
@@ -17,6 +16,7 @@ use synod_sim::setup::Setup;
 use synod_sim::shrink::{Failure, find_shorter_run, shrink};
 use synod_sim::sweep::{Report, Seeds, parse_time, sweep};
 use synod_sim::topologies::{Distribution, Topology, measure};
+use synod_sim::violation::Violation;
 
 /// Runs Synod's consensus core against faulty networks, disks, clocks and processes.
 ///
@@ -108,7 +108,7 @@ struct Sweep {
 
 pub(crate) fn main() -> anyhow::Result<()> {
     let arguments = Arguments::parse();
-    plant(arguments.mutant.as_deref())?;
+    enable_mutant(arguments.mutant.as_deref())?;
     match arguments.command {
         Command::Sweep(sweep) => sweep_seeds(&sweep),
         Command::Seed { seed, trace, events, history } => one_seed(seed, trace, events, history),
@@ -280,16 +280,16 @@ fn measure_topologies(seeds: u64) -> anyhow::Result<()> {
 }
 
 #[cfg(feature = "mutants")]
-fn plant(bug: Option<&str>) -> anyhow::Result<()> {
+fn enable_mutant(bug: Option<&str>) -> anyhow::Result<()> {
     let Some(name) = bug else { return Ok(()) };
     let bug = synod_paxos::mutants::Mutant::ALL.iter().find(|bug| bug.name() == name);
     let bug = bug.with_context(|| format!("no mutant is named {name}"))?;
-    synod_paxos::mutants::plant(*bug);
+    synod_paxos::mutants::enable_mutant(*bug);
     Ok(())
 }
 
 #[cfg(not(feature = "mutants"))]
-fn plant(bug: Option<&str>) -> anyhow::Result<()> {
+fn enable_mutant(bug: Option<&str>) -> anyhow::Result<()> {
     match bug {
         Some(_) => bail!("this program has no mutants: `synod-sim-mutants` has them"),
         None => Ok(()),

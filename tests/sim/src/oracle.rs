@@ -6,7 +6,8 @@
 //! linearizable read includes every append that was acknowledged before it began.
 
 use crate::action::Operation;
-use crate::client::PendingCall;
+use crate::client::PendingRequest;
+use crate::violation::{Violation, violation};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use synod_paxos::state_machine::sessions::IdentityRejected;
@@ -32,20 +33,6 @@ pub enum Outcome {
     Rejected(Rejection),
     /// The outcome is unknown.
     Unknown,
-}
-
-/// A violated property, with evidence.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Violation {
-    /// The property.
-    pub property: &'static str,
-    /// The conflicting facts.
-    pub evidence: String,
-}
-
-/// Returns a violation as an error.
-pub fn violation<T>(property: &'static str, evidence: impl Into<String>) -> Result<T, Violation> {
-    Err(Violation { property, evidence: evidence.into() })
 }
 
 /// The log as members applied it, and the responses to clients.
@@ -135,7 +122,7 @@ impl Oracle {
     /// Returns a violation if the response cannot be right.
     pub fn record_response(
         &mut self,
-        open: &PendingCall,
+        open: &PendingRequest,
         outcome: &Outcome,
         now: u64,
     ) -> Result<(), Violation> {
@@ -153,7 +140,7 @@ impl Oracle {
         before.checked_sub(1).map_or(Index(0), |position| self.floors[position].1)
     }
 
-    fn check_response(&mut self, open: &PendingCall, outcome: &Outcome) -> Result<(), Violation> {
+    fn check_response(&mut self, open: &PendingRequest, outcome: &Outcome) -> Result<(), Violation> {
         match (&open.operation, outcome) {
             (_, Outcome::Unknown) => self.unknown += 1,
             (Operation::Append { expected, .. }, Outcome::Appended(first, last)) => {
@@ -207,7 +194,7 @@ impl Oracle {
 
     fn check_append(
         &mut self,
-        open: &PendingCall,
+        open: &PendingRequest,
         entries: &[Entry],
         expected: Option<Index>,
         first: Index,
@@ -234,7 +221,7 @@ impl Oracle {
 
     fn check_rejection(
         &mut self,
-        open: &PendingCall,
+        open: &PendingRequest,
         entries: &[Entry],
         expected: Option<Index>,
         rejection: &Rejection,

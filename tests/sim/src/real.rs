@@ -6,7 +6,7 @@
 
 use crate::image::Image as Model;
 use crate::medium::{Disk, Image, PageCache};
-use crate::oracle::{Violation, violation};
+use crate::violation::{Violation, violation};
 use crate::wal::WalDamage;
 use std::collections::BTreeMap;
 use std::fmt::{self, Debug};
@@ -82,7 +82,7 @@ impl Debug for RealDisk {
 fn catch_panic<T>(work: impl FnOnce() -> Result<T, StorageError>) -> Result<T, DiskError> {
     match catch_unwind(AssertUnwindSafe(work)) {
         Ok(done) => done.map_err(DiskError::from),
-        Err(panic) => Err(DiskError::Damaged(crate::run::assertion(&*panic).evidence)),
+        Err(panic) => Err(DiskError::Damaged(crate::violation::assertion(&*panic).evidence)),
     }
 }
 

@@ -5,9 +5,9 @@ use crate::coverage::Coverage;
 use crate::director::swarm::{Mode, Swarm};
 use crate::director::{Director, Event};
 use crate::history;
-use crate::oracle::{Violation, violation};
 use crate::random::Random;
 use crate::setup::Setup;
+use crate::violation::{Violation, assertion, violation};
 use crate::world::World;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
@@ -143,13 +143,6 @@ impl Outcome {
     }
 }
 
-/// Converts a failed assertion of the core into a violation.
-pub fn assertion(panic: &(dyn std::any::Any + Send)) -> Violation {
-    let message = panic.downcast_ref::<String>().cloned();
-    let message = message.or_else(|| panic.downcast_ref::<&str>().map(|s| (*s).to_owned()));
-    Violation { property: "the core's own assertions", evidence: message.unwrap_or_default() }
-}
-
 fn drive(director: &mut Director, effort: Effort) -> Result<(), Violation> {
     director.schedule(director.swarm.timeout * 3 / 2, Event::NextFault);
     director.start_operator();
@@ -205,7 +198,7 @@ impl Director {
         // A member whose state differs must have been detected by now.
         let newest = system.chain.points.last();
         let differs = |o: &SystemState| {
-            newest.is_some_and(|(slot, chain)| o.chain_at(*slot).is_some_and(|other| other != *chain))
+            newest.is_some_and(|(slot, chain)| o.chain.at(*slot).is_some_and(|other| other != *chain))
         };
         configuration.effective_from <= next
             && configuration.members.keys().all(|id| {

@@ -4,11 +4,11 @@
 use crate::action::{Action, Command, Step};
 use crate::coverage::MessageKind;
 use crate::director::swarm::{InjectedFault, Swarm};
-use crate::oracle::Violation;
 use crate::random::Random;
 use crate::replay::replay;
 use crate::run::{Effort, Keep, run_kind};
 use crate::setup::Setup;
+use crate::violation::Violation;
 use std::collections::BTreeSet;
 use std::time::Instant;
 

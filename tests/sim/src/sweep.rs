@@ -1,9 +1,9 @@
 //! Runs many seeds on several threads, and sums up the results.
 
 use crate::coverage::Coverage;
-use crate::oracle::Violation;
 use crate::panics::SilentPanics;
 use crate::run::{Effort, Keep, Outcome, run};
+use crate::violation::Violation;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

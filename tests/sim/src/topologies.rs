@@ -13,8 +13,8 @@
 
 use crate::director::Director;
 use crate::director::swarm::Swarm;
-use crate::oracle::Violation;
 use crate::random::Random;
+use crate::violation::Violation;
 use serde::Serialize;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

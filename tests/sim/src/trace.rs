@@ -38,7 +38,7 @@ impl Trace {
     }
 
     /// Whether text lines are kept.
-    pub fn is_kept(&self) -> bool {
+    pub fn has_lines(&self) -> bool {
         self.keep
     }
 

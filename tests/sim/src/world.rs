@@ -4,8 +4,10 @@
 //! [`crate::replay`] from a file) decides what happens next, and the world returns what has become possible
 //! as [`Effect`]s.
 
+mod clients;
 mod disks;
-pub mod space;
+pub(crate) mod outputs;
+mod space;
 
 use crate::action::{self, Command};
 use crate::client::Client;
@@ -16,20 +18,21 @@ use crate::faults::Fault;
 use crate::history;
 use crate::invariants::agreement::Agreement;
 use crate::invariants::chosen::Chosen;
+use crate::invariants::complete_promises::CompletePromises;
 use crate::invariants::counters::Counters;
-use crate::invariants::hearing::LeaderStickiness;
-use crate::invariants::names::RequestIds;
 use crate::invariants::promises::Promises;
 use crate::invariants::proposals::Proposals;
 use crate::invariants::recovery::Recovery;
+use crate::invariants::request_ids::RequestIds;
 use crate::invariants::retirement::Retirement;
 use crate::invariants::snapshots::Snapshots;
+use crate::invariants::stickiness::LeaderStickiness;
 use crate::invariants::trims::Trims;
-use crate::invariants::whole_promises::CompletePromises;
 use crate::member::{Clock, Member};
-use crate::oracle::{Oracle, Outcome, Violation, violation};
+use crate::oracle::{Oracle, Outcome};
 use crate::setup::Setup;
 use crate::trace::Trace;
+use crate::violation::{Violation, violation};
 use std::collections::{BTreeMap, BTreeSet};
 use synod_paxos::configuration::Change;
 use synod_paxos::limits::Bounds;
@@ -101,12 +104,12 @@ pub struct World {
     pub(crate) counters: Counters,
     pub(crate) promises: Promises,
     pub(crate) proposals: Proposals,
-    pub(crate) whole_promises: CompletePromises,
+    pub(crate) complete_promises: CompletePromises,
     pub(crate) recovery: Recovery,
     pub(crate) retirement: Retirement,
     pub(crate) names: RequestIds,
     pub(crate) trims: Trims,
-    pub(crate) hearing: LeaderStickiness,
+    pub(crate) stickiness: LeaderStickiness,
     pub(crate) snapshots: Snapshots,
     /// The version on which each membership change is based, by its request.
     pub(crate) planned: BTreeMap<RequestId, u64>,
@@ -138,12 +141,12 @@ impl World {
             counters: Counters::default(),
             promises: Promises::default(),
             proposals: Proposals::default(),
-            whole_promises: CompletePromises::default(),
+            complete_promises: CompletePromises::default(),
             recovery: Recovery::default(),
             retirement: Retirement::default(),
             names: RequestIds::default(),
             trims: Trims::default(),
-            hearing: LeaderStickiness::default(),
+            stickiness: LeaderStickiness::default(),
             snapshots: Snapshots::default(),
             planned: BTreeMap::new(),
         }
@@ -241,7 +244,7 @@ impl World {
             return Ok(false);
         }
         member.boot += 1;
-        self.hearing.died(id);
+        self.stickiness.died(id);
         self.counters.died(id);
         member.reads.clear();
         let syncing = member.disk.syncing.len();
@@ -327,7 +330,7 @@ impl World {
         });
         self.trace.step(self.now, 13, at.0, peer.0);
         self.trace.line(self.now, || format!("{at:?} is refused by the address of {peer:?}"));
-        self.hearing.connection_refused(at, peer);
+        self.stickiness.connection_refused(at, peer);
         self.input(at, Input::PeerGone { member: peer, incarnation: Incarnation(incarnation) })?;
         Ok(true)
     }
@@ -361,7 +364,7 @@ impl World {
 
     fn note_delivered(&mut self, incoming: &Incoming) {
         let (from, message) = (incoming.from, &incoming.message);
-        self.hearing.delivered(incoming.to, message);
+        self.stickiness.delivered(incoming.to, message);
         self.trims.delivered(from, message);
         self.volumes.delivered(from, incoming.to);
         self.proposals.delivered(from, incoming.to, message);

@@ -43,7 +43,7 @@ fn member(disk: &Disk) -> (Opened, DurableState) {
 }
 
 fn member_at(disk: &Disk, level: u32) -> (Opened, DurableState) {
-    mutants::plant();
+    mutants::enable_mutant();
     let mut opened = open_on(disk.files(), None, SMALL).unwrap();
     let mut state = opened.state.clone();
     commit(&mut opened, &mut state, &[genesis(level)]);

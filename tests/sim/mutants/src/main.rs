@@ -15,7 +15,8 @@ use serde::Serialize;
 use std::path::PathBuf;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use synod_sim::shown::{self, Detector};
+use synod_sim::mutant_table;
+use synod_sim::mutant_table::Detector;
 
 /// The source of the list; names follow `=`.
 const LIST: &str = include_str!("../../../../sidecar/paxos/src/mutants.rs");
@@ -55,7 +56,7 @@ struct Line {
     caught_by: String,
     seconds: f64,
     #[serde(skip)]
-    shown: Option<Detector>,
+    detector: Option<Detector>,
 }
 
 fn names() -> Vec<String> {
@@ -77,12 +78,12 @@ fn chosen(wanted: &[String]) -> anyhow::Result<Vec<String>> {
 
 /// Rewrites the table with the new results, and keeps the lines of bugs that were not tried.
 fn write_table(lines: &[Line]) -> anyhow::Result<()> {
-    let comment = shown::TABLE.lines().take_while(|line| line.starts_with('#'));
+    let comment = mutant_table::TABLE.lines().take_while(|line| line.starts_with('#'));
     let mut text: String = comment.flat_map(|line| [line, "\n"]).collect();
     for name in names() {
-        let found = lines.iter().find(|line| line.name == name).and_then(|line| line.shown.clone());
-        if let Some(shown) = found.or_else(|| shown::shown(&name)) {
-            text += &format!("{name:<58} {shown}\n");
+        let found = lines.iter().find(|line| line.name == name).and_then(|line| line.detector.clone());
+        if let Some(detector) = found.or_else(|| mutant_table::detector(&name)) {
+            text += &format!("{name:<58} {detector}\n");
         }
     }
     std::fs::write(programs::workspace().join("tests/sim/mutants.txt"), text)
@@ -132,9 +133,9 @@ fn line(name: &str, detection: Option<Detection>) -> Line {
     match detection {
         Some(Detection { by, property, seconds }) => {
             let caught_by = [by.to_string(), property].join(" ").trim_end().to_owned();
-            Line { name, caught: true, caught_by, seconds, shown: Some(by) }
+            Line { name, caught: true, caught_by, seconds, detector: Some(by) }
         }
-        None => Line { name, caught: false, caught_by: String::new(), seconds: 0.0, shown: None },
+        None => Line { name, caught: false, caught_by: String::new(), seconds: 0.0, detector: None },
     }
 }
 
@@ -195,7 +196,7 @@ mod tests {
         );
         assert!(super::chosen(&["no-such-bug".to_owned()]).is_err());
         assert!(
-            names.iter().all(|name| super::shown::shown(name).is_some()),
+            names.iter().all(|name| super::detector::detector(name).is_some()),
             "`make mutants` finds what shows them"
         );
     }

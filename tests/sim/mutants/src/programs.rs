@@ -5,7 +5,7 @@ use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::Instant;
-use synod_sim::shown::{Detector, SEEDS, shown};
+use synod_sim::mutant_table::{Detector, SEEDS, detector};
 
 /// The test modules that enable the mutant in `SYNOD_MUTANT`, each with its executable.
 const TESTS: &[(&str, &str)] = &[
@@ -111,7 +111,7 @@ impl Programs {
     /// Checks that what the table lists still detects the bug. A seed may not, since every change of the core
     /// or the simulator produces other runs; then another seed must.
     pub(crate) fn verify(&self, bug: &str) -> anyhow::Result<Option<Detection>> {
-        match shown(bug) {
+        match detector(bug) {
             Some(Detector::Seed(seed)) => {
                 let one = ["--first", &seed.to_string(), "--seeds", "1"];
                 let detection = self.simulate(bug, &one)?;

@@ -4,7 +4,7 @@ use super::swarm::InjectedFault;
 use super::{Director, Event};
 use crate::action::Action;
 use crate::disk_faults::DiskFault;
-use crate::oracle::Violation;
+use crate::violation::Violation;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use synod_paxos::state_machine::SystemState;

@@ -35,7 +35,7 @@ pub(crate) enum Event {
     HealLinks(Vec<Link>),
     ClearFaultRates,
     DiskRecovered(MemberId),
-    Space(super::space::SpaceEvent),
+    Space(SpaceEvent),
     Operate,
     /// A fault for this member; chosen at random if `None`.
     InjectFault(MemberId, Option<InjectedFault>),
@@ -81,4 +81,13 @@ impl Ord for Scheduled {
     fn cmp(&self, other: &Self) -> Ordering {
         (other.at, other.number).cmp(&(self.at, self.number))
     }
+}
+
+/// A scheduled event that concerns volumes.
+#[derive(Debug)]
+pub(crate) enum SpaceEvent {
+    /// All members measure their free space.
+    Measure,
+    /// Another program deletes its file from this member's volume.
+    Free(MemberId),
 }

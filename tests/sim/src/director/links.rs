@@ -5,7 +5,7 @@ use super::swarm::InjectedFault;
 use super::{Director, Event};
 use crate::action::Action;
 use crate::faults::Fault;
-use crate::oracle::Violation;
+use crate::violation::Violation;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use synod_paxos::MemberId;

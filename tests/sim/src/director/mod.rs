@@ -7,22 +7,22 @@ mod disks;
 mod duels;
 mod event;
 mod filters;
+mod injection;
 mod links;
 pub mod network;
 mod operator;
 mod recorder;
 pub mod space;
 pub mod swarm;
-mod trouble;
 mod wal;
 mod workload;
 
 use crate::action::{Action, Command, RequestedSettings, Step};
 use crate::faults::Fault;
 use crate::member::Clock;
-use crate::oracle::Violation;
 use crate::random::{Random, nanos};
 use crate::setup::Setup;
+use crate::violation::Violation;
 use crate::world::{Effect, World};
 use duels::Duels;
 pub(crate) use event::Event;
@@ -156,7 +156,7 @@ impl Director {
         };
         director.draw_identities();
         if director.swarm.space.is_some() {
-            director.schedule(Duration::ZERO, Event::Space(space::SpaceEvent::Measure));
+            director.schedule(Duration::ZERO, Event::Space(event::SpaceEvent::Measure));
         }
         for id in director.setup.bootstrap_members.clone() {
             director.add(MemberId(id))?;
@@ -181,7 +181,7 @@ impl Director {
     }
 
     pub(crate) fn note(&mut self, member: MemberId, text: impl FnOnce() -> String) {
-        if self.recorder.is_some() || self.world.trace.is_kept() {
+        if self.recorder.is_some() || self.world.trace.has_lines() {
             let text = text();
             self.world.trace.line(self.world.now, || format!("-- {text}"));
             self.record(|| Action::Note { member: member.0, text });

@@ -4,7 +4,7 @@
 use super::{Director, Event};
 use crate::action::{Action, Change, Command};
 use crate::faults::Fault;
-use crate::oracle::Violation;
+use crate::violation::Violation;
 use std::collections::BTreeSet;
 use std::time::Duration;
 use synod_paxos::MemberId;

@@ -8,14 +8,14 @@
 //! 3. Once no consumer and no retention holds the log back, at least half of every volume is free of old entries, although
 //!    nothing more is appended.
 
-use super::swarm::{InjectedFault, Swarm};
+use super::event::SpaceEvent;
+use super::swarm::{InjectedFault, SpaceOptions, Swarm};
 use super::{Director, Event};
-use crate::action::Action;
+use crate::action::{Action, SpaceAction};
 use crate::coverage::Rule;
 use crate::disk_faults::DiskFault;
-use crate::oracle::{Violation, violation};
 use crate::random::{Random, nanos};
-use crate::world::space::SpaceAction;
+use crate::violation::{Violation, violation};
 use std::time::Duration;
 use synod_paxos::space::SpaceLevel;
 use synod_paxos::status::MemberState;
@@ -27,26 +27,6 @@ pub const SMALL_VOLUMES: u64 = 7;
 const DEADLINE: Duration = Duration::from_secs(60);
 /// The name of the consumer that is never advanced.
 const FORGOTTEN: &str = "forgotten";
-
-/// The swarm options of a run whose volumes can fill.
-#[derive(Clone, Copy, Debug)]
-pub struct SpaceOptions {
-    /// Size of each volume, in bytes.
-    pub size: u64,
-    /// Whether a consumer is registered and never advanced.
-    pub forgotten_consumer: bool,
-    /// Permille of other programs' files that stay until the end of the run.
-    pub lasting_files: u64,
-}
-
-/// A scheduled event that concerns volumes.
-#[derive(Debug)]
-pub(crate) enum SpaceEvent {
-    /// All members measure their free space.
-    Measure,
-    /// Another program deletes its file from this member's volume.
-    Free(MemberId),
-}
 
 impl Swarm {
     /// Gives the runs of some seeds small volumes.
@@ -176,7 +156,7 @@ impl Director {
         while !attempt(self)? {
             if self.world.now > until {
                 let world = &self.world;
-                let disk = |id| format!("{id:?} {:?} {} bytes", world.volumes.room(id), world.log_bytes(id));
+                let disk = |id| format!("{id:?} {:?} {} bytes", world.volumes.level(id), world.log_bytes(id));
                 let disks: Vec<String> = world.running().into_iter().map(disk).collect();
                 let snapshot_points = self.leader_state().map(|system| system.trimming.points.len());
                 return violation(
@@ -198,7 +178,7 @@ impl Director {
         for id in self.world.running() {
             let is_starting =
                 self.world.node(id).is_some_and(|n| *n.member_state() == MemberState::Recovering);
-            if is_starting && self.world.volumes.room(id) == SpaceLevel::Spent {
+            if is_starting && self.world.volumes.level(id) == SpaceLevel::Spent {
                 self.space_action(id, SpaceAction::Grow)?;
             }
         }

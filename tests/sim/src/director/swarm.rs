@@ -3,7 +3,7 @@
 //! A run with a little of everything finds less than many runs that are each extreme in some direction (swarm
 //! testing). So each seed selects some of the faults, with random weights and rates.
 
-use crate::coverage::kinds;
+use crate::kinds::kinds;
 use crate::random::Random;
 use std::time::Duration;
 use synod_paxos::Settings;
@@ -125,7 +125,7 @@ pub struct Swarm {
     /// proportion as the entries.
     pub padding: usize,
     /// Small volumes and what fills them; `None` if volumes never fill.
-    pub space: Option<super::space::SpaceOptions>,
+    pub space: Option<SpaceOptions>,
     /// Bytes of values that a link carries per second, until everything is repaired; `None` for no limit.
     pub rate: Option<u64>,
     /// The initial format level of the log. With an older one, the bootstrap members run an older version until they
@@ -309,4 +309,15 @@ impl Swarm {
             hit.then_some(trouble)
         })
     }
+}
+
+/// The swarm options of a run whose volumes can fill.
+#[derive(Clone, Copy, Debug)]
+pub struct SpaceOptions {
+    /// Size of each volume, in bytes.
+    pub size: u64,
+    /// Whether a consumer is registered and never advanced.
+    pub forgotten_consumer: bool,
+    /// Permille of other programs' files that stay until the end of the run.
+    pub lasting_files: u64,
 }

@@ -3,7 +3,7 @@
 use super::swarm::InjectedFault;
 use super::{Director, Event};
 use crate::action::Action;
-use crate::oracle::Violation;
+use crate::violation::Violation;
 use crate::wal::WalDamage;
 use std::time::Duration;
 use synod_paxos::MemberId;

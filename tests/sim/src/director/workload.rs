@@ -5,7 +5,7 @@ use super::{Director, Event};
 use crate::action::{Action, Identity, Operation, RequestedSettings};
 use crate::coverage::Rule;
 use crate::faults::Fault;
-use crate::oracle::Violation;
+use crate::violation::Violation;
 use std::time::Duration;
 use synod_paxos::{MemberId, Settings, limits};
 

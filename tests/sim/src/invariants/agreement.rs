@@ -1,6 +1,6 @@
 //! All members that have applied the same prefix have the same chain at its end.
 
-use crate::oracle::{Violation, violation};
+use crate::violation::{Violation, violation};
 use std::collections::BTreeMap;
 use synod_paxos::{MemberId, Node, Slot};
 

@@ -3,10 +3,10 @@
 //!
 //! Votes are counted on the disks themselves, independently of the members' own bookkeeping.
 
-use crate::invariants::told;
-use crate::oracle::{Violation, violation};
+use crate::violation::{Violation, violation};
 use std::collections::{BTreeMap, BTreeSet};
-use synod_paxos::{Ballot, MemberId, Node, Row, Slot};
+use synod_paxos::messages::{Learned, Promise};
+use synod_paxos::{Ballot, MemberId, Message, Node, Row, Slot};
 use xxhash_rust::xxh3::xxh3_64;
 
 type Votes = BTreeMap<(Ballot, u64), BTreeSet<MemberId>>;
@@ -27,7 +27,7 @@ impl Chosen {
     /// a wrong value as chosen.
     pub fn voted(&mut self, member: MemberId, row: &Row) -> Result<(), Violation> {
         if row.chosen {
-            return told::check_row(self, member, row);
+            return self.check_row(member, row);
         }
         let value = xxh3_64(&row.value);
         match self.chosen.get(&row.slot) {
@@ -77,5 +77,34 @@ impl Chosen {
             slot = slot.next();
         }
         Ok(())
+    }
+}
+
+impl Chosen {
+    /// Checks a row that is marked as chosen, if the chosen value is known.
+    ///
+    /// # Errors
+    /// Returns a violation if the row has another value.
+    fn check_row(&self, member: MemberId, row: &Row) -> Result<(), Violation> {
+        match self.value(row.slot) {
+            Some(value) if row.chosen && value != xxh3_64(&row.value) => violation(
+                "told chosen is chosen",
+                format!("{member:?} has {row:?} as chosen, another value is"),
+            ),
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks the rows of a message when it is sent.
+    ///
+    /// # Errors
+    /// Returns a violation if one is marked as chosen and has another value.
+    pub fn check_reported(&self, member: MemberId, message: &Message) -> Result<(), Violation> {
+        match message {
+            Message::Learned(Learned { rows, .. }) | Message::Promise(Promise { rows, .. }) => {
+                rows.iter().filter(|row| row.chosen).try_for_each(|row| self.check_row(member, row))
+            }
+            _ => Ok(()),
+        }
     }
 }

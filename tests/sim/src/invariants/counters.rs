@@ -4,7 +4,7 @@
 //! This follows the messages that were delivered and not what members have stored: whatever a leader had heard
 //! when it sent a heartbeat is on the receiver's disk with its next write.
 
-use crate::oracle::{Violation, violation};
+use crate::violation::{Violation, violation};
 use std::collections::{BTreeMap, BTreeSet};
 use synod_paxos::messages::Heartbeat;
 use synod_paxos::{Ballot, Incoming, MemberId, Message, Node, WriteCounter};

@@ -1,7 +1,7 @@
 //! Fencing epochs and their ballots only increase. A batch of an older ballot after one adds nothing, and no
 //! leader proposes such a batch after its own LeaderStart (docs: decisions/0002).
 
-use crate::oracle::{Violation, violation};
+use crate::violation::{Violation, violation};
 use synod_paxos::state_machine::SystemState;
 use synod_paxos::{Applied, Ballot, Node};
 

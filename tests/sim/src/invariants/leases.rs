@@ -1,7 +1,7 @@
 //! While a leader may read locally, no other leader gets anything chosen under a higher ballot.
 
 use crate::member::Member;
-use crate::oracle::{Violation, violation};
+use crate::violation::{Violation, violation};
 use std::collections::BTreeMap;
 use synod_paxos::{Ballot, MemberId};
 

@@ -1,7 +1,7 @@
 //! Property: the number of bytes that wait for a member's disk is bounded, however slow the disk is (docs:
 //! reliability.md, "Bounds").
 
-use crate::oracle::{Violation, violation};
+use crate::violation::{Violation, violation};
 use synod_paxos::limits::Bounds;
 use synod_paxos::{MemberId, Node};
 

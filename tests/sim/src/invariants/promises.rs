@@ -1,6 +1,6 @@
 //! The promised ballot on a disk never decreases.
 
-use crate::oracle::{Violation, violation};
+use crate::violation::{Violation, violation};
 use std::collections::BTreeMap;
 use synod_paxos::{Ballot, MemberId};
 

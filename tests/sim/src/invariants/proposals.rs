@@ -3,7 +3,7 @@
 //! value was chosen there.
 
 use crate::invariants::chosen::Chosen;
-use crate::oracle::{Violation, violation};
+use crate::violation::{Violation, violation};
 use std::collections::{BTreeMap, BTreeSet};
 use synod_paxos::messages::{Accept, Accepted, Heartbeat, Learned};
 use synod_paxos::{Ballot, MemberId, Message, Node, Row, Slot};

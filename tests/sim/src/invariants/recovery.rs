@@ -6,7 +6,7 @@
 //! bookkeeping.
 
 use crate::disk::SimDisk;
-use crate::oracle::{Violation, violation};
+use crate::violation::{Violation, violation};
 use std::collections::{BTreeMap, BTreeSet};
 use synod_paxos::messages::{Promise, ViewId};
 use synod_paxos::value::Value;

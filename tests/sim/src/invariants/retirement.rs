@@ -1,7 +1,7 @@
 //! A removed voter stops answering only when it is no longer needed: every slot in which it may have voted is
 //! chosen, and a quorum of a configuration without it has durably had that prefix and known it to be chosen.
 
-use crate::oracle::{Violation, violation};
+use crate::violation::{Violation, violation};
 use std::collections::{BTreeMap, BTreeSet};
 use synod_paxos::configuration::ConfigurationHistory;
 use synod_paxos::{MemberId, Slot};

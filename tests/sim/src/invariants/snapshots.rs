@@ -1,6 +1,6 @@
 //! All members' snapshots at a slot have the same bytes, and an installed one is the complete state.
 
-use crate::oracle::{Violation, violation};
+use crate::violation::{Violation, violation};
 use std::collections::BTreeMap;
 use synod_paxos::{MemberId, Node, Slot, Write};
 use xxhash_rust::xxh3::xxh3_128;

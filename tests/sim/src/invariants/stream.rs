@@ -1,7 +1,7 @@
 //! A subscriber's stream at a member has no gaps and no duplicates, also across restarts.
 
 use crate::member::Member;
-use crate::oracle::{Violation, violation};
+use crate::violation::{Violation, violation};
 use synod_paxos::Applied;
 
 /// Advances the subscriber after a member applied a slot. Returns true if the stream continues after a

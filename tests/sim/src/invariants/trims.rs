@@ -2,7 +2,7 @@
 //! member that is catching up, until the log exceeds twice its retention.
 
 use crate::member::Member;
-use crate::oracle::{Violation, violation};
+use crate::violation::{Violation, violation};
 use std::collections::{BTreeMap, BTreeSet};
 use synod_paxos::messages::HeartbeatReply;
 use synod_paxos::value::Value;

@@ -1,7 +1,7 @@
 //! An installed snapshot does not change votes above its slot (docs: protocol.md, "Snapshots", install).
 
 use crate::disk::SimDisk;
-use crate::oracle::{Violation, violation};
+use crate::violation::{Violation, violation};
 use synod_paxos::{ClusterId, MemberId, Node, Row, Slot};
 
 /// Checks that a member has all votes above its applied slot in memory that are on its disk, since a

@@ -5,8 +5,8 @@ use crate::coverage::Rule;
 use crate::disk_faults::DiskFault;
 use crate::faults::Fault;
 use crate::member::Member;
-use crate::oracle::{Violation, violation};
 use crate::real::{DiskError, ScrubFindings};
+use crate::violation::{Violation, violation};
 use crate::wal::WalDamage;
 use synod_paxos::{Input, Instant, MemberId, Node, Output, Slot};
 

@@ -3,9 +3,9 @@
 //! Only rows take space, and a write never fails for lack of it: that is [`crate::disk_faults::DiskFault::FullBeyondReserve`].
 
 use super::World;
+use crate::action::SpaceAction;
 use crate::coverage::Rule;
-use crate::oracle::{Violation, violation};
-use serde::{Deserialize, Serialize};
+use crate::violation::{Violation, violation};
 use std::collections::{BTreeMap, BTreeSet};
 use synod_paxos::space::{SpaceLevel, Volume};
 use synod_paxos::value::{ConsumerOperation, Operation};
@@ -16,43 +16,12 @@ const ROW_BYTES: u64 = 64;
 /// The reserve is one part in this many of a volume.
 const RESERVE_PARTS: u64 = 8;
 
-/// An event that concerns a member's volume.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum SpaceAction {
-    /// The member measures its free space.
-    Measure,
-    /// From now on, another program takes this many bytes of the volume.
-    Fill(u64),
-    /// The volume grows so far that it never fills.
-    Grow,
-    /// An administrator registers a consumer at the end of the log.
-    AddConsumer {
-        /// The id of the request.
-        request: u64,
-        /// The consumer's name.
-        name: String,
-    },
-    /// An administrator removes a consumer.
-    RemoveConsumer {
-        /// The id of the request.
-        request: u64,
-        /// The consumer's name.
-        name: String,
-    },
-    /// An administrator lowers the retention to one entry.
-    RetainOne {
-        /// The id of the request.
-        request: u64,
-    },
-}
-
 #[derive(Debug, Default)]
 struct Disk {
     /// Bytes that another program takes.
     foreign: u64,
     grown: bool,
-    room: SpaceLevel,
+    level: SpaceLevel,
     /// The peers whose last message said that their disk is full.
     full_peers: BTreeSet<MemberId>,
     /// What the core was last told, with the number of its process.
@@ -81,14 +50,14 @@ impl Volumes {
         self.size.unwrap_or(0) / RESERVE_PARTS
     }
 
-    pub(crate) fn room(&self, id: MemberId) -> SpaceLevel {
-        self.disks.get(&id).map_or(SpaceLevel::Plenty, |disk| disk.room)
+    pub(crate) fn level(&self, id: MemberId) -> SpaceLevel {
+        self.disks.get(&id).map_or(SpaceLevel::Plenty, |disk| disk.level)
     }
 
     /// Records a delivered message, whose envelope says whether the sender's disk is full.
     pub(crate) fn delivered(&mut self, from: MemberId, to: MemberId) {
         if self.size.is_some() {
-            let full = self.room(from) >= SpaceLevel::Full;
+            let full = self.level(from) >= SpaceLevel::Full;
             let peers = &mut self.disks.entry(to).or_default().full_peers;
             if full {
                 peers.insert(from)
@@ -163,18 +132,18 @@ impl World {
         let (used, reserve) = (self.log_bytes(id), self.volumes.reserve());
         let disk = self.volumes.disks.entry(id).or_default();
         let free = if disk.grown { size } else { size.saturating_sub(used + disk.foreign) };
-        let room = SpaceLevel::of(free, reserve, disk.room);
-        disk.room = room;
+        let level = SpaceLevel::of(free, reserve, disk.level);
+        disk.level = level;
         let full_peers = disk.full_peers.clone();
-        let current = Some((boot, room, full_peers.clone()));
+        let current = Some((boot, level, full_peers.clone()));
         if disk.reported == current {
             return Ok(false);
         }
         disk.reported = current;
-        self.trace.step(self.now, 40, id.0, room as u64);
+        self.trace.step(self.now, 40, id.0, level as u64);
         self.trace
-            .line(self.now, || format!("{id:?} disk: {room:?}, {free} bytes free; full are {full_peers:?}"));
-        self.input(id, Input::Volume(Volume { level: room, free, size }))?;
+            .line(self.now, || format!("{id:?} disk: {level:?}, {free} bytes free; full are {full_peers:?}"));
+        self.input(id, Input::Volume(Volume { level, free, size }))?;
         self.input(id, Input::FullDisks(full_peers))?;
         Ok(true)
     }

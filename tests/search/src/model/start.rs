@@ -1,9 +1,10 @@
 //! The start of each search.
 
-use crate::known::Known;
+use crate::bounds::Bounds;
+use crate::cache::Cache;
 use crate::member::{CLUSTER, Event, Member};
-use crate::model::{Bounds, MEMBERS, Model, State, everyone, member, place};
-use crate::properties::Verdict;
+use crate::model::{MEMBERS, Model, State, member, member_ids, position};
+use crate::verdict::Verdict;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_paxos::{DurableState, Genesis, MemberId};
@@ -25,13 +26,13 @@ fn bootstrap_member(genesis: &Genesis, id: MemberId) -> DurableState {
 impl Model {
     /// Three voters. Members 1 and 2 compete, each with its own append.
     pub fn leaders(bounds: Bounds) -> Model {
-        let genesis = genesis(everyone().collect(), Genesis::DEFAULT_ALPHA);
-        let disks = everyone().map(|m| bootstrap_member(&genesis, m)).collect();
+        let genesis = genesis(member_ids().collect(), Genesis::DEFAULT_ALPHA);
+        let disks = member_ids().map(|m| bootstrap_member(&genesis, m)).collect();
         let mut model = Model::at(bounds, genesis, disks);
         let mut state = model.start.clone();
         model.connect(&mut state);
         for id in [1, 2] {
-            model.happen(&mut state, member(id), &Event::Append(id as usize));
+            model.apply(&mut state, member(id), &Event::Append(id as usize));
         }
         model.begin(state);
         model
@@ -41,17 +42,17 @@ impl Model {
     /// promoted.
     pub fn growth(bounds: Bounds) -> Model {
         let genesis = genesis([1, 2].map(member).into(), 2);
-        let disks = everyone().map(|m| bootstrap_member(&genesis, m)).collect();
+        let disks = member_ids().map(|m| bootstrap_member(&genesis, m)).collect();
         let mut model = Model::at(bounds, genesis, disks);
         let mut state = model.start.clone();
         model.connect(&mut state);
-        model.happen(&mut state, member(1), &Event::Timeout);
+        model.apply(&mut state, member(1), &Event::Timeout);
         model.settle(&mut state);
-        model.happen(&mut state, member(1), &Event::AddLearner(member(3)));
+        model.apply(&mut state, member(1), &Event::AddLearner(member(3)));
         for _ in 0..6 {
             model.settle(&mut state);
-            for id in everyone() {
-                model.happen(&mut state, id, &Event::Tick(Duration::from_millis(150)));
+            for id in member_ids() {
+                model.apply(&mut state, id, &Event::Tick(Duration::from_millis(150)));
             }
         }
         model.settle(&mut state);
@@ -68,27 +69,27 @@ impl Model {
             promotions: u8::from(bounds.promote),
             verdict: Verdict::HOLDS,
         };
-        Model { bounds, genesis, disks, start, known: Known::default() }
+        Model { bounds, genesis, disks, start, cache: Cache::default() }
     }
 
     /// Starts the search in this state, and discards the messages that led to it.
     fn begin(&mut self, mut state: State) {
         state.mail.clear();
         for (member, left) in &self.bounds.timeouts {
-            state.timeouts[place(*member)] = *left;
+            state.timeouts[position(*member)] = *left;
         }
         for (seat, first) in state.seats.iter_mut().zip(&self.disks) {
             let member = Member::build(first, seat.history.as_ref());
             *seat = Arc::new(self.seat(&member, seat.history.clone(), true));
         }
-        self.judge(&mut state);
+        self.check(&mut state);
         self.start = state;
     }
 
     fn connect(&self, state: &mut State) {
-        for one in everyone() {
-            for other in everyone().filter(|other| *other != one) {
-                self.happen(state, one, &Event::Connected(other));
+        for one in member_ids() {
+            for other in member_ids().filter(|other| *other != one) {
+                self.apply(state, one, &Event::Connected(other));
             }
         }
     }
@@ -98,15 +99,15 @@ impl Model {
     fn settle(&self, state: &mut State) {
         loop {
             let mut moved = false;
-            for id in everyone() {
-                if state.seats[place(id)].facts.writes {
-                    self.happen(state, id, &Event::Persist);
+            for id in member_ids() {
+                if state.seats[position(id)].facts.writes {
+                    self.apply(state, id, &Event::Persist);
                     moved = true;
                 }
             }
             while !state.mail.is_empty() {
                 let mail = state.mail.remove(0);
-                self.happen(state, mail.incoming().to, &Event::Message(mail));
+                self.apply(state, mail.incoming().to, &Event::Message(mail));
                 moved = true;
             }
             if !moved {

@@ -6,7 +6,7 @@
 
 use crate::mail::Mail;
 use crate::member::{Facts, History};
-use crate::properties::Verdict;
+use crate::verdict::Verdict;
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasherDefault, Hasher};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,12 +14,12 @@ use synod_paxos::Incoming;
 
 /// The state of a member.
 #[derive(Debug, Default)]
-pub struct Seat {
+pub struct MemberState {
     /// Number that identifies everything on which its future may depend; 0 before the start of the search.
     pub(crate) number: u32,
-    /// The same for a member that will not campaign again (see [`crate::print::Depth::Quiet`]).
+    /// The same for a member that will not campaign again (see [`crate::fingerprint::Depth::Quiet`]).
     pub(crate) quiet: u32,
-    /// The same, without what a late promise changes (see [`crate::print::Depth::Late`]).
+    /// The same, without what a late promise changes (see [`crate::fingerprint::Depth::Late`]).
     pub(crate) late: u32,
     /// Number that identifies the votes and the applied log.
     pub(crate) facts_number: u32,
@@ -38,17 +38,17 @@ pub struct Seat {
 /// The effect of an event: the member's new state, and its messages.
 #[derive(Debug)]
 pub(crate) struct Outcome {
-    pub(crate) seat: Arc<Seat>,
+    pub(crate) seat: Arc<MemberState>,
     pub(crate) sent: Vec<Mail>,
     /// Intermediate states that must also be checked.
-    pub(crate) between: Vec<Arc<Seat>>,
+    pub(crate) between: Vec<Arc<MemberState>>,
 }
 
 /// Hashes numbers that are small or already well distributed.
 #[derive(Default)]
-pub(crate) struct Mix(u64);
+pub(crate) struct FastHasher(u64);
 
-impl Hasher for Mix {
+impl Hasher for FastHasher {
     fn finish(&self) -> u64 {
         self.0 ^ (self.0 >> 32)
     }
@@ -70,11 +70,11 @@ impl Hasher for Mix {
     }
 }
 
-type Table<K, V> = HashMap<K, V, BuildHasherDefault<Mix>>;
+type Table<K, V> = HashMap<K, V, BuildHasherDefault<FastHasher>>;
 
 /// The tables, which one thread uses at a time.
 #[derive(Debug, Default)]
-pub(crate) struct Known(Mutex<Tables>);
+pub(crate) struct Cache(Mutex<Tables>);
 
 #[derive(Debug, Default)]
 struct Tables {
@@ -84,10 +84,10 @@ struct Tables {
     outcomes: Table<(u32, u32), Arc<Outcome>>,
     settled: Table<(u32, u32), Arc<Outcome>>,
     verdicts: Table<(u32, u32, u32), Verdict>,
-    judged: HashSet<u128, BuildHasherDefault<Mix>>,
+    checked: HashSet<u128, BuildHasherDefault<FastHasher>>,
 }
 
-impl Known {
+impl Cache {
     fn with<R>(&self, f: impl FnOnce(&mut Tables) -> R) -> R {
         // A panic while the lock is held leaves the tables intact.
         f(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
@@ -101,8 +101,9 @@ impl Known {
         })
     }
 
-    /// Returns the message with a fingerprint; the first one represents all that are equal.
-    pub(crate) fn mail(&self, print: u128, incoming: Incoming) -> Mail {
+    /// Interns a message: the first one represents all that are equal.
+    pub(crate) fn mail(&self, mut incoming: Incoming) -> Mail {
+        let print = Mail::normalize(&mut incoming);
         self.with(|tables| {
             let next = u32::try_from(tables.mail.len() + 1).expect("memory ends before the numbers do");
             tables.mail.entry(print).or_insert_with(|| Mail::new(next, incoming)).clone()
@@ -134,15 +135,15 @@ impl Known {
     pub(crate) fn note_verdict(&self, key: (u32, u32, u32), verdict: Verdict, bounded: u128) {
         self.with(|tables| {
             tables.verdicts.insert(key, verdict);
-            tables.judged.insert(bounded);
+            tables.checked.insert(bounded);
         });
     }
 
     /// Number of different verdicts within the bound, and the sum of their fingerprints: two searches that
     /// checked the same have the same sum.
-    pub(crate) fn judged(&self) -> (usize, u128) {
+    pub(crate) fn checked(&self) -> (usize, u128) {
         self.with(|tables| {
-            (tables.judged.len(), tables.judged.iter().fold(0, |sum: u128, n| sum.wrapping_add(*n)))
+            (tables.checked.len(), tables.checked.iter().fold(0, |sum: u128, n| sum.wrapping_add(*n)))
         })
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::mail::Mail;
 use crate::member::Event;
-use crate::model::{Model, State, place};
+use crate::model::{Model, State, position};
 use synod_paxos::messages::{Accept, Accepted, Nack, Prepare, Promise};
 use synod_paxos::{MemberId, Message};
 
@@ -32,7 +32,7 @@ impl Model {
     /// ballot is resumed).
     fn is_over(&self, state: &State, mail: &Mail) -> bool {
         let incoming = mail.incoming();
-        let facts = &state.seats[place(incoming.to)].facts;
+        let facts = &state.seats[position(incoming.to)].facts;
         match &incoming.message {
             Message::Prepare(Prepare { ballot, .. }) | Message::Accept(Accept { ballot, .. }) => {
                 *ballot < facts.promised
@@ -47,7 +47,7 @@ impl Model {
     /// Whether a message without an effect now will have none later.
     fn stays_idle(&self, state: &State, mail: &Mail) -> bool {
         let incoming = mail.incoming();
-        let seat = &state.seats[place(incoming.to)];
+        let seat = &state.seats[position(incoming.to)];
         if self.bounds.promote {
             // A member may become a voter meanwhile.
             return matches!(incoming.message, Message::Accept(_)) && state.crashes == 0;
@@ -68,7 +68,7 @@ impl Model {
     /// or dead.
     fn does_nothing(&self, state: &State, mail: &Mail) -> bool {
         let incoming = mail.incoming();
-        let seat = &state.seats[place(incoming.to)];
+        let seat = &state.seats[position(incoming.to)];
         if seat.facts.writes {
             return false;
         }
@@ -77,11 +77,11 @@ impl Model {
         let same = match &incoming.message {
             Message::Promise(_) | Message::Accepted(_) if !self.bounds.promote => after.late == seat.late,
             _ => after.number == seat.number,
-        } || state.is_quiet(place(incoming.to), seat)
-            && state.is_quiet(place(incoming.to), after)
+        } || state.is_quiet(position(incoming.to), seat)
+            && state.is_quiet(position(incoming.to), after)
             && after.quiet == seat.quiet;
         same && outcome.sent.iter().all(|answer| {
-            !answer.travels(&self.bounds)
+            !answer.is_explored(&self.bounds)
                 || state.mail.contains(answer)
                 || self.is_over(state, answer)
                 || matches!(answer.incoming().message, Message::Promise(_) | Message::Accepted(_))

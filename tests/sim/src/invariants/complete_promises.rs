@@ -5,7 +5,7 @@
 //! the disk has then must be in the report.
 
 use crate::disk::SimDisk;
-use crate::oracle::{Violation, violation};
+use crate::violation::{Violation, violation};
 use std::collections::{BTreeMap, BTreeSet};
 use synod_paxos::messages::{Promise, ViewId};
 use synod_paxos::{MemberId, Message, Slot};

@@ -3,7 +3,7 @@
 use crate::disk::SimDisk;
 use crate::invariants::chosen::Chosen;
 use crate::member::Member;
-use crate::oracle::{Violation, violation};
+use crate::violation::{Violation, violation};
 use synod_paxos::messages::{Accepted, Prepare, Promise};
 use synod_paxos::{ClusterId, MemberId, Message, Row, Slot};
 use xxhash_rust::xxh3::xxh3_64;
@@ -59,7 +59,7 @@ pub fn check(
 ///
 /// # Errors
 /// Returns a violation if it participates or promises.
-pub fn check_barred(member: &Member, message: &Message) -> Result<(), Violation> {
+pub fn check_blocked(member: &Member, message: &Message) -> Result<(), Violation> {
     let (id, disk) = (member.id, &member.disk);
     if member.removed_at_start {
         return violation("a removed member stays removed", format!("{id:?} sends {message:?}"));

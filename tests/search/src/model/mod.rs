@@ -1,58 +1,23 @@
 //! The states, the steps between them, and the start of a search.
 
-use crate::known::{Known, Outcome, Seat};
+pub mod properties;
+mod purge;
+mod start;
+
+use crate::bounds::{Bounds, Reductions};
+use crate::cache::{Cache, MemberState, Outcome};
+use crate::fingerprint::{Depth, Fingerprint};
 use crate::mail::Mail;
 use crate::member::{Event, Facts, History, Member};
-use crate::print::{Depth, Print};
-use crate::properties::{self, Verdict};
+use crate::verdict::Verdict;
 use bytes::Bytes;
 use stateright::Property;
-use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use synod_paxos::value::Value;
 use synod_paxos::{DurableState, Genesis, MemberId, Message, Slot, WriteCounter};
-
-/// The bounds of a search: who may do what, and how often.
-#[derive(Clone, Debug)]
-pub struct Bounds {
-    /// How often each member's election timeout may pass.
-    pub timeouts: BTreeMap<MemberId, u8>,
-    /// Total number of crashes.
-    pub crashes: u8,
-    /// Accepts for higher slots are lost.
-    pub slots: u64,
-    /// Whether a member may process further input while it has unfinished writes.
-    pub slow_disks: bool,
-    /// Whether Nacks are delivered.
-    pub nacks: bool,
-    /// The active reductions.
-    pub reductions: Reductions,
-    /// Whether member 1 may ask to promote member 3.
-    pub promote: bool,
-}
-
-/// Reductions make a search smaller and hide nothing (docs of the crate, "Reductions").
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Reductions {
-    /// Discard messages that can no longer have an effect.
-    pub mail: bool,
-    /// Once no more crashes are possible, make a member's writes durable before the next event.
-    pub writes: bool,
-    /// Treat states as equal that differ only in traces which no rule of agreement reads.
-    pub traces: bool,
-    /// Treat members that will not propose again only as acceptors.
-    pub quiet: bool,
-}
-
-impl Reductions {
-    /// All reductions.
-    pub const ALL: Reductions = Reductions { mail: true, writes: true, traces: true, quiet: true };
-    /// No reductions.
-    pub const NONE: Reductions = Reductions { mail: false, writes: false, traces: false, quiet: false };
-}
 
 /// A cluster and the bounds of its search.
 #[derive(Debug)]
@@ -63,14 +28,14 @@ pub struct Model {
     pub genesis: Genesis,
     pub(crate) disks: Vec<DurableState>,
     pub(crate) start: State,
-    pub(crate) known: Known,
+    pub(crate) cache: Cache,
 }
 
 /// The state of all members, and the messages in transit.
 #[derive(Clone, Debug)]
 pub struct State {
     /// The members' states, in the order of their ids from 1.
-    pub seats: [Arc<Seat>; MEMBERS],
+    pub seats: [Arc<MemberState>; MEMBERS],
     /// Messages in transit, ordered by number, without repeats.
     pub(crate) mail: Vec<Mail>,
     pub(crate) timeouts: [u8; MEMBERS],
@@ -83,14 +48,14 @@ pub struct State {
 impl State {
     /// Returns what distinguishes a member in this state: less, once it will not propose again (docs of the
     /// crate, "quiet").
-    fn key(&self, place: usize) -> (bool, u32) {
-        let seat = &self.seats[place];
-        if self.is_quiet(place, seat) { (true, seat.quiet) } else { (false, seat.number) }
+    fn key(&self, position: usize) -> (bool, u32) {
+        let seat = &self.seats[position];
+        if self.is_quiet(position, seat) { (true, seat.quiet) } else { (false, seat.number) }
     }
 
     /// Whether a member in the state `seat` will never again send a Prepare, or an Accept within the bound.
-    pub(crate) fn is_quiet(&self, place: usize, seat: &Seat) -> bool {
-        seat.quiet != 0 && self.timeouts[place] == 0 && (seat.facts.proposes.is_none() || seat.spent)
+    pub(crate) fn is_quiet(&self, position: usize, seat: &MemberState) -> bool {
+        seat.quiet != 0 && self.timeouts[position] == 0 && (seat.facts.proposes.is_none() || seat.spent)
     }
 
     fn parts(&self) -> impl PartialEq + Hash {
@@ -146,45 +111,45 @@ pub(crate) fn member(n: u64) -> MemberId {
 /// Number of members in every search.
 pub(crate) const MEMBERS: usize = 3;
 
-pub(crate) fn everyone() -> impl Iterator<Item = MemberId> {
+pub(crate) fn member_ids() -> impl Iterator<Item = MemberId> {
     (1..=MEMBERS as u64).map(member)
 }
 
 /// Returns the position of a member in a state.
-pub(crate) fn place(id: MemberId) -> usize {
+pub(crate) fn position(id: MemberId) -> usize {
     id.0 as usize - 1
 }
 
 impl Model {
     /// Applies an event to a member, and collects its messages.
-    pub(crate) fn happen(&self, state: &mut State, id: MemberId, event: &Event) {
-        let outcome = self.outcome(&state.seats[place(id)], id, event);
+    pub(crate) fn apply(&self, state: &mut State, id: MemberId, event: &Event) {
+        let outcome = self.outcome(&state.seats[position(id)], id, event);
         self.take(state, id, &outcome);
     }
 
     fn take(&self, state: &mut State, id: MemberId, outcome: &Outcome) {
-        state.seats[place(id)] = outcome.seat.clone();
+        state.seats[position(id)] = outcome.seat.clone();
         outcome.sent.iter().for_each(|mail| self.post(state, mail.clone()));
     }
 
     /// Returns the effect of `event` on a member, computed once for each member state.
-    pub(crate) fn outcome(&self, seat: &Seat, id: MemberId, event: &Event) -> Arc<Outcome> {
+    pub(crate) fn outcome(&self, seat: &MemberState, id: MemberId, event: &Event) -> Arc<Outcome> {
         // Before the start of the search, members have no number yet.
         let Some(code) = event.code().filter(|_| seat.number != 0) else {
-            return Arc::new(self.carry_out(seat, id, event.clone()));
+            return Arc::new(self.execute(seat, id, event.clone()));
         };
         let key = (seat.number, code);
-        self.known.outcome(key).unwrap_or_else(|| {
-            let outcome = Arc::new(self.carry_out(seat, id, event.clone()));
-            self.known.note_outcome(key, outcome.clone());
+        self.cache.outcome(key).unwrap_or_else(|| {
+            let outcome = Arc::new(self.execute(seat, id, event.clone()));
+            self.cache.note_outcome(key, outcome.clone());
             outcome
         })
     }
 
     /// The same, after all resulting writes of the member are durable.
-    pub(crate) fn settled(&self, seat: &Seat, id: MemberId, event: &Event) -> Arc<Outcome> {
+    pub(crate) fn settled(&self, seat: &MemberState, id: MemberId, event: &Event) -> Arc<Outcome> {
         let key = (seat.number, event.code().unwrap_or(u32::MAX));
-        self.known.settled(key).unwrap_or_else(|| {
+        self.cache.settled(key).unwrap_or_else(|| {
             let mut last = self.outcome(seat, id, event);
             let (mut sent, mut between) = (last.sent.clone(), Vec::new());
             while last.seat.facts.writes && last.seat.facts.broken.is_none() {
@@ -196,38 +161,51 @@ impl Model {
             let ends = [seat.facts_number, last.seat.facts_number];
             between.retain(|seat| !ends.contains(&seat.facts_number));
             let outcome = Arc::new(Outcome { seat: last.seat.clone(), sent, between });
-            self.known.note_settled(key, outcome.clone());
+            self.cache.note_settled(key, outcome.clone());
             outcome
         })
     }
 
-    fn carry_out(&self, seat: &Seat, id: MemberId, event: Event) -> Outcome {
+    fn execute(&self, seat: &MemberState, id: MemberId, event: Event) -> Outcome {
         let history = History::with(seat.history.clone(), event);
         let searching = seat.number != 0;
         let built = std::panic::catch_unwind(AssertUnwindSafe(|| {
-            let member = Member::build(&self.disks[place(id)], history.as_ref());
+            let member = Member::build(&self.disks[position(id)], history.as_ref());
             (self.seat(&member, history.clone(), searching), member.sent)
         }));
         let (seat, mut sent) = built.unwrap_or_else(|panic| {
             let why = panic.downcast_ref::<String>().cloned();
             let why = why.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
             let facts = Facts { broken: Some(why.unwrap_or_default()), ..seat.facts.clone() };
-            (Seat { number: u32::MAX, facts_number: u32::MAX, history, facts, ..Seat::default() }, Vec::new())
+            (
+                MemberState {
+                    number: u32::MAX,
+                    facts_number: u32::MAX,
+                    history,
+                    facts,
+                    ..MemberState::default()
+                },
+                Vec::new(),
+            )
         });
         // No member remembers others' write counters, and two histories with the same end may have counted
         // differently.
         sent.iter_mut().for_each(|incoming| incoming.counters.written = WriteCounter(0));
-        let mail =
-            |incoming| if searching { Mail::of(incoming, &self.known) } else { Mail::new(0, incoming) };
+        let mail = |incoming| if searching { self.cache.mail(incoming) } else { Mail::new(0, incoming) };
         Outcome { seat: Arc::new(seat), sent: sent.into_iter().map(mail).collect(), between: Vec::new() }
     }
 
-    pub(crate) fn seat(&self, member: &Member, history: Option<Arc<History>>, searching: bool) -> Seat {
+    pub(crate) fn seat(
+        &self,
+        member: &Member,
+        history: Option<Arc<History>>,
+        searching: bool,
+    ) -> MemberState {
         let facts = member.facts();
         if !searching {
-            return Seat { history, facts, ..Seat::default() };
+            return MemberState { history, facts, ..MemberState::default() };
         }
-        let number = |depth| self.known.number(member.print(depth));
+        let number = |depth| self.cache.number(member.print(depth));
         let Reductions { traces, quiet, .. } = self.bounds.reductions;
         // Its own votes under its current ballot: it votes for everything that it proposes.
         let own = facts.votes.iter().filter(|((_, under), _)| Some(*under) == facts.proposes);
@@ -237,11 +215,11 @@ impl Model {
             _ => false,
         };
         let settled = spent || own.clone().any(|(_, value)| starts(value));
-        Seat {
+        MemberState {
             number: number(if traces { Depth::Full } else { Depth::Traces }),
             late: number(Depth::Late),
             quiet: if quiet && !self.bounds.promote { number(Depth::Quiet) } else { 0 },
-            facts_number: self.known.number(facts.print(Slot(u64::MAX))),
+            facts_number: self.cache.number(facts.print(Slot(u64::MAX))),
             bounded: facts.print(Slot(self.bounds.slots)),
             spent,
             settled,
@@ -254,31 +232,31 @@ impl Model {
     /// next event, since they could only cause a delay.
     fn step(&self, state: &mut State, id: MemberId, event: &Event) {
         if state.crashes > 0 || self.bounds.slow_disks || !self.bounds.reductions.writes {
-            return self.happen(state, id, event);
+            return self.apply(state, id, event);
         }
-        let outcome = self.settled(&state.seats[place(id)], id, event);
+        let outcome = self.settled(&state.seats[position(id)], id, event);
         for seat in &outcome.between {
-            state.seats[place(id)] = seat.clone();
-            self.judge(state);
+            state.seats[position(id)] = seat.clone();
+            self.check(state);
         }
         self.take(state, id, &outcome);
     }
 
     /// Number of different combinations of the members' votes and applied logs that were checked within the
     /// bound, and a sum that shows whether two searches checked the same.
-    pub fn judged(&self) -> (usize, u128) {
-        self.known.judged()
+    pub fn checked(&self) -> (usize, u128) {
+        self.cache.checked()
     }
 
     /// Checks a state by its members' votes and applied logs, once for each combination.
-    pub(crate) fn judge(&self, state: &mut State) {
-        let [one, two, three] = [0, 1, 2].map(|place| state.seats[place].facts_number);
+    pub(crate) fn check(&self, state: &mut State) {
+        let [one, two, three] = [0, 1, 2].map(|position| state.seats[position].facts_number);
         let key = (one, two, three);
-        let verdict = self.known.verdict(key).unwrap_or_else(|| {
-            let verdict = properties::judge(self, state);
-            let mut bounded = Print::default();
+        let verdict = self.cache.verdict(key).unwrap_or_else(|| {
+            let verdict = properties::check(self, state);
+            let mut bounded = Fingerprint::default();
             state.seats.iter().for_each(|seat| bounded.bytes(&seat.bounded.to_le_bytes()));
-            self.known.note_verdict(key, verdict, bounded.finish());
+            self.cache.note_verdict(key, verdict, bounded.finish());
             verdict
         });
         state.verdict = state.verdict.and(verdict);
@@ -288,13 +266,13 @@ impl Model {
         let incoming = mail.incoming();
         if matches!(incoming.message, Message::Hello(_) | Message::Welcome(_)) {
             // A handshake is answered at once.
-            return self.happen(state, incoming.to, &Event::Message(mail));
+            return self.apply(state, incoming.to, &Event::Message(mail));
         }
         if state.seats[0].number == 0 {
             // Before the start of the search, all messages are delivered, in order.
             return state.mail.push(mail);
         }
-        if mail.travels(&self.bounds)
+        if mail.is_explored(&self.bounds)
             && let Err(at) = state.mail.binary_search_by_key(&mail.number(), Mail::number)
         {
             state.mail.insert(at, mail);
@@ -314,8 +292,8 @@ impl stateright::Model for Model {
         if state.seats.iter().any(|seat| seat.facts.broken.is_some()) {
             return;
         }
-        let busy = |id: &MemberId| state.seats[place(*id)].facts.writes;
-        if let Some(id) = everyone().find(|id| busy(id) && !self.bounds.slow_disks) {
+        let busy = |id: &MemberId| state.seats[position(*id)].facts.writes;
+        if let Some(id) = member_ids().find(|id| busy(id) && !self.bounds.slow_disks) {
             actions.push(Action::Persist(id));
             if state.crashes > 0 {
                 actions.push(Action::Crash(id));
@@ -323,11 +301,11 @@ impl stateright::Model for Model {
             return;
         }
         actions.extend(state.mail.iter().cloned().map(Action::Deliver));
-        for id in everyone() {
+        for id in member_ids() {
             if busy(&id) {
                 actions.push(Action::Persist(id));
             }
-            if state.timeouts[place(id)] > 0 {
+            if state.timeouts[position(id)] > 0 {
                 actions.push(Action::Timeout(id));
             }
             if state.crashes > 0 {
@@ -354,28 +332,28 @@ impl stateright::Model for Model {
                 Some(id)
             }
             Action::Timeout(id) => {
-                state.timeouts[place(id)] -= 1;
+                state.timeouts[position(id)] -= 1;
                 self.step(&mut state, id, &Event::Timeout);
                 Some(id)
             }
             Action::Crash(id) => {
                 state.crashes -= 1;
-                self.happen(&mut state, id, &Event::Reboot);
-                for other in everyone().filter(|other| *other != id) {
-                    self.happen(&mut state, id, &Event::Connected(other));
+                self.apply(&mut state, id, &Event::Reboot);
+                for other in member_ids().filter(|other| *other != id) {
+                    self.apply(&mut state, id, &Event::Connected(other));
                 }
                 None
             }
             Action::Promote => {
                 state.promotions -= 1;
-                self.happen(&mut state, member(1), &Event::Promote(member(3)));
+                self.apply(&mut state, member(1), &Event::Promote(member(3)));
                 // A client's call follows it, so that the slots in the window do not only have no-ops.
-                self.happen(&mut state, member(1), &Event::Append(1));
+                self.apply(&mut state, member(1), &Event::Append(1));
                 None
             }
         };
         self.purge(&mut state, actor);
-        self.judge(&mut state);
+        self.check(&mut state);
         Some(state)
     }
 

@@ -9,7 +9,8 @@
 //! | validity | 2.1: "only a value that has been proposed may be chosen" |
 //! | no promise is taken back | P1a; [`crate::member`] notes it at every write |
 
-use crate::model::{Model, State};
+use super::{Model, State};
+use crate::verdict::Verdict;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use synod_paxos::configuration::Change;
@@ -46,54 +47,8 @@ fn chosen(model: &Model, state: &State) -> Chosen {
     chosen
 }
 
-/// The result of checking a state.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Verdict {
-    /// No slot has two chosen values.
-    pub agreement: bool,
-    /// No vote under a higher ballot is for another value than the chosen one.
-    pub chosen_stays: bool,
-    /// Every member's applied log consists of the chosen values in order.
-    pub applied_is_chosen: bool,
-    /// Every vote is for a value that was proposed.
-    pub validity: bool,
-    /// No assertion of the core failed, and no member's disk lowered a promise.
-    pub unbroken: bool,
-    /// The last slot within the bound is chosen; a search that never reaches this proves little.
-    pub last_slot_chosen: bool,
-}
-
-impl Verdict {
-    /// The verdict on a state that was not checked yet.
-    pub const HOLDS: Verdict = Verdict {
-        agreement: true,
-        chosen_stays: true,
-        applied_is_chosen: true,
-        validity: true,
-        unbroken: true,
-        last_slot_chosen: true,
-    };
-
-    /// Combines two verdicts: violations of either one, and otherwise those of the later one, `other`.
-    pub fn and(self, other: Verdict) -> Verdict {
-        Verdict {
-            agreement: self.agreement && other.agreement,
-            chosen_stays: self.chosen_stays && other.chosen_stays,
-            applied_is_chosen: self.applied_is_chosen && other.applied_is_chosen,
-            validity: self.validity && other.validity,
-            unbroken: self.unbroken && other.unbroken,
-            last_slot_chosen: other.last_slot_chosen,
-        }
-    }
-
-    /// Whether no property is violated.
-    pub fn holds(self) -> bool {
-        self.agreement && self.chosen_stays && self.applied_is_chosen && self.validity && self.unbroken
-    }
-}
-
 /// Checks a state.
-pub fn judge(model: &Model, state: &State) -> Verdict {
+pub fn check(model: &Model, state: &State) -> Verdict {
     let chosen = chosen(model, state);
     Verdict {
         agreement: agreement(&chosen),
@@ -137,9 +92,9 @@ fn validity(state: &State) -> bool {
     state.votes().all(|(_, _, ballot, value)| match Value::decode(value.clone()) {
         Ok(Value::NoOp | Value::Configuration(_)) => true,
         Ok(Value::LeaderStart { ballot: started }) => started <= ballot,
-        Ok(Value::Batch { commands: calls, .. }) => calls.iter().all(|call| match &call.operation {
+        Ok(Value::Batch { commands, .. }) => commands.iter().all(|command| match &command.operation {
             Operation::Append(append) => {
-                append.entries.iter().all(|e| e.payload.len() as u64 == call.origin.member.0)
+                append.entries.iter().all(|e| e.payload.len() as u64 == command.origin.member.0)
             }
             _ => false,
         }),

@@ -1,6 +1,6 @@
 //! Leader stickiness: a member that hears from a leader grants no pre-vote to another candidate.
 
-use crate::oracle::{Violation, violation};
+use crate::violation::{Violation, violation};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use synod_paxos::messages::{Accept, Heartbeat, HeartbeatReply, PreVoteReply};

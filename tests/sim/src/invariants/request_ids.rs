@@ -1,7 +1,7 @@
 //! A member never reuses a request id of an earlier incarnation, so that a late response to an old request
 //! matches nothing.
 
-use crate::oracle::{Violation, violation};
+use crate::violation::{Violation, violation};
 use std::collections::BTreeMap;
 use synod_paxos::messages::{PreVote, ReadPointRequest};
 use synod_paxos::{Incarnation, MemberId, Message};

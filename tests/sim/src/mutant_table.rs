@@ -41,14 +41,14 @@ impl std::fmt::Display for Detector {
 pub fn table() -> impl Iterator<Item = (&'static str, Detector)> {
     let lines = TABLE.lines().filter(|line| !line.starts_with('#'));
     lines.filter_map(|line| {
-        let (bug, shown) = line.split_once(' ')?;
-        Some((bug, Detector::read(shown.trim())?))
+        let (bug, detector) = line.split_once(' ')?;
+        Some((bug, Detector::read(detector.trim())?))
     })
 }
 
 /// Returns how `bug` is detected; `None` if the table does not have it.
-pub fn shown(bug: &str) -> Option<Detector> {
-    table().find(|(name, _)| *name == bug).map(|(_, shown)| shown)
+pub fn detector(bug: &str) -> Option<Detector> {
+    table().find(|(name, _)| *name == bug).map(|(_, detector)| detector)
 }
 
 /// A seed in the table detects its bug until the core or the simulator changes. After that, one of this many

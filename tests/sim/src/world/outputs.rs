@@ -2,9 +2,10 @@
 
 use crate::coverage::Rule;
 use crate::faults::Fault;
-use crate::invariants::{epochs, leases, leaving, memory, stream, told, votes};
+use crate::invariants::{epochs, leases, memory, outgoing, stream, votes};
 use crate::member::PendingRead;
-use crate::oracle::{Outcome, Violation, violation};
+use crate::oracle::Outcome;
+use crate::violation::{Violation, violation};
 use crate::world::{Effect, World};
 use synod_paxos::messages::{Learned, Message, Promise, SnapshotRequest, Welcome};
 use synod_paxos::space::SpaceEvent;
@@ -136,7 +137,7 @@ impl World {
             Output::Trimmed { slot, index } => {
                 self.trace.line(self.now, || format!("{id:?} trims to {slot:?}, {index:?}"));
                 self.coverage.rule(Rule::Trimmed);
-                let newest = self.node(id).and_then(|n| n.system()?.checkpoints.last().copied());
+                let newest = self.node(id).and_then(|n| n.system()?.checkpoints.as_slice().last().copied());
                 if self.check_trim_source(id, slot)? && newest.is_some_and(|saved| saved.index < index) {
                     let evidence = format!("trimmed to {index:?}, saved is {newest:?}");
                     return violation("checkpoints hold back the trim", evidence);
@@ -184,23 +185,23 @@ impl World {
 
     fn check_outgoing(&mut self, id: MemberId, message: &Message) -> Result<(), Violation> {
         let Some(member) = self.members.get(&id) else { return Ok(()) };
-        leaving::check(&member.disk, self.genesis.cluster, &self.chosen, message)?;
+        outgoing::check(&member.disk, self.genesis.cluster, &self.chosen, message)?;
         if self.rolled_back.contains(&id) {
-            leaving::check_rolled_back(id, message)?;
+            outgoing::check_rolled_back(id, message)?;
         }
-        leaving::check_barred(member, message)?;
-        told::check(&self.chosen, id, message)?;
+        outgoing::check_blocked(member, message)?;
+        self.chosen.check_reported(id, message)?;
         if !self.rolled_back.contains(&id) {
             self.names.sent(id, member.disk.state().incarnation, message)?;
         }
-        self.whole_promises.check(id, &member.disk, message)?;
+        self.complete_promises.check(id, &member.disk, message)?;
         self.proposals.sent(id, message)?;
         if let Some(node) = &member.node {
             self.counters.sent(id, node, message);
         }
         if let Some(system) = member.node.as_ref().and_then(Node::system) {
             let timeout = system.settings.election.timeout;
-            self.hearing.sent(id, (member.clock.local(self.now), timeout), message)?;
+            self.stickiness.sent(id, (member.clock.local(self.now), timeout), message)?;
         }
         match message {
             Message::Promise(Promise { chunk, rows, .. }) => {

@@ -24,7 +24,6 @@ const MASKED: &[&str] = &[
     "next_beat",
     "since",
     "sent",
-    "resent",
     "last_activity",
     "caught_up_once",
     "last_request",
@@ -67,7 +66,6 @@ const QUIET: &[&str] = &[
     "phase",
     "reports",
     "queue",
-    "queue_bytes",
     "taken",
     "last_batch_at",
     "next_slot",
@@ -106,22 +104,22 @@ impl Depth {
 }
 
 /// Hashes a `Debug` text, without the values of masked fields.
-pub struct Print {
+pub struct Fingerprint {
     hash: Xxh3,
     text: String,
     depth: Depth,
 }
 
-impl Default for Print {
-    fn default() -> Print {
-        Print::to(Depth::Full)
+impl Default for Fingerprint {
+    fn default() -> Fingerprint {
+        Fingerprint::to(Depth::Full)
     }
 }
 
-impl Print {
+impl Fingerprint {
     /// Returns an empty fingerprint of this depth.
-    pub fn to(depth: Depth) -> Print {
-        Print { hash: Xxh3::new(), text: String::new(), depth }
+    pub fn to(depth: Depth) -> Fingerprint {
+        Fingerprint { hash: Xxh3::new(), text: String::new(), depth }
     }
 
     /// Adds the `Debug` text of `value`, without masked fields.
@@ -190,9 +188,29 @@ mod tests {
     }
 
     fn print(kept: u64, written: u64, random: u64, last: Option<u64>) -> u128 {
-        let mut print = Print::default();
+        let mut print = Fingerprint::default();
         print.masked(&Outer { random: (random, [random; 2]), inner: vec![Inner { kept, written }], last });
         print.finish()
+    }
+
+    /// A mask that no longer matches after a field is renamed would multiply the states.
+    #[test]
+    fn every_masked_name_is_a_field_of_the_core() {
+        let mut sources = String::new();
+        let mut paths =
+            vec![std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../sidecar/paxos/src/node")];
+        while let Some(path) = paths.pop() {
+            match std::fs::read_dir(&path) {
+                Ok(entries) => paths.extend(entries.map(|entry| entry.unwrap().path())),
+                Err(_) => sources += &std::fs::read_to_string(path).unwrap().replace("pub(crate) ", ""),
+            }
+        }
+        for name in [MASKED, TRACES, LATE, QUIET].concat() {
+            assert!(
+                sources.contains(&format!("\n    {name}: ")),
+                "no struct of the core has a field `{name}`"
+            );
+        }
     }
 
     #[test]

@@ -1,0 +1,22 @@
+//! The result of a failed check.
+
+/// A violated property, with evidence.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Violation {
+    /// The property.
+    pub property: &'static str,
+    /// The conflicting facts.
+    pub evidence: String,
+}
+
+/// Returns a violation as an error.
+pub fn violation<T>(property: &'static str, evidence: impl Into<String>) -> Result<T, Violation> {
+    Err(Violation { property, evidence: evidence.into() })
+}
+
+/// Converts a failed assertion of the core into a violation.
+pub fn assertion(panic: &(dyn std::any::Any + Send)) -> Violation {
+    let message = panic.downcast_ref::<String>().cloned();
+    let message = message.or_else(|| panic.downcast_ref::<&str>().map(|s| (*s).to_owned()));
+    Violation { property: "the core's own assertions", evidence: message.unwrap_or_default() }
+}
