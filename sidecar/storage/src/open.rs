@@ -22,10 +22,11 @@ use crate::wal::{LogStorage, OnCorruption, Recent};
 use crate::wal_position::{WalLayout, WalPosition};
 use crate::write::RedbStorage;
 use crate::{Options, StorageError};
+use parking_lot::RwLock;
 use redb::{ReadableDatabase, ReadableTable};
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, RwLock};
+use std::sync::Arc;
 use synod_paxos::{ClusterId, DurableState, Genesis};
 
 /// An open data directory: its contents, its writer and its readers.

@@ -10,7 +10,7 @@ use crate::transaction::{Manifest, Meta, copy_member_state, put};
 use crate::wal_position::{WalLayout, WalPosition};
 use crate::{Options, StorageError};
 use redb::{ReadableDatabase, ReadableTable, WriteTransaction};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use synod_paxos::{Slot, Storage, Write, WriteCounter};
 
 /// Divisor of the minimum segment size. If the part of an old segment that is not trimmed is no larger than
@@ -265,7 +265,7 @@ impl RedbStorage {
         let (kept, gone): (Vec<_>, Vec<_>) = after.older.into_iter().partition(|older| kept(older));
         let left = kept.last().filter(|older| older.summary.number + 1 == after.current.0 && rolled).cloned();
         after.older = kept;
-        *self.layout.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(after);
+        *self.layout.write() = Arc::new(after);
         drop(before);
         if let Some(left) = left {
             self.worker.submit(Job::Close(left));

@@ -7,9 +7,10 @@
 use crate::mail::Mail;
 use crate::member::{Facts, History};
 use crate::verdict::Verdict;
+use parking_lot::Mutex;
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasherDefault, Hasher};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use synod_paxos::Incoming;
 
 /// The state of a member.
@@ -89,8 +90,7 @@ struct Tables {
 
 impl Cache {
     fn with<R>(&self, f: impl FnOnce(&mut Tables) -> R) -> R {
-        // A panic while the lock is held leaves the tables intact.
-        f(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        f(&mut self.0.lock())
     }
 
     /// Returns the number of a fingerprint.

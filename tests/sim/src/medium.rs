@@ -1,11 +1,12 @@
 //! An in-memory disk for the real storage engine, which can be recorded, made to fail, and damaged: for the
 //! simulator's runs on real files, and for the tests of the storage engine.
 
+use parking_lot::{Mutex, MutexGuard};
 use redb::StorageBackend;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use synod_storage::Files;
 
@@ -179,7 +180,7 @@ impl Disk {
 
     /// The contents of the disk, and its behaviour.
     pub fn medium(&self) -> MutexGuard<'_, Medium> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn execute(&self, operation: Operation) -> io::Result<()> {

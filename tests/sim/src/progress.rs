@@ -2,7 +2,7 @@
 
 use crate::run::Outcome;
 use indicatif::{ProgressBar, ProgressStyle};
-use std::sync::{Mutex, PoisonError};
+use parking_lot::Mutex;
 use std::time::{Duration, Instant};
 
 /// Shows the progress of a sweep.
@@ -35,7 +35,7 @@ impl Progress {
     /// Records a finished run.
     pub fn note(&self, outcome: &Outcome) {
         let elapsed = self.began.elapsed();
-        let mut totals = self.totals.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut totals = self.totals.lock();
         totals.seeds += 1;
         totals.operations += outcome.operations;
         totals.simulated += outcome.simulated;

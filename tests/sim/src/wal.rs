@@ -59,15 +59,19 @@ fn number(bytes: &[u8], at: usize) -> u64 {
     bytes[at..].first_chunk().copied().map_or(0, u64::from_le_bytes)
 }
 
+/// Returns the sequence number and the offset of every block of a WAL file that begins like a record.
+pub fn find_records(file: &[u8]) -> impl Iterator<Item = (u64, usize)> {
+    let blocks = (0..).step_by(BLOCK).zip(file.chunks_exact(BLOCK));
+    blocks.filter(|(_, block)| block.starts_with(b"synodjnl")).map(|(at, block)| (number(block, 40), at))
+}
+
 /// The file and offset of the record with the highest sequence number under the key in the header.
 fn last_record(image: &Image) -> Option<(&'static str, usize)> {
     let mut records = Vec::new();
     for name in FILES {
         let bytes = image.files.get(image.names.get(name)?).filter(|bytes| bytes.starts_with(b"synodwal"))?;
-        let is_record =
-            |at: &usize| bytes[*at..].starts_with(b"synodjnl") && number(bytes, at + 32) == number(bytes, 32);
-        let starts = (0..bytes.len() / BLOCK).map(|block| block * BLOCK).filter(is_record);
-        records.extend(starts.map(|at| (number(bytes, at + 40), name, at)));
+        let has_key = |(_, at): &(u64, usize)| number(bytes, at + 32) == number(bytes, 32);
+        records.extend(find_records(bytes).filter(has_key).map(|(sequence, at)| (sequence, name, at)));
     }
     records.into_iter().max().map(|(_, name, at)| (name, at))
 }

@@ -10,12 +10,13 @@
 
 use crate::StorageError;
 use crate::files::{Files, explain_io, is_bad_sector};
+use parking_lot::{Mutex, RwLock};
 use redb::{Builder, DatabaseError, StorageBackend};
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::io::{self, ErrorKind};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 const BLOCK: usize = 4_096;
@@ -180,7 +181,7 @@ impl FileState {
 
     /// Whether the checksums of the file were stored when it was closed.
     pub(crate) fn has_checksums(&self) -> bool {
-        !self.checksums.read().unwrap_or_else(PoisonError::into_inner).is_empty()
+        !self.checksums.read().is_empty()
     }
 
     /// Computes the checksums of all blocks that have none yet. redb has just verified the file, and nothing writes to it.
@@ -188,7 +189,7 @@ impl FileState {
     /// # Errors
     /// Returns an error if the file cannot be read.
     pub(crate) fn fill(&self, file: &dyn StorageBackend) -> io::Result<()> {
-        let mut checksums = self.checksums.write().unwrap_or_else(PoisonError::into_inner);
+        let mut checksums = self.checksums.write();
         each_block(file, |number, block| {
             if checksums.len() <= number {
                 checksums.resize(number + 1, 0);
@@ -241,9 +242,9 @@ impl ChecksummedFile {
         Ok((ChecksummedFile { inner, file_state: file_state.clone(), location }, file_state))
     }
 
-    fn checksums(&self) -> std::sync::RwLockReadGuard<'_, Vec<u64>> {
+    fn checksums(&self) -> parking_lot::RwLockReadGuard<'_, Vec<u64>> {
         // Each change under the lock is a single assignment.
-        self.file_state.checksums.read().unwrap_or_else(PoisonError::into_inner)
+        self.file_state.checksums.read()
     }
 
     fn track_failure(&self, done: io::Result<()>) -> io::Result<()> {
@@ -317,7 +318,7 @@ impl StorageBackend for ChecksummedFile {
     fn set_len(&self, len: u64) -> io::Result<()> {
         self.track_failure(self.inner.set_len(len))?;
         let blocks = usize::try_from(len).unwrap_or(usize::MAX).div_ceil(BLOCK);
-        self.file_state.checksums.write().unwrap_or_else(PoisonError::into_inner).truncate(blocks);
+        self.file_state.checksums.write().truncate(blocks);
         Ok(())
     }
 
@@ -330,7 +331,7 @@ impl StorageBackend for ChecksummedFile {
         self.track_failure(self.inner.write(offset, data))?;
         let mut changed = Vec::new();
         self.each(offset, data, |number, block| changed.push((number, block_checksum(number, block))))?;
-        let mut checksums = self.file_state.checksums.write().unwrap_or_else(PoisonError::into_inner);
+        let mut checksums = self.file_state.checksums.write();
         for (number, checksum) in changed {
             if checksums.len() <= number {
                 checksums.resize(number + 1, 0);
@@ -378,7 +379,7 @@ impl StorageBackend for Overlay {
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         self.read_base(offset, out)?;
         let end = offset + out.len() as u64;
-        let written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
+        let written = self.written.lock();
         for (number, block) in written.range(offset / BLOCK as u64..end.div_ceil(BLOCK as u64)) {
             let at = number * BLOCK as u64;
             let (from, to) = (at.max(offset), (at + BLOCK as u64).min(end));
@@ -399,7 +400,7 @@ impl StorageBackend for Overlay {
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        let mut written = self.written.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut written = self.written.lock();
         let (mut at, mut data) = (offset, data);
         while !data.is_empty() {
             let (number, from) = (at / BLOCK as u64, usize::try_from(at).unwrap_or(usize::MAX) % BLOCK);

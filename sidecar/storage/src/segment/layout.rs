@@ -5,7 +5,8 @@ use crate::StorageError;
 use crate::encoding::Summary;
 use crate::files::Files;
 use crate::segment::{Db, Unchecksummed, close, file_name, open_read_only, repair};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, Weak};
+use parking_lot::{Mutex, MutexGuard, RwLock};
+use std::sync::{Arc, Weak};
 
 /// Maximum number of older segments that are kept open, in addition to those that are being read.
 const MAX_OPEN: usize = 4;
@@ -25,7 +26,7 @@ impl OlderSegment {
 
     fn state(&self) -> MutexGuard<'_, Option<Db>> {
         // A panic under this lock leaves a valid state: a database or none.
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+        self.open.lock()
     }
 
     /// Returns the database, opened if necessary. It stays readable as long as the caller holds it.
@@ -93,7 +94,7 @@ struct Recent(Mutex<Vec<Weak<OlderSegment>>>);
 
 impl Recent {
     fn touch(&self, older: &Arc<OlderSegment>) {
-        let mut recent = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recent = self.0.lock();
         recent.retain(|other| other.strong_count() > 0 && !std::ptr::eq(other.as_ptr(), Arc::as_ptr(older)));
         recent.push(Arc::downgrade(older));
         if recent.len() > MAX_OPEN {
@@ -168,5 +169,5 @@ impl Layout {
 
 pub(crate) fn layout(current: &CurrentLayout) -> Arc<Layout> {
     // The writer only replaces the pointer under this lock.
-    current.read().unwrap_or_else(PoisonError::into_inner).clone()
+    current.read().clone()
 }

@@ -5,10 +5,11 @@ use crate::files::Files;
 use crate::segment::checksums::checksums_name;
 use crate::segment::layout::OlderSegment;
 use crate::segment::{Segment, file_name, prepare, remove_unfinished};
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::io;
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
@@ -39,11 +40,6 @@ struct WorkerState {
 }
 
 type Shared = Arc<Mutex<WorkerState>>;
-
-fn locked(state: &Shared) -> MutexGuard<'_, WorkerState> {
-    // Each change under the lock is a single assignment.
-    state.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// Runs the jobs in a thread, or in [`SegmentWorker::work`].
 #[derive(Debug)]
@@ -82,9 +78,9 @@ impl SegmentWorker {
 
     pub(crate) fn submit(&mut self, job: Job) {
         match &job {
-            Job::Prepare(_) => locked(&self.state).requested = true,
-            Job::Close(older) => drop(locked(&self.state).unclosed.insert(older.summary.number)),
-            Job::Remove(older) => drop(locked(&self.state).unclosed.remove(&older.summary.number)),
+            Job::Prepare(_) => self.state.lock().requested = true,
+            Job::Close(older) => drop(self.state.lock().unclosed.insert(older.summary.number)),
+            Job::Remove(older) => drop(self.state.lock().unclosed.remove(&older.summary.number)),
         }
         match &self.jobs {
             // The thread ends before this sender only after it has failed and recorded the error.
@@ -103,12 +99,12 @@ impl SegmentWorker {
     /// # Errors
     /// Returns that error.
     pub(crate) fn check(&self) -> Result<(), StorageError> {
-        locked(&self.state).failed.take().map_or(Ok(()), Err)
+        self.state.lock().failed.take().map_or(Ok(()), Err)
     }
 
     /// Returns the next segment, if it is ready.
     pub(crate) fn take_next(&self) -> Option<Segment> {
-        let mut state = locked(&self.state);
+        let mut state = self.state.lock();
         let next = state.next.take()?;
         state.requested = false;
         Some(next)
@@ -137,12 +133,12 @@ impl SegmentWorker {
 
     /// Whether the next segment was requested and not taken yet.
     pub(crate) fn is_requested(&self) -> bool {
-        locked(&self.state).requested
+        self.state.lock().requested
     }
 
     /// The number up to which all segments below `current` are closed cleanly.
     pub(crate) fn closed_through(&self, current: u64) -> u64 {
-        locked(&self.state).unclosed.first().copied().unwrap_or(current).min(current) - 1
+        self.state.lock().unclosed.first().copied().unwrap_or(current).min(current) - 1
     }
 }
 
@@ -172,7 +168,7 @@ impl JobRunner {
                 }
             }
             self.run_ready();
-            if locked(&self.state).failed.is_some() {
+            if self.state.lock().failed.is_some() {
                 return;
             }
         }
@@ -195,7 +191,7 @@ impl JobRunner {
                 Err(error) => {
                     // Retry nothing on a disk that failed.
                     self.waiting.clear();
-                    locked(&self.state).failed = Some(error);
+                    self.state.lock().failed = Some(error);
                     return;
                 }
             }
@@ -206,19 +202,19 @@ impl JobRunner {
     fn attempt(&self, job: Job) -> Result<Option<Job>, StorageError> {
         match job {
             Job::Prepare(number) => match prepare(&self.files, number) {
-                Ok(next) => locked(&self.state).next = Some(next),
+                Ok(next) => self.state.lock().next = Some(next),
                 Err(StorageError::Full { .. }) => {
                     remove_unfinished(&*self.files, number);
                     tracing::warn!(
                         "no space for the next segment of the log: the one that is written grows on"
                     );
-                    locked(&self.state).requested = false;
+                    self.state.lock().requested = false;
                 }
                 Err(error) => return Err(error),
             },
             Job::Close(older) => {
                 match older.close_or_repair() {
-                    Ok(true) => drop(locked(&self.state).unclosed.remove(&older.summary.number)),
+                    Ok(true) => drop(self.state.lock().unclosed.remove(&older.summary.number)),
                     Ok(false) => return Ok(Some(Job::Close(older))),
                     // The segment stays unclosed, and only its readers get the error: nothing new depends on
                     // it.

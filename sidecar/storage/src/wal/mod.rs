@@ -25,7 +25,8 @@ use crate::wal_position::{WalLayout, WalPosition};
 use crate::write::RedbStorage;
 use crate::{Options, StorageError};
 use file::Wal;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use parking_lot::{Condvar, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 use synod_paxos::{Index, Slot, Storage, Write, WriteCounter};
@@ -92,8 +93,9 @@ struct Queue {
 /// State shared by the writer, the mover and the readers.
 #[derive(Debug)]
 pub(crate) struct Shared {
-    /// The database. Its lock is held to move waiting records or to write directly.
-    store: Mutex<RedbStorage>,
+    /// The database. Its lock is held to move waiting records or to write directly. It is the poisoning kind: after a
+    /// panic in the middle of a commit, nothing may be written.
+    store: std::sync::Mutex<RedbStorage>,
     queue: Mutex<Queue>,
     wake: Condvar,
     recent: Recent,
@@ -105,11 +107,11 @@ pub(crate) struct Shared {
 
 impl Shared {
     fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+        self.queue.lock()
     }
 
     /// Returns the database, unless something failed before.
-    fn store(&self) -> Result<MutexGuard<'_, RedbStorage>, StorageError> {
+    fn store(&self) -> Result<std::sync::MutexGuard<'_, RedbStorage>, StorageError> {
         let store = self.store.lock().map_err(|_| previous_failure())?;
         self.check()?;
         Ok(store)
@@ -230,12 +232,10 @@ impl Shared {
                 {
                     break;
                 }
-                queue = match rest {
-                    Some(rest) => {
-                        self.wake.wait_timeout(queue, rest).unwrap_or_else(PoisonError::into_inner).0
-                    }
-                    None => self.wake.wait(queue).unwrap_or_else(PoisonError::into_inner),
-                };
+                match rest {
+                    Some(rest) => _ = self.wake.wait_for(&mut queue, rest),
+                    None => self.wake.wait(&mut queue),
+                }
             }
             let closing = queue.closing;
             drop(queue);
@@ -290,7 +290,7 @@ impl LogStorage {
         let known_through = store.indexed_through();
         let queue = Queue { level: store.level, indexed_through: known_through, ..Queue::default() };
         let files = layout(&store.layout).files.clone();
-        let (store, queue) = (Mutex::new(store), Mutex::new(queue));
+        let (store, queue) = (std::sync::Mutex::new(store), Mutex::new(queue));
         let shared =
             Arc::new(Shared { store, queue, wake: Condvar::new(), recent, files, batch_bytes, options });
         let mut thread = None;

@@ -2,8 +2,9 @@
 //! database.
 
 use super::record::Entry;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use synod_paxos::{Row, Write};
 
 /// By slot: the number of the record that has the row, and the row.
@@ -18,7 +19,7 @@ impl Recent {
     /// every row that is not among them.
     pub(crate) fn lock(&self) -> MutexGuard<'_, Arc<Rows>> {
         // Every change under the lock leaves a valid map.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Adds the rows of a record.

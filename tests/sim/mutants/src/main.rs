@@ -10,10 +10,10 @@ use anyhow::{Context, bail};
 use clap::Parser;
 use comfy_table::{ContentArrangement, Table, presets};
 use indicatif::{ProgressBar, ProgressStyle};
+use parking_lot::Mutex;
 use programs::{Detection, Programs};
 use serde::Serialize;
 use std::path::PathBuf;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use synod_sim::mutant_table;
 use synod_sim::mutant_table::Detector;
@@ -117,13 +117,13 @@ fn try_all(programs: &Programs, bugs: &[String], options: &Options) -> anyhow::R
                         }
                     }
                     progress.inc(1);
-                    lines.lock().unwrap_or_else(std::sync::PoisonError::into_inner).push((at, line));
+                    lines.lock().push((at, line));
                 }
             });
         }
     });
     progress.finish_and_clear();
-    let mut lines = lines.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner);
+    let mut lines = lines.into_inner();
     lines.sort_by_key(|(at, _)| *at);
     lines.into_iter().map(|(_, line)| line).collect()
 }

@@ -4,10 +4,6 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 const BLOCK: usize = 4_096;
-/// The first bytes of a WAL record, which begins at a block.
-const RECORD: &[u8] = b"synodjnl";
-/// The offset of a record's sequence number.
-const SEQUENCE: usize = 40;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Damage {
@@ -81,13 +77,10 @@ impl Versions {
     /// The offsets of the WAL records that were written since the last start, oldest first.
     pub(super) fn records(&self) -> Vec<usize> {
         let old = self.old.as_deref().unwrap_or_default();
-        let is_new = |at: &usize| {
-            let block = self.current.get(*at..at + BLOCK);
-            block.is_some_and(|block| block.starts_with(RECORD)) && block != old.get(*at..at + BLOCK)
-        };
-        let mut records: Vec<usize> = (0..self.current.len()).step_by(BLOCK).filter(is_new).collect();
-        records.sort_by_key(|at| u64::from_le_bytes(self.current[at + SEQUENCE..][..8].try_into().unwrap()));
-        records
+        let is_new = |&(_, at): &(u64, usize)| self.current.get(at..at + BLOCK) != old.get(at..at + BLOCK);
+        let mut records: Vec<_> = synod_sim::wal::find_records(&self.current).filter(is_new).collect();
+        records.sort_unstable();
+        records.into_iter().map(|(_, at)| at).collect()
     }
 
     /// Two offsets that hold data, since most of a preallocated file is unused: in the middle and the last WAL
