@@ -10,4 +10,4 @@ mod papers;
 mod protocol;
 mod scale;
 mod scripts;
-mod sessions;
+mod state_machine;

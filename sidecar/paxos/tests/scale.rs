@@ -35,13 +35,6 @@ fn cancel(request: u64) -> Input {
     Input::Cancel(RequestId(request))
 }
 
-fn with_leader() -> Lab {
-    let mut lab = Lab::new(3, |_, _| {});
-    lab.campaign(1);
-    lab.settle();
-    lab
-}
-
 /// Passes one input for each request to a member, in one iteration of its loop.
 fn submit(lab: &mut Lab, n: u64, requests: impl Iterator<Item = u64>, input: fn(u64) -> Input) {
     let now = lab.now;
@@ -65,7 +58,7 @@ fn appends_time_out_without_a_leader() {
 
 #[test]
 fn appends_time_out_in_the_leaders_queue() {
-    let mut lab = with_leader();
+    let mut lab = Lab::with_leader(3);
     // The leader forms no further batch until this one is on its disk.
     lab.input(1, append(size()));
     submit(&mut lab, 1, 0..size(), append);
@@ -77,7 +70,7 @@ fn appends_time_out_in_the_leaders_queue() {
 
 #[test]
 fn forwarded_appends_time_out_and_are_chosen() {
-    let mut lab = with_leader();
+    let mut lab = Lab::with_leader(3);
     submit(&mut lab, 2, 0..size(), append);
     submit(&mut lab, 2, 0..size(), cancel);
     lab.settle();
@@ -96,8 +89,7 @@ fn reads_time_out_without_a_leader() {
 #[test]
 fn reads_take_a_heartbeat_round_each() {
     let mut lab = Lab::new(3, |_, disk| disk.genesis.iter_mut().for_each(|g| g.settings.leases = false));
-    lab.campaign(1);
-    lab.settle();
+    lab.elect(1);
     for request in 0..size() {
         lab.pass(Duration::from_micros(1));
         lab.input(1, read(request));

@@ -4,13 +4,17 @@ use super::show;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 use synod_paxos::messages::{Counters, ViewId};
+use synod_paxos::status::Role;
+use synod_paxos::value::{Append, Command, Fields, Operation, Origin, Value};
 use synod_paxos::{
     AdminCommand, Applied, Ballot, ClusterId, DurableState, Genesis, Incarnation, Incoming, Input, Instant,
-    MemberId, Message, Node, Output, Row, Slot, WriteBatch, row,
+    MemberId, Message, Node, Output, Rejection, Reply, RequestId, Row, Settings, Slot, WriteBatch, row,
 };
 
 /// The cluster of every test here.
 pub(crate) const CLUSTER: ClusterId = ClusterId([9; 16]);
+/// The default heartbeat interval.
+const HEARTBEAT: Duration = Duration::from_millis(100);
 
 /// One member: its process, its disk, and its pending writes.
 pub(crate) struct Seat {
@@ -50,8 +54,16 @@ pub(crate) fn genesis(members: u64) -> Genesis {
     Genesis::new(CLUSTER, (1..=members).map(|n| (m(n), format!("log-{n}"))).collect())
 }
 
+/// Returns a batch of `ballot` that appends one entry.
+pub(crate) fn batch(text: &str, ballot: Ballot) -> Value {
+    let origin = Origin { member: ballot.member, incarnation: Incarnation(1), request: RequestId(1) };
+    let operation = Operation::Append(Append::plain(vec![text.to_owned().into()]));
+    let commands = vec![Command { origin, operation }];
+    Value::Batch { ballot, advance: Duration::ZERO, fields: Fields::NONE, commands }
+}
+
 /// Returns a row as an acceptor stores it.
-pub(crate) fn accepted(slot: u64, ballot: Ballot, value: &synod_paxos::value::Value) -> Row {
+pub(crate) fn accepted(slot: u64, ballot: Ballot, value: &Value) -> Row {
     let value = value.encode();
     let checksum = row::checksum(CLUSTER, Slot(slot), ballot, &value);
     Row { slot: Slot(slot), ballot, chosen: false, value, checksum }
@@ -76,6 +88,20 @@ impl Lab {
         }
         lab.settle();
         lab.log.clear();
+        lab
+    }
+
+    /// Returns `members` bootstrap members with empty logs, of which member 1 leads.
+    pub(crate) fn with_leader(members: u64) -> Lab {
+        Lab::with_settings(members, |_| {})
+    }
+
+    /// Like [`Lab::with_leader`], with the settings that `change` puts into the genesis.
+    pub(crate) fn with_settings(members: u64, change: impl Fn(&mut Settings)) -> Lab {
+        let mut lab =
+            Lab::new(members, |_, disk| disk.genesis.iter_mut().for_each(|g| change(&mut g.settings)));
+        lab.elect(1);
+        assert_eq!(lab.status(1).role, Role::Leader);
         lab
     }
 
@@ -255,7 +281,7 @@ impl Lab {
     pub(crate) fn quiet(&mut self, span: Duration) {
         let end = self.now.after(span);
         while self.now < end {
-            self.pass(Duration::from_millis(100));
+            self.pass(HEARTBEAT);
             self.settle();
         }
     }
@@ -266,13 +292,61 @@ impl Lab {
         self.input(n, Input::Tick);
     }
 
+    /// Makes member `n` campaign, and delivers everything.
+    pub(crate) fn elect(&mut self, n: u64) {
+        self.campaign(n);
+        self.settle();
+    }
+
+    /// Lets `count` heartbeat intervals pass, and delivers everything after each.
+    pub(crate) fn beats(&mut self, count: u32) {
+        self.quiet(HEARTBEAT * count);
+    }
+
+    /// Lets one heartbeat interval pass with a tick only at member 1, and delivers everything.
+    pub(crate) fn leader_beat(&mut self) {
+        self.now = self.now.after(HEARTBEAT);
+        self.input(1, Input::Tick);
+        self.settle();
+    }
+
+    /// Breaks all connections of member `n`.
+    pub(crate) fn disconnect(&mut self, n: u64) {
+        for other in self.others(n) {
+            self.input(other, Input::PeerDisconnected(m(n)));
+            self.input(n, Input::PeerDisconnected(m(other)));
+        }
+    }
+
+    /// Passes a client's command to member `n`.
+    pub(crate) fn submit(&mut self, n: u64, request: u64, operation: Operation) {
+        self.input(n, Input::Command { request: RequestId(request), operation });
+    }
+
+    /// The first response of member `n` to a client's command.
+    pub(crate) fn response(&mut self, n: u64, to: u64) -> Option<Result<Reply, Rejection>> {
+        self.seat(n).other.iter().find_map(|output| match output {
+            Output::CommandReply { request, outcome } if request.0 == to => Some(outcome.clone()),
+            _ => None,
+        })
+    }
+
+    /// The first response of member `n` to an admin command, without its details.
+    pub(crate) fn admin_response(&mut self, n: u64) -> Result<(), Rejection> {
+        let response = self.seat(n).other.iter().find_map(|output| match output {
+            Output::AdminReply { outcome, .. } => Some(outcome.clone().map(drop)),
+            _ => None,
+        });
+        response.expect("every admin command has a response")
+    }
+
     /// Number of undelivered messages that `which` selects.
     pub(crate) fn mail_of(&self, which: impl Fn(&Message) -> bool) -> usize {
         self.mail.iter().filter(|incoming| which(&incoming.message)).count()
     }
 
     pub(crate) fn admin(&mut self, n: u64, command: AdminCommand) {
-        self.input(n, Input::Admin { request: synod_paxos::RequestId(900 + n), command });
+        self.input(n, Input::Admin { request: RequestId(900 + n), command });
     }
 }
 

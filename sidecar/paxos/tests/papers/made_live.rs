@@ -120,10 +120,7 @@ fn a_lagging_replica_catches_up_without_consensus() {
         settle_among(&mut lab, &[1, 2]);
     }
     lab.log.clear();
-    for _ in 0..6 {
-        lab.pass(Duration::from_millis(100));
-        lab.settle();
-    }
+    lab.beats(6);
     assert_eq!(texts(&mut lab, 3).len(), 10);
     assert!(lab.log.iter().any(|line| line.contains("Learned")));
     assert!(!lab.mail.iter().any(|i| matches!(i.message, Message::Prepare(_))));
@@ -149,10 +146,7 @@ fn a_replica_behind_the_log_takes_a_snapshot_and_the_rest() {
     }
     assert!(lab.status(1).trim_through > lab.status(3).chosen_through, "the log begins behind it");
     lab.restart(3);
-    for _ in 0..20 {
-        lab.pass(Duration::from_millis(100));
-        lab.settle();
-    }
+    lab.beats(20);
     let (leader, follower) = (lab.status(1), lab.status(3));
     assert_eq!((follower.chosen_through, follower.last_index), (leader.chosen_through, leader.last_index));
     assert_eq!(follower.promised, promised);

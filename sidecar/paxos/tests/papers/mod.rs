@@ -9,30 +9,10 @@ mod reconciliation;
 mod submissions;
 mod window;
 
-use crate::common::lab::{CLUSTER, Lab, ballot, m};
-use synod_paxos::messages::{Accept, Counters, Prepare};
-use synod_paxos::value::{Append, Command, Fields, Operation, Origin, Value};
-use synod_paxos::{Ballot, Incarnation, Incoming, Input, Message, RequestId, Slot, row};
-
-/// A batch with one entry, as the leader of `under` took it.
-fn batch(text: &str, under: Ballot) -> Value {
-    let origin = Origin { member: under.member, incarnation: Incarnation(1), request: RequestId(1) };
-    let entries = vec![bytes::Bytes::from(text.to_string())];
-    let command = Command { origin, operation: Operation::Append(Append::plain(entries)) };
-    Value::Batch {
-        ballot: under,
-        advance: std::time::Duration::ZERO,
-        fields: Fields::NONE,
-        commands: vec![command],
-    }
-}
-
-/// Delivers a message to a member as if another had sent it.
-fn tell(lab: &mut Lab, from: u64, to: u64, message: impl Into<Message>) {
-    let counters = Counters { incarnation: Incarnation(1), ..Counters::default() };
-    let message = message.into();
-    lab.input(to, Input::Message(Incoming { cluster: CLUSTER, from: m(from), counters, to: m(to), message }));
-}
+use crate::common::lab::{CLUSTER, Lab, ballot, batch, m, tell};
+use synod_paxos::messages::{Accept, Prepare};
+use synod_paxos::value::{Append, Operation, Value};
+use synod_paxos::{Ballot, Message, Slot, row};
 
 fn prepare(ballot: Ballot, from: u64) -> Message {
     Message::Prepare(Prepare { ballot, from: Slot(from), leader_transfer: None })
@@ -47,7 +27,7 @@ fn accept(ballot: Ballot, slot: u64, value: &Value) -> Message {
 fn append(lab: &mut Lab, at: u64, request: u64, text: &str) {
     let entries = vec![bytes::Bytes::from(text.to_string())];
     let operation = Operation::Append(Append::plain(entries));
-    lab.input(at, Input::Command { request: RequestId(request), operation });
+    lab.submit(at, request, operation);
 }
 
 /// Returns the kind of a member's last undelivered message, and removes its messages from the queue.
@@ -75,8 +55,7 @@ fn lead(lab: &mut Lab, n: u64) {
         if lab.status(n).role == synod_paxos::status::Role::Leader {
             return;
         }
-        lab.campaign(n);
-        lab.settle();
+        lab.elect(n);
     }
     panic!("{n} does not come to lead:\n{}", lab.log.join("\n"));
 }

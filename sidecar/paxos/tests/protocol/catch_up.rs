@@ -1,37 +1,22 @@
 //! docs: protocol.md, "Snapshots, checkpoints, trim": "Transfer: chunked, resumable, verified, rate-limited, off the
 //! leader where possible ... each retry is faster."
 
-use crate::common::lab::{CLUSTER, Lab, m};
+use crate::common::lab::{Lab, m};
 use bytes::Bytes;
 use std::time::Duration;
-use synod_paxos::messages::{Counters, HeartbeatReply, LearnRequest};
+use synod_paxos::messages::{HeartbeatReply, LearnRequest};
 use synod_paxos::value::{Append, Operation};
-use synod_paxos::{Incarnation, Incoming, Input, Message, RequestId, Slot};
+use synod_paxos::{Message, Slot};
 
 const BEAT: Duration = Duration::from_millis(100);
 const LARGE: usize = 1_000_000;
-
-/// Returns `members` members, of which the first leads.
-fn led(members: u64) -> Lab {
-    let mut lab = Lab::new(members, |_, _| {});
-    lab.campaign(1);
-    lab.settle();
-    lab
-}
 
 /// Appends entries of `size` bytes at the leader, each in its own slot. All members but `without` get them.
 fn fill(lab: &mut Lab, requests: std::ops::Range<u64>, size: usize, without: u64) {
     for request in requests {
         let append = Append::plain(vec![Bytes::from(vec![7; size])]);
-        lab.input(1, Input::Command { request: RequestId(request), operation: Operation::Append(append) });
+        lab.submit(1, request, Operation::Append(append));
         lab.settle_without(without);
-    }
-}
-
-fn cut_off(lab: &mut Lab, n: u64) {
-    for other in lab.running().into_iter().filter(|other| *other != n) {
-        lab.input(other, Input::PeerDisconnected(m(n)));
-        lab.input(n, Input::PeerDisconnected(m(other)));
     }
 }
 
@@ -62,8 +47,8 @@ fn settle_busy(lab: &mut Lab, busy: u64, without: Option<u64>) -> Vec<u64> {
 #[test]
 fn a_member_far_behind_asks_the_one_nearest_to_idle() {
     for (busy, idle) in [(2, 3), (3, 2)] {
-        let mut lab = led(4);
-        cut_off(&mut lab, 4);
+        let mut lab = Lab::with_leader(4);
+        lab.disconnect(4);
         fill(&mut lab, 1..100, 10, 4);
         // The leader learns how far and how busy the others are.
         for _ in 0..2 {
@@ -92,16 +77,16 @@ fn served(lab: &mut Lab) -> usize {
 /// earlier ones.
 fn request(lab: &mut Lab, from: u64, retries: u32) {
     let message = Message::LearnRequest(LearnRequest { from: Slot(from), through: Slot(40), retries });
-    let counters = Counters { incarnation: Incarnation(1), ..Counters::default() };
-    lab.input(2, Input::Message(Incoming { cluster: CLUSTER, from: m(3), counters, to: m(2), message }));
+
+    crate::common::lab::tell(lab, 3, 2, message);
 }
 
 /// "rate-limited", and only while appends continue.
 #[test]
 fn rows_are_served_at_a_pace_while_appends_go_on() {
-    let mut lab = led(3);
+    let mut lab = Lab::with_leader(3);
     lab.chunk_rows = 1;
-    cut_off(&mut lab, 3);
+    lab.disconnect(3);
     lab.pass(Duration::from_millis(1));
     lab.settle_without(3);
     fill(&mut lab, 1..4, LARGE, 3);
@@ -133,9 +118,9 @@ fn rows_are_served_at_a_pace_while_appends_go_on() {
 #[test]
 fn whoever_fell_behind_again_is_served_faster() {
     let wait = |retries: u32| {
-        let mut lab = led(3);
+        let mut lab = Lab::with_leader(3);
         lab.chunk_rows = 1;
-        cut_off(&mut lab, 3);
+        lab.disconnect(3);
         fill(&mut lab, 1..4, LARGE, 3);
         lab.connect(3);
         lab.settle_without(3);
@@ -160,9 +145,9 @@ fn whoever_fell_behind_again_is_served_faster() {
 /// others are.
 #[test]
 fn a_slow_disk_holds_back_what_is_asked_for() {
-    let mut lab = led(3);
+    let mut lab = Lab::with_leader(3);
     lab.chunk_rows = 1;
-    cut_off(&mut lab, 3);
+    lab.disconnect(3);
     fill(&mut lab, 1..41, LARGE, 3);
     lab.connect(3);
     lab.settle();

@@ -12,15 +12,9 @@ use synod_paxos::{Consistency, Input, Message, Output, RequestId};
 /// Bootstrap members that compare chains every four slots. The members in `differing` have a state that does not match
 /// the log.
 fn lab(members: u64, differing: &[u64]) -> Lab {
-    let mut lab = Lab::new(members, |_, disk| {
-        if let Some(genesis) = &mut disk.genesis {
-            genesis.settings.chain_interval = 4;
-        }
-    });
-    lab.campaign(1);
-    lab.settle();
+    let mut lab = Lab::with_settings(members, |settings| settings.chain_interval = 4);
     (1..3).for_each(|request| lab.input(1, append(request, None, "x")));
-    beats(&mut lab, 4);
+    lab.beats(4);
     for n in differing {
         // A bug or a faulty disk could leave such a state, which was not produced from this log.
         let mut disk = lab.seat(*n).disk.clone();
@@ -35,13 +29,6 @@ fn lab(members: u64, differing: &[u64]) -> Lab {
     lab
 }
 
-fn beats(lab: &mut Lab, count: usize) {
-    for _ in 0..count {
-        lab.pass(Duration::from_millis(100));
-        lab.settle();
-    }
-}
-
 fn run_on(lab: &mut Lab) {
     for request in 10..30 {
         for n in lab.running() {
@@ -49,9 +36,9 @@ fn run_on(lab: &mut Lab) {
                 lab.input(n, append(request, None, "x"));
             }
         }
-        beats(lab, 2);
+        lab.beats(2);
     }
-    beats(lab, 30);
+    lab.beats(30);
 }
 
 #[test]
@@ -92,17 +79,15 @@ fn members_that_agree_are_left_alone() {
 /// Member 1 alone has chosen the entries 2 and 3, which a quorum has forgotten and replaced. It has restarted and
 /// is not connected yet. No replicated chain point is near.
 fn with_forked_log() -> Lab {
-    let mut lab = Lab::new(3, |_, _| {});
-    lab.campaign(1);
-    lab.settle();
+    let mut lab = Lab::with_leader(3);
     lab.input(1, append(1, None, "common"));
-    beats(&mut lab, 8);
+    lab.beats(8);
     let earlier = [2, 3].map(|n| lab.seat(n).disk.clone());
     for request in [2, 3] {
         lab.input(1, append(request, None, "only at 1"));
         lab.settle();
     }
-    beats(&mut lab, 8);
+    lab.beats(8);
     (1..=3).for_each(|n| lab.crash(n));
     lab.seat(1).disk.peers.clear();
     for disk in earlier {
@@ -110,10 +95,10 @@ fn with_forked_log() -> Lab {
         lab.seat(n).disk = disk;
         lab.restart(n);
     }
-    beats(&mut lab, 60);
+    lab.beats(60);
     for request in [4, 5] {
         lab.input(2, append(request, None, "new"));
-        beats(&mut lab, 2);
+        lab.beats(2);
     }
     lab.restart(1);
     lab
@@ -122,7 +107,7 @@ fn with_forked_log() -> Lab {
 #[test]
 fn a_forked_member_is_fenced_when_it_connects_and_names_its_own_entries() {
     let mut lab = with_forked_log();
-    beats(&mut lab, 4);
+    lab.beats(4);
     let MemberState::Fenced(why) = lab.status(1).state else { panic!("{:?}", lab.status(1).state) };
     assert!(why.contains(MemberState::DIVERGED) && why.contains("its entries 2 to "), "{why}");
 }

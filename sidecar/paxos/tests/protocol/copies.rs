@@ -6,21 +6,14 @@ use std::time::Duration;
 use synod_paxos::status::MemberState;
 use synod_paxos::{Input, Node, Output};
 
-fn with_leader() -> Lab {
-    let mut lab = Lab::new(3, |_, _| {});
-    lab.campaign(1);
-    lab.settle();
-    lab.quiet(Duration::from_secs(1));
-    lab
-}
-
 fn is_fenced(lab: &mut Lab, n: u64) -> bool {
     matches!(lab.status(n).state, MemberState::Fenced(_))
 }
 
 #[test]
 fn a_copy_that_starts_beside_the_original_changes_nothing() {
-    let mut lab = with_leader();
+    let mut lab = Lab::with_leader(3);
+    lab.beats(10);
     let before = [1, 3].map(|n| lab.seat(n).disk.clone());
     let mut disk = lab.seat(2).disk.clone();
     disk.boot();
@@ -44,7 +37,8 @@ fn a_copy_that_starts_beside_the_original_changes_nothing() {
 /// A copy that is up to date and starts while the original is cut off is indistinguishable from a restart.
 #[test]
 fn an_original_whose_copy_took_its_place_is_told() {
-    let mut lab = with_leader();
+    let mut lab = Lab::with_leader(3);
+    lab.beats(10);
     let original = lab.seats.remove(&m(2)).unwrap();
     lab.place(original.disk.clone());
     lab.restart(2);
@@ -60,7 +54,8 @@ fn an_original_whose_copy_took_its_place_is_told() {
 /// The documented window: three heartbeat intervals after a write, every follower has its counter on disk.
 #[test]
 fn an_old_copy_is_fenced_by_a_follower_after_three_heartbeats() {
-    let mut lab = with_leader();
+    let mut lab = Lab::with_leader(3);
+    lab.beats(10);
     let copy = lab.seat(2).disk.clone();
     lab.input(1, append(1, None, "x"));
     lab.settle();
@@ -74,7 +69,8 @@ fn an_old_copy_is_fenced_by_a_follower_after_three_heartbeats() {
 
 #[test]
 fn idle_members_stop_writing_each_others_counters() {
-    let mut lab = with_leader();
+    let mut lab = Lab::with_leader(3);
+    lab.beats(10);
     lab.log.clear();
     lab.quiet(Duration::from_secs(2));
     assert!(!lab.log.iter().any(|line| line.contains("has it on disk")), "{:#?}", lab.log);

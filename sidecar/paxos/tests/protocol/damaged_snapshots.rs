@@ -5,7 +5,7 @@ use crate::common::lab::{Lab, m, tell};
 use bytes::Bytes;
 use synod_paxos::messages::{SnapshotChunk, SnapshotRequest};
 use synod_paxos::value::{ConsumerOperation, Operation};
-use synod_paxos::{Input, Message, Notice, Output, RequestId, Slot};
+use synod_paxos::{Input, Message, Notice, Output, Slot};
 
 /// docs: storage.md, "The scrubber": a snapshot that is found damaged is rewritten from memory.
 #[test]
@@ -37,7 +37,7 @@ fn a_damaged_snapshot_that_is_not_served_heals_from_a_peer() {
         name: "forgotten".into(),
         index: lab.status(1).first_index,
     });
-    lab.input(1, Input::Command { request: RequestId(90), operation: consumer });
+    lab.submit(1, 90, consumer);
     lab.settle();
     fill(&mut lab, 100..140, None);
     let last = *lab.seat(2).disk.snapshots.keys().next_back().unwrap();

@@ -12,25 +12,12 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// Returns three members, of which the first leads.
 fn led(leases: bool) -> Lab {
-    let mut lab = Lab::new(3, |_, disk| {
-        if let Some(genesis) = &mut disk.genesis {
-            genesis.settings.leases = leases;
-        }
-    });
-    lab.campaign(1);
-    lab.settle();
+    let mut lab = Lab::with_settings(3, |settings| settings.leases = leases);
     for _ in 0..3 {
-        beat(&mut lab);
+        lab.leader_beat();
     }
     assert_eq!(lab.status(1).role, Role::Leader);
     lab
-}
-
-/// Ticks the leader and delivers everything that follows.
-fn beat(lab: &mut Lab) {
-    lab.now = lab.now.after(BEAT);
-    lab.input(1, Input::Tick);
-    lab.settle();
 }
 
 /// Reports to member `at` that connections to `peer`, in the incarnation on its disk, are refused.
@@ -112,7 +99,7 @@ fn a_leader_that_speaks_is_not_gone() {
     assert!(!is_willing(&mut lab), "it hears the leader");
     reject(&mut lab, 2, 1);
     assert!(is_willing(&mut lab), "it does not any more");
-    beat(&mut lab);
+    lab.leader_beat();
     assert!(!is_willing(&mut lab), "it hears the leader again");
 }
 
@@ -128,7 +115,7 @@ fn a_leader_with_a_quorum_withdraws_evidence_against_a_later_one() {
     tell(&mut lab, 3, 2, Heartbeat { ballot: ballot(2, 3), has_quorum: false, ..sent });
     reject(&mut lab, 2, 3);
     assert!(is_willing(&mut lab));
-    beat(&mut lab);
+    lab.leader_beat();
     assert!(!is_willing(&mut lab), "it hears member 1");
 }
 
@@ -157,8 +144,7 @@ fn evidence_of_another_life_or_leader_counts_for_nothing() {
     lab.crash(1);
     lab.restart(1);
     lab.settle();
-    lab.campaign(3);
-    lab.settle();
+    lab.elect(3);
     assert_eq!(lab.status(3).role, Role::Leader);
     // Member 1 led before, and is gone again.
     lab.crash(1);
@@ -166,8 +152,7 @@ fn evidence_of_another_life_or_leader_counts_for_nothing() {
     assert!(!is_willing(&mut lab), "member 3 leads, and is heard");
     lab.restart(1);
     lab.settle();
-    lab.campaign(1);
-    lab.settle();
+    lab.elect(1);
     assert_eq!(lab.status(1).role, Role::Leader);
     lab.input(2, Input::PeerDisconnected(m(1)));
     lab.input(2, Input::PeerGone { member: m(1), incarnation: former });

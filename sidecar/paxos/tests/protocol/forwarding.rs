@@ -10,18 +10,13 @@ use synod_paxos::{Incoming, Input, Message, Output, RequestId};
 /// gave up must not block later ones.
 #[test]
 fn a_forwarded_call_that_was_given_up_holds_up_nobody() {
-    let mut lab = Lab::new(3, |_, _| {});
-    lab.campaign(1);
-    lab.settle();
+    let mut lab = Lab::with_leader(3);
     lab.input(2, append(1, None, "lost"));
     assert_eq!(lab.mail_of(|m| matches!(m, Message::Forward(_))), 1);
     lab.mail.clear();
     lab.input(2, Input::Cancel(RequestId(1)));
     lab.input(2, append(2, None, "behind"));
-    for _ in 0..10 {
-        lab.pass(Duration::from_millis(100));
-        lab.settle();
-    }
+    lab.beats(10);
     let acknowledged =
         |output: &Output| matches!(output, Output::CommandReply { request: RequestId(2), outcome: Ok(_) });
     assert!(lab.seat(2).other.iter().any(acknowledged), "the call behind the lost one is answered");
@@ -37,9 +32,7 @@ fn a_forwarded_call_that_was_given_up_holds_up_nobody() {
 /// lost or late call would cause later ones to be sent again.
 #[test]
 fn forwarded_calls_that_come_early_wait_for_their_turn() {
-    let mut lab = Lab::new(3, |_, _| {});
-    lab.campaign(1);
-    lab.settle();
+    let mut lab = Lab::with_leader(3);
     for (request, text) in [(1, "first"), (2, "second"), (3, "third")] {
         lab.input(2, append(request, None, text));
     }

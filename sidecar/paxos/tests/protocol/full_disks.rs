@@ -7,18 +7,9 @@ use synod_paxos::configuration::Change;
 use synod_paxos::space::{DiskFull, SpaceEvent, SpaceLevel, Volume};
 use synod_paxos::status::Role;
 use synod_paxos::value::Operation;
-use synod_paxos::{AdminCommand, Index, Input, Notice, Output, Rejection, Reply, RequestId};
+use synod_paxos::{AdminCommand, Index, Input, Notice, Output, Rejection};
 
 const SECOND: Duration = Duration::from_secs(1);
-
-fn with_leader(members: u64) -> Lab {
-    let mut lab = Lab::new(members, |_, _| {});
-    lab.campaign(1);
-    lab.settle();
-    lab.quiet(2 * SECOND);
-    assert_eq!(lab.status(1).role, Role::Leader);
-    lab
-}
 
 /// Sets the free space of the members in `which`, and tells the others. All volumes have 64 KiB.
 fn set_space(lab: &mut Lab, which: &[u64], level: SpaceLevel, free: u64) {
@@ -41,25 +32,19 @@ fn append_each(lab: &mut Lab, requests: std::ops::Range<u64>) {
     }
 }
 
-fn response(lab: &mut Lab, n: u64, to: u64) -> Option<Result<Reply, Rejection>> {
-    lab.seat(n).other.iter().find_map(|output| match output {
-        Output::CommandReply { request, outcome } if request.0 == to => Some(outcome.clone()),
-        _ => None,
-    })
-}
-
 fn retain_one_entry(lab: &mut Lab) {
     let mut settings = lab.status(1).settings.unwrap();
     settings.retention.entries = Some(1);
     let operation = Operation::ChangeSettings { expected_version: settings.version, settings };
-    lab.input(1, Input::Command { request: RequestId(9_000), operation });
+    lab.submit(1, 9_000, operation);
     lab.quiet(5 * SECOND);
-    assert!(matches!(response(lab, 1, 9_000), Some(Ok(_))), "the settings are changed");
+    assert!(matches!(lab.response(1, 9_000), Some(Ok(_))), "the settings are changed");
 }
 
 #[test]
 fn spent_member_stores_no_entries_while_a_quorum_has_space() {
-    let mut lab = with_leader(3);
+    let mut lab = Lab::with_leader(3);
+    lab.beats(20);
     set_space(&mut lab, &[3], SpaceLevel::Spent, 1 << 20);
     append_each(&mut lab, 0..50);
     assert_eq!([1, 2, 3].map(|n| lab.status(n).last_index.0), [50, 50, 0]);
@@ -74,18 +59,19 @@ fn spent_member_stores_no_entries_while_a_quorum_has_space() {
 #[test]
 fn repair_is_possible_with_one_member_spent_and_one_down() {
     for behind in [0, 300] {
-        let mut lab = with_leader(3);
+        let mut lab = Lab::with_leader(3);
+        lab.beats(20);
         set_space(&mut lab, &[3], SpaceLevel::Spent, 0);
         append_each(&mut lab, 0..behind);
         lab.crash(2);
         lab.input(1, append(1_000, None, "in flight"));
         lab.quiet(SECOND);
-        assert!(matches!(response(&mut lab, 1, 1_000), Some(Ok(_))), "{behind} behind");
+        assert!(matches!(lab.response(1, 1_000), Some(Ok(_))), "{behind} behind");
         assert_eq!(lab.seat(1).node.disk_full(), Some(DiskFull::Quorum));
         let is_logged = |o: &Output| matches!(o, Output::Notice(Notice::Space(SpaceEvent::QuorumFull)));
         assert_eq!(lab.seat(1).other.iter().filter(|o| is_logged(o)).count(), 1);
         lab.input(1, append(1_001, None, "rejected"));
-        assert_eq!(response(&mut lab, 1, 1_001), Some(Err(Rejection::QuorumFull)));
+        assert_eq!(lab.response(1, 1_001), Some(Err(Rejection::QuorumFull)));
         retain_one_entry(&mut lab);
         let change = Change::Remove { member: m(2) };
         lab.admin(
@@ -109,7 +95,8 @@ fn repair_is_possible_with_one_member_spent_and_one_down() {
 /// A voter with a hung disk responds to heartbeats, so nothing but the stalled proposal shows that it is missing.
 #[test]
 fn spent_member_votes_for_a_proposal_that_stalls() {
-    let mut lab = with_leader(3);
+    let mut lab = Lab::with_leader(3);
+    lab.beats(20);
     set_space(&mut lab, &[3], SpaceLevel::Spent, 0);
     lab.input(1, append(1, None, "x"));
     for _ in 0..40 {
@@ -119,21 +106,22 @@ fn spent_member_votes_for_a_proposal_that_stalls() {
             lab.deliver(|_| true)
         } {}
     }
-    assert!(matches!(response(&mut lab, 1, 1), Some(Ok(_))));
+    assert!(matches!(lab.response(1, 1), Some(Ok(_))));
     assert_eq!(lab.seat(1).node.disk_full(), Some(DiskFull::Quorum));
 }
 
 /// Followers exchange no messages, so each knows only of its own disk and the leader's.
 #[test]
 fn followers_learn_from_the_leader_that_no_quorum_has_space() {
-    let mut lab = with_leader(5);
+    let mut lab = Lab::with_leader(5);
+    lab.beats(20);
     set_space(&mut lab, &[3, 4, 5], SpaceLevel::Spent, 0);
     (2..=5).for_each(|n| lab.input(n, Input::FullDisks([].into())));
     lab.quiet(SECOND / 2);
     assert_eq!(lab.seat(2).node.disk_full(), Some(DiskFull::Quorum));
     lab.input(2, append(1, None, "x"));
     lab.settle();
-    assert_eq!(response(&mut lab, 2, 1), Some(Err(Rejection::QuorumFull)));
+    assert_eq!(lab.response(2, 1), Some(Err(Rejection::QuorumFull)));
     set_space(&mut lab, &[4, 5], SpaceLevel::Spent, 0);
     lab.input(2, Input::FullDisks([m(3), m(4), m(5)].into()));
     lab.quiet(SECOND / 2);
@@ -143,7 +131,8 @@ fn followers_learn_from_the_leader_that_no_quorum_has_space() {
 /// The trim comes after an entry that the member without space has dropped.
 #[test]
 fn spent_member_trims_without_catching_up() {
-    let mut lab = with_leader(3);
+    let mut lab = Lab::with_leader(3);
+    lab.beats(20);
     set_space(&mut lab, &[], SpaceLevel::Plenty, 0);
     append_each(&mut lab, 0..60);
     set_space(&mut lab, &[3], SpaceLevel::Spent, 0);
@@ -162,7 +151,8 @@ fn spent_member_trims_without_catching_up() {
 #[test]
 fn needed_member_catches_up_within_a_quarter_of_its_free_space() {
     for (free, expected) in [(1 << 20, 20..=20), (8 << 10, 1..=8)] {
-        let mut lab = with_leader(3);
+        let mut lab = Lab::with_leader(3);
+        lab.beats(20);
         set_space(&mut lab, &[3], SpaceLevel::Spent, free);
         append_each(&mut lab, 0..20);
         lab.crash(2);
@@ -174,7 +164,8 @@ fn needed_member_catches_up_within_a_quarter_of_its_free_space() {
 
 #[test]
 fn full_leader_transfers_leadership_to_a_member_with_space() {
-    let mut lab = with_leader(5);
+    let mut lab = Lab::with_leader(5);
+    lab.beats(20);
     set_space(&mut lab, &[1, 5], SpaceLevel::Full, 0);
     lab.quiet(SECOND);
     assert!((2..=4).any(|n| lab.status(n).role == Role::Leader));

@@ -4,23 +4,15 @@ use super::append;
 use crate::common::lab::{Lab, m};
 use std::time::Duration;
 use synod_paxos::status::Role;
-use synod_paxos::{AdminCommand, Message, Output, Rejection, Reply, RequestId};
+use synod_paxos::{AdminCommand, Message, Rejection, Reply, RequestId};
 
 const SECOND: Duration = Duration::from_secs(1);
 
 fn led(leader: u64) -> Lab {
     let mut lab = Lab::new(3, |_, _| {});
-    lab.campaign(leader);
-    lab.settle();
+    lab.elect(leader);
     assert_eq!(lab.status(leader).role, Role::Leader);
     lab
-}
-
-fn answer(lab: &mut Lab, n: u64, wanted: u64) -> Option<Result<Reply, Rejection>> {
-    lab.seat(n).other.iter().find_map(|output| match output {
-        Output::CommandReply { request, outcome } if *request == RequestId(wanted) => Some(outcome.clone()),
-        _ => None,
-    })
 }
 
 fn forwards(lab: &Lab) -> usize {
@@ -90,7 +82,7 @@ fn calls_are_held_while_the_leader_cannot_be_reached() {
     // The last heartbeat announces what is chosen.
     lab.pass(SECOND / 10);
     lab.settle_without(1);
-    let outcome = answer(&mut lab, 2, 7);
+    let outcome = lab.response(2, 7);
     assert!(matches!(outcome, Some(Ok(Reply::Appended { .. }))), "{outcome:?}");
 }
 
@@ -104,7 +96,7 @@ fn calls_are_held_while_the_leader_is_silent() {
     while lab.deliver(|incoming| incoming.from == m(1) && incoming.to == m(3)) {}
     assert_eq!(forwards(&lab), 1);
     lab.settle();
-    let outcome = answer(&mut lab, 3, 7);
+    let outcome = lab.response(3, 7);
     assert!(matches!(outcome, Some(Ok(Reply::Appended { .. }))), "{outcome:?}");
 }
 
@@ -115,5 +107,5 @@ fn a_held_call_is_taken_back() {
     lab.crash(1);
     lab.input(2, append(7, None, "held"));
     lab.input(2, synod_paxos::Input::Cancel(RequestId(7)));
-    assert_eq!(answer(&mut lab, 2, 7), Some(Err(Rejection::NoLeader)));
+    assert_eq!(lab.response(2, 7), Some(Err(Rejection::NoLeader)));
 }

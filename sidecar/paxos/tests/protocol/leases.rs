@@ -3,45 +3,31 @@
 use super::append;
 use crate::common::lab::{Lab, ballot, m};
 use std::time::Duration;
-use synod_paxos::messages::{Counters, HeartbeatReply, Prepare};
+use synod_paxos::messages::{HeartbeatReply, Prepare};
 use synod_paxos::status::Role;
-use synod_paxos::{Consistency, Incarnation, Incoming, Index, Input, Message, Output, RequestId, Slot};
+use synod_paxos::{Consistency, Index, Input, Message, Output, RequestId, Slot};
 
 const SECOND: Duration = Duration::from_secs(1);
 const BEAT: Duration = Duration::from_millis(100);
 
 /// Returns three members with leases enabled, of which the first leads and has its lease.
 fn leased() -> Lab {
-    let mut lab = Lab::new(3, |_, disk| {
-        if let Some(genesis) = &mut disk.genesis {
-            genesis.settings.leases = true;
-        }
-    });
-    lab.campaign(1);
-    lab.settle();
+    let mut lab = Lab::with_settings(3, |settings| settings.leases = true);
     // After the first heartbeats the followers write the length of the lease to disk; then they grant it.
     for _ in 0..3 {
-        beat(&mut lab);
+        lab.leader_beat();
     }
     assert!(lab.status(1).lease, "a quorum has granted");
     lab
 }
 
-/// Ticks the leader and delivers everything that follows.
-fn beat(lab: &mut Lab) {
-    lab.now = lab.now.after(BEAT);
-    lab.input(1, Input::Tick);
-    lab.settle();
-}
-
 /// Sends a Prepare of member `from` to member 2, without a pre-vote before it.
 fn prepare(lab: &mut Lab, from: u64, round: u64) {
-    let counters = Counters { incarnation: Incarnation(1), ..Counters::default() };
     let next = lab.status(2).chosen_through.next();
     let message =
         Message::Prepare(Prepare { ballot: ballot(round, from), from: next, leader_transfer: None });
-    let cluster = crate::common::lab::CLUSTER;
-    lab.input(2, Input::Message(Incoming { cluster, from: m(from), counters, to: m(2), message }));
+
+    crate::common::lab::tell(lab, from, 2, message);
 }
 
 fn reads(lab: &mut Lab, n: u64) -> Vec<(u64, Index)> {
@@ -113,13 +99,7 @@ fn a_granter_that_restarted_waits_as_long_as_it_ever_granted() {
 /// A lease is not granted before its length is on disk.
 #[test]
 fn a_grant_waits_for_the_disk_that_will_remember_it() {
-    let mut lab = Lab::new(3, |_, disk| {
-        if let Some(genesis) = &mut disk.genesis {
-            genesis.settings.leases = true;
-        }
-    });
-    lab.campaign(1);
-    lab.settle();
+    let mut lab = Lab::with_settings(3, |settings| settings.leases = true);
     let granted = |lab: &Lab| {
         lab.mail_of(|m| matches!(m, Message::HeartbeatReply(HeartbeatReply { granted: true, .. })))
     };
@@ -247,7 +227,7 @@ fn a_bounded_read_uses_a_young_point_and_no_other() {
     assert_eq!(reads(&mut lab, 2), [], "no point is known yet");
     lab.settle();
     for _ in 0..2 {
-        beat(&mut lab);
+        lab.leader_beat();
     }
     bounded(&mut lab, 2, 250);
     assert_eq!(reads(&mut lab, 2).last(), Some(&(2, Index(1))));

@@ -9,7 +9,7 @@ use synod_paxos::settings::SettingsError;
 use synod_paxos::status::MemberState;
 use synod_paxos::value::Operation;
 use synod_paxos::{
-    AdminCommand, DurableState, Genesis, Input, MemberId, Output, Rejection, Reply, RequestId, Settings,
+    AdminCommand, DurableState, Genesis, MemberId, Output, Rejection, Reply, RequestId, Settings,
     SystemState, Time,
 };
 
@@ -24,17 +24,9 @@ fn lab(old: &[u64]) -> Lab {
         }
     });
     old.iter().for_each(|n| lab.seat(*n).node.set_readable_level(OLD));
-    lab.campaign(1);
-    lab.settle();
-    beat(&mut lab);
+    lab.elect(1);
+    lab.beats(3);
     lab
-}
-
-fn beat(lab: &mut Lab) {
-    for _ in 0..3 {
-        lab.pass(Duration::from_millis(100));
-        lab.settle();
-    }
 }
 
 fn raise(lab: &mut Lab, n: u64, level: u32) -> Option<Result<u32, Rejection>> {
@@ -44,7 +36,7 @@ fn raise(lab: &mut Lab, n: u64, level: u32) -> Option<Result<u32, Rejection>> {
         settings: Settings { format_level: level, ..now },
     };
     lab.seat(n).other.clear();
-    lab.input(n, Input::Command { request: RequestId(700), operation });
+    lab.submit(n, 700, operation);
     lab.settle();
     lab.seat(n).other.iter().find_map(|output| match output {
         Output::CommandReply { request: RequestId(700), outcome } => Some(match outcome {
@@ -69,7 +61,7 @@ fn the_level_rises_when_every_member_reads_the_next() {
     lab.crash(3);
     assert_eq!(raise(&mut lab, 1, NEW), Some(Err(behind.clone())));
     lab.restart(3);
-    beat(&mut lab);
+    lab.beats(3);
     assert_eq!(raise(&mut lab, 2, NEW), Some(Err(Rejection::NotLeader { leader: m(1) })));
     assert_eq!(
         raise(&mut lab, 1, Settings::FORMAT_LEVEL + 1),
@@ -77,7 +69,7 @@ fn the_level_rises_when_every_member_reads_the_next() {
     );
     assert_eq!(raise(&mut lab, 1, NEW), Some(Ok(NEW)));
     lab.input(1, append(1, None, "after"));
-    beat(&mut lab);
+    lab.beats(3);
     for n in 1..=3 {
         assert_eq!((level(&mut lab, n), lab.status(n).state), (NEW, MemberState::Active));
         assert_eq!(texts(&mut lab, n), ["after"]);
@@ -108,12 +100,8 @@ fn change(lab: &mut Lab, operation: u8, change: Change) -> Result<(), Rejection>
     lab.seat(1).other.clear();
     let operation = [operation; 16];
     lab.admin(1, AdminCommand::Change { cluster: CLUSTER, expected_version, operation, change });
-    beat(lab);
-    let answer = lab.seat(1).other.iter().find_map(|output| match output {
-        Output::AdminReply { outcome, .. } => Some(outcome.clone().map(drop)),
-        _ => None,
-    });
-    answer.expect("every admin call is answered")
+    lab.beats(3);
+    lab.admin_response(1)
 }
 
 fn join(lab: &mut Lab, member: MemberId, reads: u32) {
@@ -139,9 +127,7 @@ fn a_level_below_the_oldest_is_rejected() {
 /// Times of entries never decrease, even if a clock is set back or the next leader's clock is behind.
 #[test]
 fn times_never_go_back() {
-    let mut lab = Lab::new(3, |_, _| {});
-    lab.campaign(1);
-    lab.settle();
+    let mut lab = Lab::with_leader(3);
     let times = |lab: &mut Lab| -> Vec<u64> {
         let applied = lab.seat(3).applied.iter().filter(|a| !a.entries.is_empty());
         applied.map(|a| a.time.expect("the log has times").0).collect()
@@ -149,16 +135,16 @@ fn times_never_go_back() {
     for (request, wall) in [(1, 5_000), (2, 4_000), (3, 6_000)] {
         lab.seat(1).node.set_wall_clock(Time(wall));
         lab.input(1, append(request, None, "of the first"));
-        beat(&mut lab);
+        lab.beats(3);
     }
     assert_eq!(times(&mut lab), [5_000, 5_000, 6_000]);
     lab.admin(1, AdminCommand::TransferLeader { cluster: CLUSTER, to: Some(m(2)) });
-    beat(&mut lab);
+    lab.beats(3);
     assert_eq!(lab.status(3).leader.map(|ballot| ballot.member), Some(m(2)));
     for (request, wall) in [(4, 10), (5, 7_000)] {
         lab.seat(2).node.set_wall_clock(Time(wall));
         lab.input(2, append(request, None, "of the second"));
-        beat(&mut lab);
+        lab.beats(3);
     }
     assert_eq!(times(&mut lab), [5_000, 5_000, 6_000, 6_000, 7_000]);
 }
@@ -167,21 +153,15 @@ fn times_never_go_back() {
 /// promoted.
 #[test]
 fn a_learner_of_an_older_version_is_not_promoted() {
-    let mut lab = Lab::new(3, |_, _| {});
-    lab.campaign(1);
-    lab.settle();
+    let mut lab = Lab::with_leader(3);
     join(&mut lab, m(4), OLD);
     assert_eq!(change(&mut lab, 1, Change::AddLearner { member: m(4), name: "log-3".into() }), Ok(()));
-    for _ in 0..10 {
-        beat(&mut lab);
-    }
+    lab.beats(30);
     let rejected = Err(Rejection::NotEveryMember { member: m(4), level: Settings::FORMAT_LEVEL });
     assert_eq!(change(&mut lab, 2, Change::Promote { member: m(4) }), rejected);
     lab.crash(4);
     lab.restart(4);
-    for _ in 0..10 {
-        beat(&mut lab);
-    }
+    lab.beats(30);
     assert_eq!(change(&mut lab, 3, Change::Promote { member: m(4) }), Ok(()));
 }
 
@@ -190,9 +170,7 @@ fn a_learner_holds_the_level_back_until_it_says_that_it_reads_the_next() {
     let mut lab = lab(&[]);
     join(&mut lab, m(4), OLD);
     assert_eq!(change(&mut lab, 1, Change::AddLearner { member: m(4), name: "log-3".into() }), Ok(()));
-    for _ in 0..10 {
-        beat(&mut lab);
-    }
+    lab.beats(30);
     assert_eq!(raise(&mut lab, 1, NEW), Some(Err(Rejection::NotEveryMember { member: m(4), level: NEW })));
     assert_eq!(lab.status(4).state, MemberState::Active);
 }

@@ -23,17 +23,13 @@ fn a_row_that_only_its_leader_knows_chosen() -> (Lab, Value) {
             disk.rows.get_mut(&Slot(1)).expect("it was put there").checksum ^= 1;
         }
     });
-    lab.campaign(1);
-    lab.settle();
+    lab.elect(1);
     assert_eq!(lab.status(1).role, Role::Leader);
     (lab, value)
 }
 
 fn heals_everywhere(lab: &mut Lab, value: &Value) {
-    for _ in 0..100 {
-        lab.pass(Duration::from_millis(100));
-        lab.settle();
-    }
+    lab.beats(100);
     for n in 1..=3 {
         assert_eq!(texts(lab, n), if n == 1 { Vec::new() } else { vec!["x"] }, "member {n}");
         let row = &lab.seat(n).disk.rows[&Slot(1)];
@@ -60,8 +56,7 @@ fn who_is_elected_again_without_its_row_gives_way_again() {
     }
     // It waits longer than others would before it campaigns again; here no other member's clock advances.
     for _ in 0..2 {
-        lab.campaign(1);
-        lab.settle();
+        lab.elect(1);
     }
     assert_eq!(lab.status(1).role, Role::Leader, "again");
     heals_everywhere(&mut lab, &value);
@@ -102,10 +97,7 @@ fn never_what_was_not_chosen(lab: &mut Lab, chosen: &Value) {
     let held = |lab: &mut Lab, n: u64| lab.seat(n).disk.rows.get(&Slot(1)).cloned();
     assert!(held(lab, 1).is_none_or(|row| row.value == chosen.encode()), "{:?}", held(lab, 1));
     assert!(texts(lab, 3).is_empty(), "{:?}", texts(lab, 3));
-    for _ in 0..200 {
-        lab.pass(Duration::from_millis(100));
-        lab.settle();
-    }
+    lab.beats(200);
     for n in 1..=3 {
         assert_eq!(texts(lab, n), if n == 1 { Vec::new() } else { vec!["V"] }, "member {n}");
         let row = held(lab, n).unwrap_or_else(|| panic!("member {n} has no row"));
@@ -140,16 +132,11 @@ fn a_start_finds_a_row_missing_below_its_watermark() {
         }
     });
     assert_eq!(lab.status(1).damaged, [Slot(1)]);
-    lab.campaign(1);
-    lab.settle();
+    lab.elect(1);
     assert_eq!(lab.status(1).role, Role::Follower);
-    lab.campaign(2);
-    lab.settle();
+    lab.elect(2);
     assert_eq!(lab.status(2).role, Role::Leader);
-    for _ in 0..40 {
-        lab.pass(Duration::from_millis(100));
-        lab.settle();
-    }
+    lab.beats(40);
     assert_eq!(lab.status(1).damaged, []);
     assert_eq!(texts(&mut lab, 1), ["x"]);
 }
@@ -195,8 +182,7 @@ fn a_promise_that_lacks_a_chosen_row_does_not_count() {
 fn many_lost_rows_heal_without_waiting_for_heartbeats() {
     const LOST: u64 = 300;
     let mut lab = Lab::new(3, |_, _| {});
-    lab.campaign(2);
-    lab.settle();
+    lab.elect(2);
     for n in 0..LOST {
         lab.input(2, super::append(n + 1, None, "x"));
         lab.settle();
@@ -222,9 +208,7 @@ fn many_lost_rows_heal_without_waiting_for_heartbeats() {
 /// is never sent: the row heals from members that have it.
 #[test]
 fn an_older_row_in_an_applied_slot_is_not_told() {
-    let mut lab = Lab::new(3, |_, _| {});
-    lab.campaign(1);
-    lab.settle();
+    let mut lab = Lab::with_leader(3);
     lab.input(1, super::append(1, None, "V"));
     lab.settle();
     let slot = lab.status(1).applied;
@@ -243,10 +227,7 @@ fn an_older_row_in_an_applied_slot_is_not_told() {
         }
     }
     assert_eq!(lab.status(1).damaged, [slot]);
-    for _ in 0..10 {
-        lab.pass(Duration::from_millis(100));
-        lab.settle();
-    }
+    lab.beats(10);
     assert_eq!(lab.status(1).damaged, []);
     let healed = lab.seat(1).disk.rows[&slot].clone();
     let has_v = healed.value.windows(1).any(|byte| byte == b"V");
@@ -288,14 +269,10 @@ fn a_promise_that_cannot_be_read_is_not_begun() {
     });
     // Every read of a view returns no rows and no end.
     lab.chunk_rows = 0;
-    lab.campaign(1);
-    lab.settle();
+    lab.elect(1);
     assert_eq!(lab.status(1).role, Role::Candidate);
     lab.chunk_rows = usize::MAX;
-    for _ in 0..100 {
-        lab.pass(Duration::from_millis(100));
-        lab.settle();
-    }
+    lab.beats(100);
     let leads = (1..=3).any(|n| lab.status(n).role == Role::Leader);
     assert!(leads, "a leader, once the disks can be read");
 }

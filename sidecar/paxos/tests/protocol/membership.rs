@@ -58,9 +58,7 @@ fn of_two_changes_from_one_base_that_are_chosen_the_second_is_void() {
 /// "Configurations": "Only a chosen entry that removes this very id makes a tombstone."
 #[test]
 fn a_retire_without_the_entry_that_removes_this_member_is_ignored() {
-    let mut lab = Lab::new(3, |_, _| {});
-    lab.campaign(1);
-    lab.settle();
+    let mut lab = Lab::with_leader(3);
     for slot in 0..4 {
         tell(&mut lab, 1, 2, Retire { version: 2, slot: Slot(slot) });
     }
@@ -99,10 +97,7 @@ fn a_removed_leader_hands_over_without_their_promises() {
     };
     lab.admin(1, command);
     settle(&mut lab);
-    for _ in 0..10 {
-        lab.pass(Duration::from_millis(100));
-        lab.settle();
-    }
+    lab.beats(10);
     let leader = lab.status(2).leader.map(|ballot| ballot.member);
     assert!(leader == Some(m(2)) || leader == Some(m(3)), "{leader:?}");
 }
@@ -142,9 +137,7 @@ fn transferred(lab: &mut Lab, n: u64) -> Vec<Result<AdminOutcome, Rejection>> {
 /// A member that is no longer active responds to the requests that wait for its leadership.
 #[test]
 fn a_removed_member_does_not_let_a_request_to_lead_wait() {
-    let mut lab = Lab::new(3, |_, _| {});
-    lab.campaign(1);
-    lab.settle();
+    let mut lab = Lab::with_leader(3);
     let change = Change::Remove { member: m(3) };
     lab.admin(1, AdminCommand::Change { cluster: CLUSTER, expected_version: 1, operation: [1; 16], change });
     for _ in 0..5 {
@@ -154,10 +147,7 @@ fn a_removed_member_does_not_let_a_request_to_lead_wait() {
     lab.admin(3, AdminCommand::TransferLeader { cluster: CLUSTER, to: Some(m(3)) });
     lab.mail.retain(|mail| !matches!(mail.message, Message::LeaderTransfer(_)));
     assert_eq!(transferred(&mut lab, 3), []);
-    for _ in 0..10 {
-        lab.pass(Duration::from_millis(100));
-        lab.settle();
-    }
+    lab.beats(10);
     assert_eq!(lab.status(3).state, MemberState::Removed);
     assert_eq!(transferred(&mut lab, 3), [Err(Rejection::NotActive(MemberState::Removed))]);
 }
@@ -167,17 +157,12 @@ fn a_removed_member_does_not_let_a_request_to_lead_wait() {
 #[test]
 fn a_follower_that_shall_lead_asks_its_leader_for_it() {
     let wants = AdminCommand::TransferLeader { cluster: CLUSTER, to: Some(m(2)) };
-    let mut lab = Lab::new(3, |_, _| {});
-    lab.campaign(1);
-    lab.settle();
+    let mut lab = Lab::with_leader(3);
     // Until the leader has seen that the member keeps up, it does not stop proposing for it.
     lab.admin(2, wants.clone());
     lab.settle();
     assert_eq!(lab.status(1).role, Role::Leader);
-    for _ in 0..25 {
-        lab.pass(Duration::from_millis(100));
-        lab.settle();
-    }
+    lab.beats(25);
     assert_eq!(transferred(&mut lab, 2), [Err(Rejection::NotTransferred)]);
     lab.admin(3, wants.clone());
     assert_eq!(
@@ -194,10 +179,7 @@ fn a_follower_that_shall_lead_asks_its_leader_for_it() {
     // The leader does not respond, so the request fails after a while, and nothing changes.
     lab.admin(1, AdminCommand::TransferLeader { cluster: CLUSTER, to: Some(m(1)) });
     lab.mail.clear();
-    for _ in 0..25 {
-        lab.pass(Duration::from_millis(100));
-        lab.settle();
-    }
+    lab.beats(25);
     assert_eq!(transferred(&mut lab, 1), [Err(Rejection::NotTransferred)]);
     assert_eq!(lab.status(2).role, Role::Leader);
 }

@@ -31,19 +31,11 @@ use bytes::Bytes;
 use std::time::Duration;
 use synod_paxos::messages::{Accept, Nack};
 use synod_paxos::status::{MemberState, Role};
-use synod_paxos::value::{Append, Command, Fields, Operation, Origin, Value};
+use synod_paxos::value::{Append, Operation, Value};
 use synod_paxos::{Incarnation, Index, Input, Message, Output, Rejection, Reply, RequestId, Slot};
 
 fn batch(text: &'static str, round: u64, member: u64) -> Value {
-    let origin = Origin { member: m(member), incarnation: Incarnation(1), request: RequestId(1) };
-    let append = Append::plain(vec![Bytes::from_static(text.as_bytes())]);
-    let command = Command { origin, operation: Operation::Append(append) };
-    Value::Batch {
-        ballot: ballot(round, member),
-        advance: Duration::ZERO,
-        fields: Fields::NONE,
-        commands: vec![command],
-    }
+    crate::common::lab::batch(text, ballot(round, member))
 }
 
 /// Returns a client's append of one entry.
@@ -93,10 +85,7 @@ fn promise_and_accepted_wait_for_the_acceptors_disk() {
 /// without it.
 #[test]
 fn the_leaders_own_vote_waits_for_its_disk() {
-    let mut lab = Lab::new(3, |_, _| {});
-    lab.campaign(1);
-    lab.settle();
-    assert_eq!(lab.status(1).role, Role::Leader);
+    let mut lab = Lab::with_leader(3);
     let before = lab.status(1).chosen_through;
     lab.input(1, append(1, None, "x"));
     assert!(lab.deliver(|i| i.to == m(2) && matches!(i.message, Message::Accept(_))));
@@ -175,8 +164,7 @@ fn the_highest_ballot_is_adopted() {
         disk.rows.insert(Slot(1), row);
     });
     lab.seats.remove(&m(3));
-    lab.campaign(1);
-    lab.settle();
+    lab.elect(1);
     assert_eq!(texts(&mut lab, 1), ["high"]);
 }
 
@@ -203,19 +191,14 @@ fn an_older_ballots_row_is_not_taken_as_chosen() {
     assert_eq!(lab.status(2).chosen_through, Slot(0));
     assert!(texts(&mut lab, 2).is_empty());
     // It asks for the value, and learns what was chosen.
-    for _ in 0..5 {
-        lab.pass(Duration::from_millis(100));
-        lab.settle();
-    }
+    lab.beats(5);
     assert_eq!(texts(&mut lab, 2), ["new"]);
 }
 
 /// "Leader", rule 7: a Nack above its current ballot ends a leadership; queued calls are not lost.
 #[test]
 fn a_nack_ends_leadership() {
-    let mut lab = Lab::new(3, |_, _| {});
-    lab.campaign(1);
-    lab.settle();
+    let mut lab = Lab::with_leader(3);
     let counters = synod_paxos::messages::Counters { incarnation: Incarnation(1), ..Default::default() };
     let message = Message::Nack(Nack { ballot: ballot(1, 1), promised: ballot(7, 2) });
     let incoming = synod_paxos::Incoming {
@@ -227,8 +210,7 @@ fn a_nack_ends_leadership() {
     };
     lab.input(1, Input::Message(incoming));
     assert_ne!(lab.status(1).role, Role::Leader);
-    lab.campaign(1);
-    lab.settle();
+    lab.elect(1);
     let status = lab.status(1);
     assert_eq!((status.role, status.promised.round), (Role::Leader, 8), "a ballot above every round seen");
 }
@@ -236,9 +218,7 @@ fn a_nack_ends_leadership() {
 /// "Sessions": `expected_index` is checked at apply, against the last index before the call.
 #[test]
 fn an_unexpected_index_is_rejected_at_apply() {
-    let mut lab = Lab::new(1, |_, _| {});
-    lab.campaign(1);
-    lab.settle();
+    let mut lab = Lab::with_leader(1);
     lab.input(1, append(1, Some(0), "x"));
     lab.input(1, append(2, Some(0), "x"));
     lab.input(1, append(3, Some(1), "x"));
@@ -266,15 +246,13 @@ fn nobody_leads_before_every_bootstrap_member_holds_the_genesis() {
         }
         disk.genesis_confirmed = false;
     });
-    lab.campaign(1);
-    lab.settle();
+    lab.elect(1);
     assert_eq!(lab.status(1).role, Role::None);
     lab.admin(3, synod_paxos::AdminCommand::Initialize(crate::common::lab::genesis(3)));
     lab.settle();
     lab.pass(Duration::from_millis(200));
     lab.settle();
-    lab.campaign(1);
-    lab.settle();
+    lab.elect(1);
     assert_eq!(lab.status(1).role, Role::Leader);
 }
 
@@ -319,17 +297,11 @@ fn a_bootstrap_member_that_is_told_to_join_waits_for_every_other_one() {
     let genesis = crate::common::lab::genesis(3);
     let join = synod_paxos::AdminCommand::Join { cluster: genesis.cluster, digest: genesis.digest() };
     lab.admin(2, join);
-    for _ in 0..100 {
-        lab.pass(Duration::from_millis(100));
-        lab.settle();
-    }
+    lab.beats(100);
     let states = [1, 2].map(|n| lab.status(n).state.clone());
     assert_eq!(states, [MemberState::Joining, MemberState::Joining]);
     lab.admin(3, synod_paxos::AdminCommand::Initialize(genesis));
-    for _ in 0..100 {
-        lab.pass(Duration::from_millis(100));
-        lab.settle();
-    }
+    lab.beats(100);
     assert!((1..=3).any(|n| lab.status(n).role == Role::Leader));
 }
 

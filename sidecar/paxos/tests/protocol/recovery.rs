@@ -3,7 +3,6 @@
 use super::{append, batch, texts};
 use crate::common::lab::{Lab, accepted, ballot, m};
 use std::collections::BTreeMap;
-use std::time::Duration;
 use synod_paxos::configuration::Change;
 use synod_paxos::recovery::{LostSlot, Plan, RecoveryError, RecoveryOptions, plan, plan_with};
 use synod_paxos::state_machine::SystemState;
@@ -35,22 +34,14 @@ fn appended(lab: &mut Lab, n: u64, request: u64) -> Option<(Index, bool)> {
 
 /// Returns the disks of three stopped members after two calls of a session.
 fn survivors() -> Vec<DurableState> {
-    let mut lab = Lab::new(3, |_, _| {});
-    lab.campaign(1);
-    lab.settle();
-    lab.input(
-        1,
-        Input::Command { request: RequestId(1), operation: Operation::Session(SessionOperation::Open) },
-    );
+    let mut lab = Lab::with_leader(3);
+    lab.submit(1, 1, Operation::Session(SessionOperation::Open));
     lab.settle();
     lab.input(1, in_session(2, 1, "a"));
     lab.settle();
     lab.input(1, in_session(3, 2, "b"));
     lab.settle();
-    for _ in 0..4 {
-        lab.pass(Duration::from_millis(100));
-        lab.settle();
-    }
+    lab.beats(4);
     (1..=3).map(|n| lab.seat(n).disk.clone()).collect()
 }
 
@@ -61,8 +52,7 @@ fn lab_of(plan: &Plan) -> Lab {
         disk.boot();
         lab.place(disk);
     }
-    lab.campaign(11);
-    lab.settle();
+    lab.elect(11);
     lab
 }
 
@@ -95,10 +85,7 @@ fn one_survivor_carries_the_log_on() {
         change: change(m(12), "log-1"),
     };
     lab.admin(11, command);
-    for _ in 0..20 {
-        lab.pass(Duration::from_millis(100));
-        lab.settle();
-    }
+    lab.beats(20);
     assert_eq!(texts(&mut lab, 12), ["a", "b", "c"]);
     assert_eq!(lab.status(12).chain, lab.status(11).chain);
 }
@@ -238,7 +225,7 @@ fn fencing_epoch_grows_across_a_recovery() {
     assert_eq!(history, [Slot(1), epoch]);
     let mut fenced = |request: u64, fence: Slot| {
         let operation = Operation::FencedAppend { fence, append: Append::plain(vec!["x".into()]) };
-        lab.input(11, Input::Command { request: RequestId(request), operation });
+        lab.submit(11, request, operation);
         lab.settle();
         lab.seat(11).other.iter().find_map(|output| match output {
             Output::CommandReply { request: of, outcome } if of.0 == request => {

@@ -54,9 +54,7 @@ fn a_promise_of_a_member_that_has_trimmed_further_does_not_count() {
 /// "Acceptor": "At or below the trim point: `AlreadyChosen{trim}`, which is never a vote."
 #[test]
 fn already_chosen_is_no_vote() {
-    let mut lab = Lab::new(3, |_, _| {});
-    lab.campaign(1);
-    lab.settle();
+    let mut lab = Lab::with_leader(3);
     let before = lab.status(1).chosen_through;
     lab.input(1, append(1, None, "x"));
     lab.sync(1);
@@ -72,9 +70,7 @@ fn already_chosen_is_no_vote() {
 #[test]
 fn a_leader_that_learns_another_batch_in_its_slot_steps_down() {
     for (text, leads) in [("another", false), ("x", true)] {
-        let mut lab = Lab::new(3, |_, _| {});
-        lab.campaign(1);
-        lab.settle();
+        let mut lab = Lab::with_leader(3);
         lab.input(1, append(1, None, "x"));
         lab.sync(1);
         let slot = lab.status(1).chosen_through.next();
@@ -129,8 +125,7 @@ fn a_member_behind_the_chosen_prefix_learns_before_it_campaigns() {
 fn log_time_is_the_leaders_and_goes_on_with_the_next_one() {
     let mut lab = Lab::new(3, |_, _| {});
     let time = |lab: &mut Lab| lab.seat(1).node.system().unwrap().log_time;
-    lab.campaign(1);
-    lab.settle();
+    lab.elect(1);
     lab.input(1, append(1, None, "a"));
     lab.settle();
     assert_eq!(time(&mut lab), Duration::ZERO);
@@ -177,9 +172,7 @@ fn an_unknown_entry_kind_halts() {
 /// halt at them.
 #[test]
 fn settings_that_nobody_could_read_are_never_proposed() {
-    let mut lab = Lab::new(1, |_, _| {});
-    lab.campaign(1);
-    lab.settle();
+    let mut lab = Lab::with_leader(1);
     let before = lab.status(1).chosen_through;
     let good = lab.status(1).settings.unwrap();
     let mut bad = [good; 4];
@@ -189,7 +182,7 @@ fn settings_that_nobody_could_read_are_never_proposed() {
     bad[3].format_level = synod_paxos::Settings::FORMAT_LEVEL + 1;
     for (request, settings) in (1..).zip(bad) {
         let operation = Operation::ChangeSettings { expected_version: 1, settings };
-        lab.input(1, Input::Command { request: RequestId(request), operation });
+        lab.submit(1, request, operation);
         lab.settle();
     }
     assert_eq!(lab.status(1).chosen_through, before);
@@ -200,9 +193,7 @@ fn settings_that_nobody_could_read_are_never_proposed() {
 /// "Identity": "late messages are dropped, they fence nobody."
 #[test]
 fn a_message_of_an_earlier_life_is_dropped() {
-    let mut lab = Lab::new(3, |_, _| {});
-    lab.campaign(1);
-    lab.settle();
+    let mut lab = Lab::with_leader(3);
     lab.crash(2);
     lab.restart(2);
     lab.settle();
@@ -245,13 +236,10 @@ fn a_chosen_slot_takes_no_other_value() {
 /// do not help a leader that was elected again.
 #[test]
 fn a_vote_of_an_older_ballot_does_not_count() {
-    let mut lab = Lab::new(3, |_, _| {});
-    lab.campaign(1);
-    lab.settle();
+    let mut lab = Lab::with_leader(3);
     tell(&mut lab, 2, 1, Nack { ballot: ballot(1, 1), promised: ballot(2, 2) });
     for _ in 0..3 {
-        lab.campaign(1);
-        lab.settle();
+        lab.elect(1);
     }
     assert_eq!(lab.status(1).role, Role::Leader);
     let (mine, before) = (lab.status(1).promised, lab.status(1).chosen_through);
@@ -330,9 +318,7 @@ fn a_report_behind_leader_start_is_not_adopted() {
 /// request of an earlier incarnation.
 #[test]
 fn a_read_point_for_an_earlier_life_is_no_answer() {
-    let mut lab = Lab::new(3, |_, _| {});
-    lab.campaign(1);
-    lab.settle();
+    let mut lab = Lab::with_leader(3);
     lab.pass(Duration::from_millis(100));
     lab.settle();
     let read = |lab: &mut Lab, request| {
@@ -399,8 +385,7 @@ fn a_new_leader_outranks_every_applied_leader_start() {
         disk.rows.insert(Slot(1), chosen_leader_start(1, learnt));
         disk.chosen_through = Slot(1);
     });
-    lab.campaign(1);
-    lab.settle();
+    lab.elect(1);
     let (slot, newest) = lab.seat(1).node.system().unwrap().newest_leader().unwrap();
     assert!(slot > Slot(1) && newest > learnt, "{newest:?} at {slot:?}");
 }
@@ -420,8 +405,7 @@ fn a_leader_outranks_the_highest_leader_start_after_a_disaster_recovery() {
     disk.boot();
     let mut lab = Lab::empty();
     lab.place(disk);
-    lab.campaign(11);
-    lab.settle();
+    lab.elect(11);
     lab.input(11, append(1, None, "x"));
     lab.settle();
     assert_eq!(texts(&mut lab, 11), ["x"]);
@@ -431,9 +415,7 @@ fn a_leader_outranks_the_highest_leader_start_after_a_disaster_recovery() {
 #[test]
 fn no_request_is_forwarded_to_a_superseded_leader() {
     for (started, forwards) in [(ballot(1, 1), 1), (ballot(2, 3), 0)] {
-        let mut lab = Lab::new(3, |_, _| {});
-        lab.campaign(1);
-        lab.settle();
+        let mut lab = Lab::with_leader(3);
         let slot = Slot(2);
         let rows = vec![chosen_leader_start(slot.0, started)];
         tell(&mut lab, 3, 2, Learned { from: slot, trim_through: Slot(0), chosen_through: slot, rows });

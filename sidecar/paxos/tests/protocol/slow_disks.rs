@@ -7,7 +7,7 @@ use std::time::Duration;
 use synod_paxos::messages::{Accept, Incoming, Message};
 use synod_paxos::status::Role;
 use synod_paxos::value::{Append, Operation, Value};
-use synod_paxos::{Input, RequestId, Slot, limits, row};
+use synod_paxos::{Input, Slot, limits, row};
 
 const LARGE: usize = 1_000_000;
 
@@ -17,12 +17,11 @@ const LARGE: usize = 1_000_000;
 fn a_disk_that_stands_still_bounds_what_waits_for_it() {
     let mut lab = Lab::new(3, |_, _| {});
     lab.chunk_rows = 1;
-    lab.campaign(1);
-    lab.settle();
+    lab.elect(1);
     let mut most = 0;
     for request in 1..=100 {
         let append = Append::plain(vec![Bytes::from(vec![7; LARGE])]);
-        lab.input(1, Input::Command { request: RequestId(request), operation: Operation::Append(append) });
+        lab.submit(1, request, Operation::Append(append));
         loop {
             [1, 2].into_iter().for_each(|n| lab.sync(n));
             if !lab.deliver(|_| true) && [1, 2].into_iter().all(|n| lab.seat(n).writes.is_empty()) {
@@ -50,11 +49,9 @@ fn a_disk_that_stands_still_bounds_what_waits_for_it() {
 /// A follower whose disk hangs still responds to heartbeats. Only its own status shows the problem.
 #[test]
 fn a_disk_that_hangs_is_reported() {
-    let mut lab = Lab::new(3, |_, _| {});
-    lab.campaign(1);
-    lab.settle();
+    let mut lab = Lab::with_leader(3);
     let append = Append::plain(vec![Bytes::from("one")]);
-    lab.input(1, Input::Command { request: RequestId(1), operation: Operation::Append(append) });
+    lab.submit(1, 1, Operation::Append(append));
     for tenths in 0..60 {
         while {
             [1, 2].into_iter().for_each(|n| lab.sync(n));
@@ -129,20 +126,12 @@ fn append_without(lab: &mut Lab, leader: u64, span: Duration, slow: &[u64], deaf
     leader
 }
 
-fn led_by_the_first(members: u64) -> Lab {
-    let mut lab = Lab::new(members, |_, _| {});
-    lab.campaign(1);
-    lab.settle();
-    assert_eq!(lab.status(1).role, Role::Leader);
-    lab
-}
-
 /// Each batch waits for the leader's own disk. The successor has one of the faster disks, and keeps the
 /// leadership.
 #[test]
 fn a_leader_leaves_its_slow_disk_for_a_faster_one() {
     for (members, slow) in [(3, &[1][..]), (5, &[1, 2]), (5, &[1, 5])] {
-        let mut lab = led_by_the_first(members);
+        let mut lab = Lab::with_leader(members);
         let leader = append_for(&mut lab, 1, Duration::from_secs(25), slow);
         assert!(!slow.contains(&leader), "{leader} leads {members} members, of which {slow:?} are slow");
         assert_eq!(append_for(&mut lab, leader, Duration::from_secs(60), slow), leader);
@@ -154,12 +143,12 @@ fn a_leader_leaves_its_slow_disk_for_a_faster_one() {
 #[test]
 fn the_successor_is_a_member_that_can_lead() {
     for full in [2, 3] {
-        let mut lab = led_by_the_first(3);
+        let mut lab = Lab::with_leader(3);
         lab.input(1, Input::FullDisks([m(full)].into()));
         assert_eq!(append_for(&mut lab, 1, Duration::from_secs(25), &[1]), 5 - full);
     }
     for deaf in [2, 3] {
-        let mut lab = led_by_the_first(3);
+        let mut lab = Lab::with_leader(3);
         assert_eq!(append_without(&mut lab, 1, Duration::from_secs(45), &[1], Some(deaf)), 5 - deaf);
     }
 }
@@ -168,10 +157,10 @@ fn the_successor_is_a_member_that_can_lead() {
 #[test]
 fn a_leader_stays_where_its_disk_holds_up_nothing() {
     for (members, slow) in [(3, &[1, 2, 3][..]), (3, &[1, 2]), (3, &[2, 3]), (5, &[1, 2, 3]), (2, &[1])] {
-        let mut lab = led_by_the_first(members);
+        let mut lab = Lab::with_leader(members);
         assert_eq!(append_for(&mut lab, 1, Duration::from_secs(60), slow), 1, "{members} members, {slow:?}");
     }
-    let mut lab = led_by_the_first(3);
+    let mut lab = Lab::with_leader(3);
     for request in 1..=60 {
         lab.input(1, super::append(request, None, "x"));
         [2, 3, 1].into_iter().for_each(|n| {
@@ -179,10 +168,7 @@ fn a_leader_stays_where_its_disk_holds_up_nothing() {
             lab.sync(n);
         });
         lab.settle();
-        for _ in 0..10 {
-            lab.pass(Duration::from_millis(100));
-            lab.settle();
-        }
+        lab.beats(10);
     }
     assert_eq!(lab.status(1).role, Role::Leader);
 }

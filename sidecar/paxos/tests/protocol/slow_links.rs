@@ -9,7 +9,7 @@ use std::time::Duration;
 use synod_paxos::messages::Lane;
 use synod_paxos::status::Role;
 use synod_paxos::value::{Append, Operation, Value};
-use synod_paxos::{Incoming, Input, Instant, MemberId, Output, RequestId};
+use synod_paxos::{Incoming, Input, Instant, MemberId, Output};
 
 const MEGABYTE: usize = 1_000_000;
 /// Bytes per second, in each direction between two members.
@@ -71,13 +71,11 @@ impl Links {
 /// limited, 17 to 22 bytes were sent for each acknowledged one.
 #[test]
 fn appends_go_at_the_links_own_rate() {
-    let mut lab = Lab::new(3, |_, _| {});
-    lab.campaign(1);
-    lab.settle();
+    let mut lab = Lab::with_leader(3);
     lab.log.clear();
     for request in 1..=32 {
         let append = Append::plain(vec![Bytes::from(vec![7; MEGABYTE])]);
-        lab.input(2, Input::Command { request: RequestId(request), operation: Operation::Append(append) });
+        lab.submit(2, request, Operation::Append(append));
     }
     let mut links = Links::default();
     let answered = |lab: &mut Lab| {
@@ -134,15 +132,14 @@ fn a_candidate_leads_behind_a_long_backlog() {
 fn a_member_catches_up_at_the_links_own_rate() {
     let mut lab = Lab::new(3, |_, _| {});
     lab.chunk_rows = 1;
-    lab.campaign(1);
-    lab.settle();
+    lab.elect(1);
     for other in [1, 2] {
         lab.input(other, Input::PeerDisconnected(m(3)));
         lab.input(3, Input::PeerDisconnected(m(other)));
     }
     for request in 1..=40 {
         let append = Append::plain(vec![Bytes::from(vec![7; MEGABYTE])]);
-        lab.input(1, Input::Command { request: RequestId(request), operation: Operation::Append(append) });
+        lab.submit(1, request, Operation::Append(append));
         lab.settle_without(3);
         lab.log.clear();
     }

@@ -7,12 +7,6 @@ use std::time::Duration;
 use synod_paxos::value::{Append, Identity, Operation};
 use synod_paxos::{Input, Output, Rejection, RequestId, Write, limits};
 
-fn with_leader(mut lab: Lab) -> Lab {
-    lab.campaign(1);
-    lab.settle();
-    lab
-}
-
 fn request(request: u64, append: Append) -> Input {
     Input::Command { request: RequestId(request), operation: Operation::Append(append) }
 }
@@ -38,7 +32,7 @@ fn catches_up(lab: &mut Lab) {
 /// A waiting write of one small row takes about 2 KiB.
 #[test]
 fn hung_disk_bounds_the_number_of_small_writes() {
-    let mut lab = with_leader(Lab::new(3, |_, _| {}));
+    let mut lab = Lab::with_leader(3);
     let most = limits::ACCEPT_BACKLOG_BYTES / 2_048;
     for number in 0..most as u64 + 2_000 {
         lab.input(1, append(number, None, "0123456789"));
@@ -52,7 +46,7 @@ fn hung_disk_bounds_the_number_of_small_writes() {
 /// An applied entry stays in memory until its row is durable, and an empty one takes 64 bytes there.
 #[test]
 fn hung_disk_bounds_the_number_of_empty_entries() {
-    let mut lab = with_leader(Lab::new(3, |_, _| {}));
+    let mut lab = Lab::with_leader(3);
     for number in 0..200 {
         lab.input(1, request(number, Append::plain(vec![Bytes::new(); limits::BATCH_ENTRIES])));
         run(&mut lab, &[1, 2]);
@@ -65,9 +59,10 @@ fn hung_disk_bounds_the_number_of_empty_entries() {
 /// A snapshot point is a value of two bytes, and its write has the whole replicated state.
 #[test]
 fn hung_disk_bounds_the_snapshots_that_wait() {
-    let mut lab = with_leader(Lab::new(3, |_, disk| {
+    let mut lab = Lab::new(3, |_, disk| {
         disk.genesis.iter_mut().for_each(|genesis| genesis.settings.retention.entries = Some(4));
-    }));
+    });
+    lab.elect(1);
     let now = lab.now;
     for number in 0..10_000_u64 {
         let identity = Identity::Key { key: format!("{number:064}").into(), minted_at: None };
@@ -94,7 +89,7 @@ fn hung_disk_bounds_the_snapshots_that_wait() {
 /// With both followers' disks hung, the leader retries its Accepts without end. Each response waits for the disk.
 #[test]
 fn hung_disk_bounds_the_responses_to_retries() {
-    let mut lab = with_leader(Lab::new(3, |_, _| {}));
+    let mut lab = Lab::with_leader(3);
     lab.input(1, append(1, None, "x"));
     let accept = lab.mail.iter().find(|incoming| incoming.to == m(3)).unwrap().clone();
     let most = limits::ACCEPT_BACKLOG_BYTES / 1_024;
@@ -105,7 +100,7 @@ fn hung_disk_bounds_the_responses_to_retries() {
 
 #[test]
 fn leaders_queue_bounds_requests_without_a_payload() {
-    let mut lab = with_leader(Lab::new(3, |_, _| {}));
+    let mut lab = Lab::with_leader(3);
     // The leader forms no further batch until this one is on its disk.
     lab.input(1, append(0, None, "x"));
     for number in 1..=300 {
@@ -120,7 +115,7 @@ fn leaders_queue_bounds_requests_without_a_payload() {
 /// Each forwarded request is a message in the transport's queue.
 #[test]
 fn forwarding_bounds_the_number_of_small_requests() {
-    let mut lab = with_leader(Lab::new(3, |_, _| {}));
+    let mut lab = Lab::with_leader(3);
     (0..20_000).for_each(|number| lab.input(2, append(number, None, "x")));
     let sent = lab.mail.len();
     assert!(sent > 8_000 && sent * 512 <= limits::PIPELINE_BYTES, "{sent} are in flight");

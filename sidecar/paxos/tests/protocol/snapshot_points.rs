@@ -5,10 +5,10 @@ use crate::common::lab::Lab;
 use bytes::Bytes;
 use synod_paxos::space::{SpaceLevel, Volume};
 use synod_paxos::value::{Append, ConsumerOperation, Operation};
-use synod_paxos::{Index, Input, RequestId, limits};
+use synod_paxos::{Index, Input, limits};
 
 fn submit(lab: &mut Lab, request: u64, operation: Operation) {
-    lab.input(1, Input::Command { request: RequestId(request), operation });
+    lab.submit(1, request, operation);
     lab.settle();
     beat(lab, None);
     lab.log.clear();
@@ -40,9 +40,7 @@ fn removing_a_forgotten_consumer_frees_the_log() {
 
 /// Returns members without a retention, on volumes of `size` bytes.
 fn on_volumes_of(size: u64) -> Lab {
-    let mut lab = Lab::new(3, |_, _| {});
-    lab.campaign(1);
-    lab.settle();
+    let mut lab = Lab::with_leader(3);
     lab.input(1, Input::Volume(Volume { level: SpaceLevel::Plenty, free: size, size }));
     lab
 }

@@ -14,14 +14,7 @@ const BEAT: Duration = Duration::from_millis(100);
 
 /// Returns three members that retain 4 entries; the first leads.
 pub(crate) fn trimming() -> Lab {
-    let mut lab = Lab::new(3, |_, disk| {
-        if let Some(genesis) = &mut disk.genesis {
-            genesis.settings.retention.entries = Some(4);
-        }
-    });
-    lab.campaign(1);
-    lab.settle();
-    lab
+    Lab::with_settings(3, |settings| settings.retention.entries = Some(4))
 }
 
 pub(crate) fn beat(lab: &mut Lab, without: Option<u64>) {
@@ -41,13 +34,6 @@ pub(crate) fn fill(lab: &mut Lab, requests: std::ops::Range<u64>, without: Optio
             None => lab.settle(),
         }
         beat(lab, without);
-    }
-}
-
-fn cut_off(lab: &mut Lab, n: u64) {
-    for other in (1..=3).filter(|other| *other != n) {
-        lab.input(other, Input::PeerDisconnected(m(n)));
-        lab.input(n, Input::PeerDisconnected(m(other)));
     }
 }
 
@@ -80,12 +66,12 @@ fn a_consumer_holds_the_trim_back() {
     let consumer =
         |index| Operation::Consumer(ConsumerOperation::Set { name: "reader".into(), index: Index(index) });
     let standing = lab.status(1).first_index;
-    lab.input(1, Input::Command { request: RequestId(90), operation: consumer(standing.0) });
+    lab.submit(1, 90, consumer(standing.0));
     lab.settle();
     fill(&mut lab, 100..140, None);
     assert!(lab.status(1).first_index <= standing.next(), "{:?}", lab.status(1).first_index);
     let end = lab.status(1).last_index;
-    lab.input(1, Input::Command { request: RequestId(91), operation: consumer(end.0) });
+    lab.submit(1, 91, consumer(end.0));
     lab.settle();
     fill(&mut lab, 140..150, None);
     assert!(lab.status(1).first_index > standing.plus(20));
@@ -103,14 +89,12 @@ fn a_consumer_holds_the_trim_back() {
 /// free space at once.
 #[test]
 fn a_log_without_a_retention_has_marks_to_trim_to() {
-    let mut lab = Lab::new(3, |_, _| {});
-    lab.campaign(1);
-    lab.settle();
+    let mut lab = Lab::with_leader(3);
     let payload = bytes::Bytes::from(vec![7; 1 << 20]);
     let entries = |lab: &mut Lab, requests: std::ops::Range<u64>| {
         for request in requests {
             let operation = Operation::Append(Append::plain(vec![payload.clone()]));
-            lab.input(1, Input::Command { request: RequestId(request), operation });
+            lab.submit(1, request, operation);
             lab.settle();
             beat(lab, None);
         }
@@ -125,7 +109,7 @@ fn a_log_without_a_retention_has_marks_to_trim_to() {
     let mut settings = lab.seat(1).node.system().unwrap().settings;
     settings.retention.bytes = Some(5 << 20);
     let operation = Operation::ChangeSettings { expected_version: settings.version, settings };
-    lab.input(1, Input::Command { request: RequestId(900), operation });
+    lab.submit(1, 900, operation);
     lab.settle();
     (0..4).for_each(|_| beat(&mut lab, None));
     for n in 1..=3 {
@@ -141,7 +125,7 @@ fn a_consumer_that_was_removed_is_not_moved_on() {
     fill(&mut lab, 1..4, None);
     let name = || "reader".to_owned();
     let mut command = |request, operation| {
-        lab.input(1, Input::Command { request: RequestId(request), operation });
+        lab.submit(1, request, operation);
         lab.settle();
         lab.seat(1).other.iter().rev().find_map(|output| match output {
             Output::CommandReply { request: of, outcome } if *of == RequestId(request) => {
@@ -173,7 +157,7 @@ fn a_checkpoint_is_for_what_is_applied_and_holds_the_trim_back() {
     let save = |lab: &mut Lab, request: u64, index: u64| {
         let checkpoint = Checkpoint { index: Index(index), length: 1, digest: Digest([1; 32]) };
         let operation = Operation::SaveCheckpoint(checkpoint);
-        lab.input(1, Input::Command { request: RequestId(request), operation });
+        lab.submit(1, request, operation);
         lab.settle();
         let answer = lab.seat(1).other.iter().find_map(|output| match output {
             Output::CommandReply { request: of, outcome } if of.0 == request => Some(outcome.clone()),
@@ -198,7 +182,7 @@ fn a_checkpoint_is_for_what_is_applied_and_holds_the_trim_back() {
 fn a_member_behind_the_trim_takes_a_snapshot() {
     let mut lab = trimming();
     fill(&mut lab, 1..4, None);
-    cut_off(&mut lab, 3);
+    lab.disconnect(3);
     fill(&mut lab, 4..60, Some(3));
     assert!(lab.status(1).trim_through > lab.status(3).chosen_through, "it is needed");
     let promised = lab.status(3).promised;
@@ -225,7 +209,7 @@ fn a_member_behind_the_trim_takes_a_snapshot() {
 fn a_fetch_goes_on_where_a_restart_left_it() {
     let mut lab = trimming();
     fill(&mut lab, 1..4, None);
-    cut_off(&mut lab, 3);
+    lab.disconnect(3);
     fill(&mut lab, 4..60, Some(3));
     let slot = lab.seat(1).disk.trim_through;
     let state = lab.seat(1).disk.snapshots[&slot].clone();
@@ -259,7 +243,7 @@ fn a_fetch_goes_on_where_a_restart_left_it() {
 fn a_fetch_that_nobody_can_go_on_with_is_given_up() {
     let mut lab = trimming();
     fill(&mut lab, 1..4, None);
-    cut_off(&mut lab, 3);
+    lab.disconnect(3);
     fill(&mut lab, 4..60, Some(3));
     let slot = lab.seat(1).disk.trim_through.plus(100);
     let message = SnapshotChunk { slot, total: 9, digest: 9, offset: 0, bytes: "begun".into() };
@@ -321,7 +305,7 @@ fn an_install_keeps_what_was_promised_and_accepted_above() {
 fn an_installed_state_is_the_whole_state() {
     let mut lab = trimming();
     let command = |lab: &mut Lab, request, operation| {
-        lab.input(1, Input::Command { request: RequestId(request), operation });
+        lab.submit(1, request, operation);
         lab.settle();
     };
     command(&mut lab, 80, Operation::Session(SessionOperation::Open));
@@ -439,7 +423,7 @@ fn settle_two(lab: &mut Lab) -> usize {
 fn a_trim_that_waited_is_judged_again() {
     let trims_after = |appends: u64, comes_back: bool| -> usize {
         let mut lab = trimming();
-        cut_off(&mut lab, 3);
+        lab.disconnect(3);
         fill(&mut lab, 1..appends, Some(3));
         lab.input(1, append(appends, None, "entry"));
         let _ = settle_two(&mut lab);
@@ -475,7 +459,7 @@ fn snapshots_are_on_the_disk_and_not_in_memory() {
         name: "forgotten".into(),
         index: lab.status(1).first_index,
     });
-    lab.input(1, Input::Command { request: RequestId(90), operation: consumer });
+    lab.submit(1, 90, consumer);
     lab.settle();
     fill(&mut lab, 100..200, None);
     for n in 1..=3 {

@@ -9,7 +9,7 @@ use synod_paxos::state_machine::{ApplyError, Effect};
 use synod_paxos::status::Role;
 use synod_paxos::value::{Command, ConsumerOperation, Fields, Operation, Origin, Value};
 use synod_paxos::{
-    AdminCommand, Ballot, ElectionSettings, Genesis, Incarnation, Index, Input, RequestId, Settings, Slot,
+    AdminCommand, Ballot, ElectionSettings, Genesis, Incarnation, Index, RequestId, Settings, Slot,
     SystemState,
 };
 
@@ -65,18 +65,16 @@ fn election_bounds_are_checked_at_apply() {
 fn a_log_that_is_stuck_is_led_under_an_override() {
     let stuck = timing(100, 3_600_000);
     let mut lab = Lab::new(3, |_, disk| disk.genesis = Some(genesis(stuck)));
-    lab.campaign(1);
-    lab.settle();
+    lab.elect(1);
     assert_ne!(lab.status(1).role, Role::Leader);
     for n in 1..=3 {
         let now = lab.now;
         lab.seat(n).node.override_election(now, ElectionSettings::default());
     }
-    lab.campaign(1);
-    lab.settle();
+    lab.elect(1);
     assert_eq!(lab.status(1).role, Role::Leader);
     let settings = Settings { election: ElectionSettings::default(), ..genesis(stuck).settings };
-    lab.input(1, Input::Command { request: RequestId(1), operation: change(1, settings) });
+    lab.submit(1, 1, change(1, settings));
     lab.settle();
     let in_force = lab.status(1).settings.map(|settings| settings.election);
     assert_eq!(in_force, Some(ElectionSettings::default()));
@@ -86,13 +84,7 @@ fn a_log_that_is_stuck_is_led_under_an_override() {
 #[test]
 fn a_quiet_log_is_trimmed_by_age() {
     let age = Duration::from_secs(16);
-    let mut lab = Lab::new(3, |_, disk| {
-        if let Some(genesis) = &mut disk.genesis {
-            genesis.settings.retention.age = Some(age);
-        }
-    });
-    lab.campaign(1);
-    lab.settle();
+    let mut lab = Lab::with_settings(3, |settings| settings.retention.age = Some(age));
     for request in 1..=5 {
         lab.input(1, append(request, None, "x"));
         lab.settle();
@@ -118,12 +110,10 @@ fn a_quiet_log_is_trimmed_by_age() {
 #[test]
 fn a_consumer_expires_in_a_quiet_log() {
     let expiry = Duration::from_secs(16);
-    let mut lab = Lab::new(3, |_, _| {});
-    lab.campaign(1);
-    lab.settle();
+    let mut lab = Lab::with_leader(3);
     let operation =
         Operation::Consumer(ConsumerOperation::Lease { name: "reader".into(), index: Index(0), expiry });
-    lab.input(2, Input::Command { request: RequestId(1), operation });
+    lab.submit(2, 1, operation);
     lab.settle();
     let stands = |lab: &mut Lab, n: u64| {
         let system = lab.seat(n).node.system().expect("it belongs to a cluster");
@@ -144,12 +134,10 @@ fn a_consumer_expires_in_a_quiet_log() {
 #[test]
 fn a_consumer_outlives_an_outage() {
     let expiry = Duration::from_secs(16);
-    let mut lab = Lab::new(3, |_, _| {});
-    lab.campaign(1);
-    lab.settle();
+    let mut lab = Lab::with_leader(3);
     let operation =
         Operation::Consumer(ConsumerOperation::Lease { name: "reader".into(), index: Index(0), expiry });
-    lab.input(1, Input::Command { request: RequestId(1), operation });
+    lab.submit(1, 1, operation);
     lab.settle();
     lab.quiet(Duration::from_secs(1));
     for n in [2, 3] {

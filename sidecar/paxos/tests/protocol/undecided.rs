@@ -8,14 +8,6 @@ use synod_paxos::{DurableState, Message};
 
 const LONG: Duration = Duration::from_secs(10);
 
-fn with_leader(members: u64) -> Lab {
-    let mut lab = Lab::new(members, |_, _| {});
-    lab.campaign(1);
-    lab.settle();
-    lab.quiet(Duration::from_secs(1));
-    lab
-}
-
 /// Ends member `n`, whose disk is then as `earlier`, with the rest of its WAL unreadable.
 fn lose_tail(lab: &mut Lab, n: u64, earlier: DurableState) {
     lab.crash(n);
@@ -25,7 +17,8 @@ fn lose_tail(lab: &mut Lab, n: u64, earlier: DurableState) {
 
 /// Members 1 and 2 acknowledge an append while 3 is down. Then both end, and 2 forgets its vote.
 fn with_forgotten_vote() -> Lab {
-    let mut lab = with_leader(3);
+    let mut lab = Lab::with_leader(3);
+    lab.beats(10);
     lab.crash(3);
     let earlier = lab.seat(2).disk.clone();
     lab.input(1, append(1, None, "acknowledged"));
@@ -75,7 +68,8 @@ fn a_voter_that_only_answers_the_handshake_does_not_settle_the_vote() {
 
 #[test]
 fn a_forgotten_promise_is_adopted_before_any_vote() {
-    let mut lab = with_leader(3);
+    let mut lab = Lab::with_leader(3);
+    lab.beats(10);
     let earlier = lab.seat(2).disk.clone();
     lab.campaign(3);
     lab.settle_without(1);
@@ -96,7 +90,8 @@ fn a_forgotten_promise_is_adopted_before_any_vote() {
 #[test]
 fn members_that_are_all_undecided_recover_once_all_are_back() {
     for members in [1, 2, 3, 5] {
-        let mut lab = with_leader(members);
+        let mut lab = Lab::with_leader(members);
+        lab.beats(10);
         lab.input(1, append(1, None, "unacknowledged"));
         lab.sync(1);
         lab.mail.clear();
@@ -116,7 +111,8 @@ fn members_that_are_all_undecided_recover_once_all_are_back() {
 
 #[test]
 fn a_follower_heals_under_its_leader_without_an_election() {
-    let mut lab = with_leader(3);
+    let mut lab = Lab::with_leader(3);
+    lab.beats(10);
     let (earlier, leader) = (lab.seat(2).disk.clone(), lab.status(1).leader);
     lab.input(1, append(1, None, "acknowledged"));
     lab.settle();

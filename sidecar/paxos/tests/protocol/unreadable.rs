@@ -9,9 +9,7 @@ use synod_paxos::messages::Accept;
 use synod_paxos::names::NameError;
 use synod_paxos::status::{MemberState, Role};
 use synod_paxos::value::{CommandError, ConsumerOperation, Operation};
-use synod_paxos::{
-    AdminCommand, Ballot, Index, Input, Message, Notice, Output, Rejection, Reply, RequestId, Row, Slot, row,
-};
+use synod_paxos::{AdminCommand, Ballot, Index, Message, Notice, Output, Rejection, Reply, Row, Slot, row};
 
 /// Returns a value of an unknown version, as an acceptor stores it.
 fn unreadable(slot: u64, ballot: Ballot) -> Row {
@@ -43,19 +41,13 @@ fn add_learner(lab: &mut Lab, member: u64, name: &str) -> Result<(), Rejection> 
     lab.seat(1).other.clear();
     lab.admin(1, AdminCommand::Change { cluster: CLUSTER, expected_version, operation, change });
     lab.settle();
-    let answer = lab.seat(1).other.iter().find_map(|output| match output {
-        Output::AdminReply { outcome, .. } => Some(outcome.clone().map(drop)),
-        _ => None,
-    });
-    answer.expect("every admin call is answered")
+    lab.admin_response(1)
 }
 
 /// A rejected name has no other effect: every member continues, and the leader stays.
 #[test]
 fn a_learners_name_that_no_member_could_read_is_rejected() {
-    let mut lab = Lab::new(3, |_, _| {});
-    lab.campaign(1);
-    lab.settle();
+    let mut lab = Lab::with_leader(3);
     let before = lab.status(1).chosen_through;
     let long = "x".repeat(254);
     for (name, why) in [
@@ -73,12 +65,10 @@ fn a_learners_name_that_no_member_could_read_is_rejected() {
 /// The same rule applies to a consumer's name; a registered one keeps its name.
 #[test]
 fn a_consumers_name_is_under_the_same_rule() {
-    let mut lab = Lab::new(1, |_, _| {});
-    lab.campaign(1);
-    lab.settle();
+    let mut lab = Lab::with_leader(1);
     let mut set = |request: u64, name: &str| {
         let operation = Operation::Consumer(ConsumerOperation::Set { name: name.into(), index: Index(0) });
-        lab.input(1, Input::Command { request: RequestId(request), operation });
+        lab.submit(1, request, operation);
         lab.settle();
         let mut outputs = lab.seat(1).other.iter();
         outputs.find_map(|output| match output {
@@ -154,8 +144,7 @@ fn what_may_be_chosen_is_never_replaced() {
             disk.rows.insert(Slot(1), unreadable(1, old));
         }
     });
-    lab.campaign(1);
-    lab.settle();
+    lab.elect(1);
     assert!(notices(&mut lab, 1).contains(&Notice::Withheld { slot: Slot(1) }));
     assert_eq!(lab.status(1).chosen_through, Slot(0));
     // It must not prevent others, which may be able to read the value, from leading.

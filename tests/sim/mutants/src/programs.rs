@@ -10,7 +10,7 @@ use synod_sim::mutant_table::{Detector, SEEDS, detector};
 /// The test modules that enable the mutant in `SYNOD_MUTANT`, each with its executable.
 const TESTS: &[(&str, &str)] = &[
     ("protocol", "paxos"),
-    ("sessions", "paxos"),
+    ("state_machine", "paxos"),
     ("configurations", "paxos"),
     ("papers", "paxos"),
     ("scripts", "paxos"),
@@ -171,7 +171,7 @@ impl Programs {
 
 /// Options for seeds that can show a bug: a bug of the WAL needs members with the real storage engine.
 fn sweep_options(bug: &str) -> &'static [&'static str] {
-    if bug.contains("journal") || bug.contains("-wal-") { &["--files"] } else { &[] }
+    if bug.split('-').any(|word| word == "wal") { &["--files"] } else { &[] }
 }
 
 /// Returns the first test of a program that fails with the bug.

@@ -1,0 +1,87 @@
+//! The replicated state alone, with a module for each of its machines.
+
+mod consumers;
+mod leaders;
+mod model;
+mod sessions;
+mod settings;
+
+use bytes::Bytes;
+use std::time::Duration;
+use synod_paxos::settings::{Limits, SettingsError};
+use synod_paxos::state_machine::sessions::IdentityRejected;
+use synod_paxos::state_machine::{ApplyError, Effect, Reply};
+use synod_paxos::value::{
+    Append, Command, CommandError, Entry, Fields, Identity, Operation, Origin, SessionOperation, Value,
+};
+use synod_paxos::{
+    Ballot, ClusterId, Genesis, Incarnation, Index, MemberId, RequestId, SessionId, Settings, Slot,
+    SystemState,
+};
+
+const BALLOT: Ballot = Ballot { round: 1, member: MemberId(1) };
+
+fn state(limits: Limits) -> SystemState {
+    state_at(Settings::FORMAT_LEVEL, limits)
+}
+
+fn state_at(level: u32, limits: Limits) -> SystemState {
+    crate::common::mutants::plant();
+    let mut genesis = Genesis::new(ClusterId([1; 16]), [(MemberId(1), "log-0".to_owned())].into());
+    genesis.settings.limits = limits;
+    genesis.settings.format_level = level;
+    SystemState::new(&genesis)
+}
+
+/// Applies a batch with one call. Returns the response and the entries that it added.
+fn apply(
+    state: &mut SystemState,
+    advance: Duration,
+    operation: Operation,
+) -> (Result<Reply, ApplyError>, Vec<Entry>) {
+    let origin = Origin { member: MemberId(1), incarnation: Incarnation(1), request: RequestId(1) };
+    let value = Value::Batch {
+        ballot: BALLOT,
+        advance,
+        fields: Fields::NONE,
+        commands: vec![Command { origin, operation }],
+    };
+    let slot = state.applied.next();
+    match state.apply(slot, &value.encode()) {
+        Ok(Effect::Batch { entries, mut commands, .. }) => (commands.remove(0).result, entries),
+        other => panic!("a batch is applied as one: {other:?}"),
+    }
+}
+
+fn command(state: &mut SystemState, operation: Operation) -> (Result<Reply, ApplyError>, usize) {
+    let (reply, entries) = apply(state, Duration::ZERO, operation);
+    (reply, entries.len())
+}
+
+fn open(state: &mut SystemState) -> SessionId {
+    match command(state, Operation::Session(SessionOperation::Open)).0 {
+        Ok(Reply::SessionOpened(session)) => session,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn append(identity: Identity, expected_index: Option<u64>, text: &str) -> Operation {
+    let entries = vec![Bytes::from(text.to_owned()).into()];
+    Operation::Append(Append { identity, expected_index: expected_index.map(Index), entries })
+}
+
+fn numbered(session: SessionId, sequence: u64) -> Identity {
+    Identity::Session { session, sequence, acknowledged: 0 }
+}
+
+fn keyed(key: &str, minted_at: Option<u64>) -> Identity {
+    Identity::Key { key: Bytes::from(key.to_owned()), minted_at: minted_at.map(Index) }
+}
+
+fn at(index: u64, duplicate: bool) -> Result<Reply, ApplyError> {
+    Ok(Reply::Appended { first: Index(index), last: Index(index), duplicate })
+}
+
+fn rejected(why: IdentityRejected) -> Result<Reply, ApplyError> {
+    Err(ApplyError::Identity(why))
+}
