@@ -68,14 +68,14 @@ pub enum Input {
     FullDisks(BTreeSet<MemberId>),
     /// This member's volume, at the start and whenever its level of free space or its size has changed.
     Volume(Volume),
-    /// A client's call, answered by [`Output::CommandReply`].
+    /// A client's command, answered by [`Output::CommandReply`].
     Command {
         /// Chosen by the driver, unique while this incarnation lives.
         request: RequestId,
         /// The operation that the client asks for.
         operation: Operation,
     },
-    /// The client cancelled a call, a read or an admin call. A call that was not proposed yet never will be.
+    /// The client cancelled a command, a read or an admin command. A command that was not proposed yet never will be.
     Cancel(RequestId),
     /// A client's read, answered by [`Output::ReadReady`].
     Read {
@@ -84,7 +84,7 @@ pub enum Input {
         /// How fresh the read must be.
         consistency: Consistency,
     },
-    /// An administrator's call, answered by [`Output::AdminReply`].
+    /// An administrator's command, answered by [`Output::AdminReply`].
     Admin {
         /// Chosen by the driver, unique while this incarnation lives.
         request: RequestId,
@@ -115,7 +115,7 @@ pub enum Rejection {
         "the deadline passed before the leader had confirmed how far the log reaches: give the read more time"
     )]
     NotConfirmed,
-    /// The call was proposed, and this member can no longer learn whether it is chosen.
+    /// The command was proposed, and this member can no longer learn whether it is chosen.
     #[error("whether it was carried out is not known: it may be, now or a little later")]
     OutcomeUnknown,
     /// Not appended: the last index differs from the expected one.
@@ -124,13 +124,13 @@ pub enum Rejection {
         /// The actual last index.
         tail: Index,
     },
-    /// Not appended: the newest leadership is not the one that the call is fenced to.
+    /// Not appended: the newest leadership is not the one that the command is fenced to.
     #[error("another leadership is the newest, with the fencing epoch {epoch}: whoever leads now may append")]
     Fenced {
         /// The fencing epoch of the newest leadership.
         epoch: Slot,
     },
-    /// Not appended: too many calls are waiting at this member.
+    /// Not appended: too many commands are waiting at this member.
     #[error("too many appends are waiting: slow down and try again")]
     Backpressure,
     /// Not appended: the voters that are up and have disk space are no quorum.
@@ -139,7 +139,7 @@ pub enum Rejection {
          members that are down"
     )]
     QuorumFull,
-    /// Not appended: the call exceeds a limit.
+    /// Not appended: the command exceeds a limit.
     #[error(transparent)]
     Invalid(#[from] CommandError),
     /// Not appended: its session or idempotency key is rejected.
@@ -282,7 +282,7 @@ pub enum Output {
     },
     /// The response to [`Input::Command`].
     CommandReply {
-        /// The call that is answered.
+        /// The command that is answered.
         request: RequestId,
         /// Its result.
         outcome: Result<Reply, Rejection>,
@@ -296,7 +296,7 @@ pub enum Output {
     },
     /// The response to [`Input::Admin`].
     AdminReply {
-        /// The admin call that is answered.
+        /// The admin command that is answered.
         request: RequestId,
         /// Its result.
         outcome: Result<AdminOutcome, Rejection>,
@@ -321,7 +321,7 @@ pub struct Applied {
     pub time: Option<Time>,
     /// The application entries that the slot added to the log.
     pub entries: Vec<Entry>,
-    /// Positions, in the batch, of calls whose entries were not added because they were rejected or duplicates.
+    /// Positions, in the batch, of commands whose entries were not added because they were rejected or duplicates.
     pub skipped: Vec<u32>,
 }
 
@@ -407,7 +407,7 @@ pub enum Notice {
         /// Whether it was received before. Duplicates are counted, but logged only once.
         again: bool,
     },
-    /// A call was rejected just before it was proposed, because its bytes could not be read back unchanged.
+    /// A command was rejected just before it was proposed, because its bytes could not be read back unchanged.
     NotProposed {
         /// The slot that it would have had.
         slot: Slot,

@@ -4,9 +4,9 @@
 pub use crate::types::settings::{BATCH_BYTES, ENTRY_BYTES, SESSION_ROWS};
 use core::time::Duration;
 
-/// Maximum number of entries in one call, and in one slot's batch.
+/// Maximum number of entries in one command, and in one slot's batch.
 pub const BATCH_ENTRIES: usize = 4_096;
-/// Maximum size of an encoded value, in bytes: a full batch in which each entry has its own call with the
+/// Maximum size of an encoded value, in bytes: a full batch in which each entry has its own command with the
 /// longest name or key.
 pub const VALUE_BYTES: usize = BATCH_BYTES + BATCH_ENTRIES * 320 + BATCH_FIELDS_BYTES + 1_024;
 /// Maximum number of headers of one entry.
@@ -15,12 +15,12 @@ pub const HEADERS: usize = 32;
 pub const HEADER_NAME_BYTES: usize = 64;
 /// Maximum length of a header's value, in bytes.
 pub const HEADER_VALUE_BYTES: usize = 1_024;
-/// Maximum number of headers in one call, over all its entries. It bounds the memory that one request can
+/// Maximum number of headers in one command, over all its entries. It bounds the memory that one request can
 /// take.
 pub const CALL_HEADERS: usize = 8_192;
 /// Maximum size of a batch's optional fields, encoded, in bytes.
 pub const BATCH_FIELDS_BYTES: usize = 1_024;
-/// Maximum number of calls of one session whose outcomes are remembered until the client confirms that it has
+/// Maximum number of commands of one session whose outcomes are remembered until the client confirms that it has
 /// them.
 pub const SESSION_WINDOW: usize = 4_096;
 /// Maximum length of an idempotency key, in bytes; the minimum is 1.
@@ -59,7 +59,7 @@ pub const LEARN_BYTES_PER_SECOND: u64 = 40 << 20;
 /// The slowest link, in bytes per second, for which timers allow: half of the 1 MB/s that is promised to
 /// work.
 pub const SLOWEST_LINK: u64 = 512 << 10;
-/// Maximum size of the values that are in flight to one member, in Accepts or forwarded calls that it has not
+/// Maximum size of the values that are in flight to one member, in Accepts or forwarded commands that it has not
 /// answered, in bytes. Further ones wait for a response. A single value that is larger goes alone.
 pub const PIPELINE_BYTES: usize = 8 << 20;
 /// Maximum size of the values that a leader has proposed and that are not known to be chosen, in bytes. Above

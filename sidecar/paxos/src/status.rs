@@ -81,7 +81,7 @@ pub struct Status {
     pub reads_under_lease: u64,
     /// The newest snapshot point whose snapshot is on disk.
     pub snapshot_through: Slot,
-    /// Number of sessions, remembered calls and idempotency keys.
+    /// Number of sessions, remembered commands and idempotency keys.
     pub session_rows: usize,
     /// Number of snapshot points: slots at which every member takes a snapshot, kept until the log is trimmed past them.
     pub snapshot_points: usize,

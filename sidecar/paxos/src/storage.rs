@@ -250,7 +250,7 @@ pub(crate) enum Gated {
     Lease(Duration),
     /// Count this member's promises in full again.
     Decided,
-    /// Answer an administrator's call.
+    /// Answer an administrator's command.
     Admin(RequestId, AdminOutcome),
 }
 

@@ -36,19 +36,19 @@ fn command(operation: Operation) -> Command {
 
 /// Reads a value back, applies it in the slot in which a leader would have proposed it, and reads the state
 /// back.
-fn goes_through(value: &Value) {
+fn round_trips(value: &Value) {
     let bytes = value.encode_checked().unwrap_or_else(|| panic!("not read back: {value:?}"));
     let mut state = SystemState::new(&genesis());
     state.apply(Slot(1), &bytes).unwrap_or_else(|error| panic!("{error}: {value:?}"));
     assert_eq!(SystemState::decode(state.encode()), Ok(state), "{value:?}");
 }
 
-fn goes_through_if_accepted(operation: Operation) -> bool {
+fn round_trips_if_valid(operation: Operation) -> bool {
     let command = command(operation);
     let accepted = command.validate().is_ok();
     if accepted {
         assert_eq!(Command::decode(command.encode()).as_ref(), Ok(&command));
-        goes_through(&Value::Batch {
+        round_trips(&Value::Batch {
             ballot: BALLOT,
             advance: Duration::from_nanos(u64::MAX),
             fields: Fields::timed(Some(Time(u64::MAX))),
@@ -81,28 +81,22 @@ fn odd_names() -> Vec<(String, bool)> {
 }
 
 #[test]
-fn names_are_under_one_rule_everywhere() {
+fn one_rule_validates_all_names() {
     for (name, good) in odd_names() {
         assert_eq!(names::check(&name).is_ok(), good, "{name:?}");
         let index = Index(0);
         assert_eq!(
-            goes_through_if_accepted(Operation::Consumer(ConsumerOperation::Set {
-                name: name.clone(),
-                index
-            })),
+            round_trips_if_valid(Operation::Consumer(ConsumerOperation::Set { name: name.clone(), index })),
             good,
             "{name:?}"
         );
-        goes_through_if_accepted(Operation::Consumer(ConsumerOperation::Advance {
-            name: name.clone(),
-            index,
-        }));
-        goes_through_if_accepted(Operation::Consumer(ConsumerOperation::Remove { name: name.clone() }));
+        round_trips_if_valid(Operation::Consumer(ConsumerOperation::Advance { name: name.clone(), index }));
+        round_trips_if_valid(Operation::Consumer(ConsumerOperation::Remove { name: name.clone() }));
         let change = Change::AddLearner { member: MemberId(9), name: name.clone() };
         let entry = ConfigurationEntry { expected_version: 1, operation: [1; 16], change };
         assert_eq!(entry.validate().is_ok(), good, "{name:?}");
         if good {
-            goes_through(&Value::Configuration(entry));
+            round_trips(&Value::Configuration(entry));
         }
         let mut founding = genesis();
         founding.members.insert(MemberId(9), name.clone());
@@ -114,7 +108,7 @@ fn names_are_under_one_rule_everywhere() {
 }
 
 #[test]
-fn changes_go_through_with_any_numbers() {
+fn configuration_changes_round_trip_with_any_numbers() {
     for number in around(&[]) {
         let member = MemberId(number);
         for change in [
@@ -124,15 +118,15 @@ fn changes_go_through_with_any_numbers() {
         ] {
             for expected_version in [0, 1, number] {
                 let operation = [0xff; 16];
-                goes_through(&Value::Configuration(ConfigurationEntry {
+                round_trips(&Value::Configuration(ConfigurationEntry {
                     expected_version,
                     operation,
                     change: change.clone(),
                 }));
             }
         }
-        goes_through(&Value::Trim { through: Slot(number) });
-        goes_through(&Value::LeaderStart { ballot: Ballot { round: number, member } });
+        round_trips(&Value::Trim { through: Slot(number) });
+        round_trips(&Value::LeaderStart { ballot: Ballot { round: number, member } });
     }
 }
 
@@ -140,7 +134,7 @@ fn changes_go_through_with_any_numbers() {
 fn appends_are_bounded_in_each_field() {
     let append = |identity, expected: Option<u64>, sizes: &[usize]| {
         let entries = sizes.iter().map(|n| Bytes::from(vec![7; *n]).into()).collect();
-        goes_through_if_accepted(Operation::Append(Append {
+        round_trips_if_valid(Operation::Append(Append {
             identity,
             expected_index: expected.map(Index),
             entries,
@@ -179,19 +173,19 @@ fn appends_are_bounded_in_each_field() {
 
 /// Whether an entry with these headers and this payload size is accepted. Accepted entries must pass all
 /// other steps.
-fn takes(headers: BTreeMap<String, String>, payload: usize) -> Result<bool, HeaderError> {
+fn accepts(headers: BTreeMap<String, String>, payload: usize) -> Result<bool, HeaderError> {
     let entry = Entry::new(vec![7; payload].into(), &headers)?;
     assert_eq!(entry.headers(), headers);
     let append = Append { entries: vec![Bytes::from("plain").into(), entry], ..Append::plain(Vec::new()) };
     let fenced = Operation::FencedAppend { fence: Slot(0), append: append.clone() };
-    let taken = goes_through_if_accepted(Operation::Append(append));
-    assert_eq!(goes_through_if_accepted(fenced), taken);
+    let taken = round_trips_if_valid(Operation::Append(append));
+    assert_eq!(round_trips_if_valid(fenced), taken);
     Ok(taken)
 }
 
 #[test]
 fn headers_are_bounded_in_each_field() {
-    let one = |name: String, value: String| takes(BTreeMap::from([(name, value)]), 1);
+    let one = |name: String, value: String| accepts(BTreeMap::from([(name, value)]), 1);
     let bound = limits::HEADER_NAME_BYTES;
     for (bytes, good) in
         [(0, false), (1, true), (bound - 1, true), (bound, true), (bound + 1, false), (300, false)]
@@ -213,44 +207,38 @@ fn headers_are_bounded_in_each_field() {
     let many = |count: usize| (0..count).map(|n| (format!("h{n}"), String::new())).collect();
     let bound = limits::HEADERS;
     for (count, good) in [(1, true), (bound - 1, true), (bound, true), (bound + 1, false), (5_000, false)] {
-        assert_eq!(takes(many(count), 0) == Ok(true), good, "{count} headers");
+        assert_eq!(accepts(many(count), 0) == Ok(true), good, "{count} headers");
     }
     // Headers count with their encoded size; the other entry has five bytes.
     let headers = || BTreeMap::from([("a".to_owned(), "v".repeat(1_000))]);
     let beside = Entry::new(Bytes::new(), &headers()).unwrap().size();
     assert!((1_001..1_020).contains(&beside), "{beside}");
     for (payload, good) in [(0, true), (1, false)] {
-        assert_eq!(takes(headers(), limits::ENTRY_BYTES - 5 - beside + payload), Ok(good));
+        assert_eq!(accepts(headers(), limits::ENTRY_BYTES - 5 - beside + payload), Ok(good));
     }
 }
 
 #[test]
-fn any_time_goes_through_within_the_calendar() {
+fn any_valid_time_round_trips() {
     for number in around(&[Time::LATEST.0]) {
         let fields = Fields::timed(Some(Time(number)));
         let value = Value::Batch { ballot: BALLOT, advance: Duration::ZERO, fields, commands: Vec::new() };
-        goes_through(&value);
-        let kept = (number > 0).then(|| Time(number).min(Time::LATEST));
-        assert_eq!(value.time(), kept);
+        round_trips(&value);
+        let retained = (number > 0).then(|| Time(number).min(Time::LATEST));
+        assert_eq!(value.time(), retained);
     }
 }
 
 #[test]
-fn consumers_sessions_and_checkpoints_take_any_number() {
+fn consumers_sessions_and_checkpoints_round_trip_with_any_numbers() {
     for number in around(&[]) {
         let (index, name) = (Index(number), || "c".to_owned());
-        assert!(goes_through_if_accepted(Operation::Consumer(ConsumerOperation::Set {
+        assert!(round_trips_if_valid(Operation::Consumer(ConsumerOperation::Set { name: name(), index })));
+        assert!(round_trips_if_valid(Operation::Consumer(ConsumerOperation::Advance {
             name: name(),
             index
         })));
-        assert!(goes_through_if_accepted(Operation::Consumer(ConsumerOperation::Advance {
-            name: name(),
-            index
-        })));
-        assert!(goes_through_if_accepted(Operation::Consumer(ConsumerOperation::Seek {
-            name: name(),
-            index
-        })));
+        assert!(round_trips_if_valid(Operation::Consumer(ConsumerOperation::Seek { name: name(), index })));
         let lease = |expiry| Operation::Consumer(ConsumerOperation::Lease { name: name(), index, expiry });
         let bounds = limits::CONSUMER_EXPIRY;
         let nanosecond = Duration::from_nanos(1);
@@ -262,19 +250,19 @@ fn consumers_sessions_and_checkpoints_take_any_number() {
             (*bounds.end() + nanosecond, false),
             (Duration::MAX, false),
         ] {
-            assert_eq!(goes_through_if_accepted(lease(expiry)), good, "{expiry:?}");
+            assert_eq!(round_trips_if_valid(lease(expiry)), good, "{expiry:?}");
         }
-        assert!(goes_through_if_accepted(Operation::Session(SessionOperation::OpenAs {
+        assert!(round_trips_if_valid(Operation::Session(SessionOperation::OpenAs {
             session: SessionId(number)
         })));
-        assert!(goes_through_if_accepted(Operation::Session(SessionOperation::Close {
+        assert!(round_trips_if_valid(Operation::Session(SessionOperation::Close {
             session: SessionId(number)
         })));
         let checkpoint = Checkpoint { index, length: number, digest: Digest([0xff; 32]) };
-        assert!(goes_through_if_accepted(Operation::SaveCheckpoint(checkpoint)));
+        assert!(round_trips_if_valid(Operation::SaveCheckpoint(checkpoint)));
     }
-    assert!(goes_through_if_accepted(Operation::Session(SessionOperation::Open)));
-    assert!(goes_through_if_accepted(Operation::Consumer(ConsumerOperation::Remove { name: "c".into() })));
+    assert!(round_trips_if_valid(Operation::Session(SessionOperation::Open)));
+    assert!(round_trips_if_valid(Operation::Consumer(ConsumerOperation::Remove { name: "c".into() })));
 }
 
 /// Sets one setting after the other to every number around its bounds.
@@ -286,7 +274,7 @@ fn settings_are_bounded_in_each_field() {
         if founds {
             assert_eq!(Genesis::decode(founding.encode()), Ok(founding));
         }
-        let accepted = goes_through_if_accepted(Operation::ChangeSettings { expected_version, settings });
+        let accepted = round_trips_if_valid(Operation::ChangeSettings { expected_version, settings });
         assert_eq!(founds, accepted, "{settings:?}");
         accepted
     };
@@ -337,7 +325,7 @@ fn settings_are_bounded_in_each_field() {
 }
 
 #[test]
-fn a_full_batch_with_the_longest_names_goes_through() {
+fn full_batch_with_the_longest_names_round_trips() {
     let name = "x".repeat(limits::NAME_BYTES);
     let mut commands =
         vec![command(Operation::Append(Append::plain(vec![vec![7; limits::BATCH_BYTES].into()])))];
@@ -345,27 +333,27 @@ fn a_full_batch_with_the_longest_names_goes_through() {
         limits::BATCH_ENTRIES,
         command(Operation::Consumer(ConsumerOperation::Set { name: name.clone(), index: Index(u64::MAX) })),
     );
-    goes_through(&Value::Batch {
+    round_trips(&Value::Batch {
         ballot: BALLOT,
         advance: Duration::ZERO,
         fields: Fields::timed(Some(Time::LATEST)),
         commands,
     });
     let member = |n| (MemberId(n), name.clone());
-    goes_through(&Value::Recovered { members: (1..=limits::MEMBERS as u64).map(member).collect() });
+    round_trips(&Value::Recovered { members: (1..=limits::MEMBERS as u64).map(member).collect() });
 }
 
 proptest! {
     #[test]
-    fn any_name_that_is_accepted_goes_through(name in ".{0,260}") {
+    fn any_valid_name_round_trips(name in ".{0,260}") {
         let index = Index(0);
-        prop_assert_eq!(goes_through_if_accepted(Operation::Consumer(ConsumerOperation::Set { name: name.clone(), index })), names::check(&name).is_ok());
+        prop_assert_eq!(round_trips_if_valid(Operation::Consumer(ConsumerOperation::Set { name: name.clone(), index })), names::check(&name).is_ok());
     }
 }
 
 /// docs: reliability.md, "Bounds": each full table of the replicated state can be freed again.
 #[test]
-fn full_tables_take_more_after_a_removal() {
+fn full_tables_accept_rows_after_a_removal() {
     fn apply(state: &mut SystemState, value: &Value) {
         state.apply(state.applied.next(), &value.encode()).unwrap();
     }

@@ -138,17 +138,17 @@ fn genesis() -> Genesis {
 
 proptest! {
     #[test]
-    fn values_are_read_back(value in value()) {
+    fn values_round_trip(value in value()) {
         prop_assert_eq!(Value::decode(value.encode()), Ok(value));
     }
 
     #[test]
-    fn no_bytes_make_the_value_decoder_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn value_decoder_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
         let _ = Value::decode(Bytes::from(bytes));
     }
 
     #[test]
-    fn a_flipped_or_cut_value_is_rejected_or_another(value in value(), at in any::<prop::sample::Index>(), cut: bool) {
+    fn corrupt_value_never_decodes_as_the_original(value in value(), at in any::<prop::sample::Index>(), cut: bool) {
         let mut bytes = value.encode().to_vec();
         let at = at.index(bytes.len());
         if cut { bytes.truncate(at) } else { bytes[at] ^= 0x40 }
@@ -156,7 +156,7 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_make_the_state_decoder_panic(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
+    fn state_decoder_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..300)) {
         let mut bytes = bytes;
         if let Some(first) = bytes.first_mut() { *first = 1 }
         let _ = SystemState::decode(Bytes::from(bytes.clone()));
@@ -164,7 +164,7 @@ proptest! {
     }
 
     #[test]
-    fn system_state_is_read_back_at_any_point(values in prop::collection::vec(value(), 0..20)) {
+    fn system_state_round_trips_after_every_slot(values in prop::collection::vec(value(), 0..20)) {
         let mut state = SystemState::new(&genesis());
         for (slot, value) in (1..).zip(&values) {
             state.apply(Slot(slot), &value.encode()).expect("values of this program decode");
@@ -175,7 +175,7 @@ proptest! {
     /// The checksum covers cluster, slot, ballot and value, so a misplaced row is not mistaken for
     /// this one (docs: reliability.md, fault 6).
     #[test]
-    fn checksums_tell_places_apart(value in prop::collection::vec(any::<u8>(), 0..50), slot: u64, ballot in ballot()) {
+    fn row_checksum_covers_cluster_slot_and_ballot(value in prop::collection::vec(any::<u8>(), 0..50), slot: u64, ballot in ballot()) {
         let sum = |cluster: u8, slot: u64, ballot: Ballot| row::checksum(ClusterId([cluster; 16]), Slot(slot), ballot, &value);
         let here = sum(1, slot, ballot);
         prop_assert_ne!(here, sum(2, slot, ballot));
@@ -203,7 +203,7 @@ fn an_empty_entry_is_valid_and_a_large_one_is_not() {
 }
 
 #[test]
-fn genesis_is_read_back_and_bounded() {
+fn genesis_round_trips_and_is_bounded() {
     let good = genesis();
     assert_eq!(Genesis::decode(good.encode()), Ok(good.clone()));
     assert_eq!(good.digest(), good.digest());
@@ -226,7 +226,7 @@ fn plain(entries: Vec<Entry>) -> Command {
 
 /// docs: decisions/0040: its time makes an entry without headers at most 3 % larger.
 #[test]
-fn a_time_costs_next_to_nothing() {
+fn entry_time_adds_few_bytes() {
     let now = Some(Time(1_900_000_000_000_000));
     for (bytes, commands) in [(0, 1), (0, 64), (16, 1), (100, 1), (256, 1), (256, 64), (65_536, 1)] {
         let commands = vec![plain(vec![Bytes::from(vec![7; bytes]).into()]); commands];
@@ -245,7 +245,7 @@ fn a_time_costs_next_to_nothing() {
 /// An unknown field of a later version is kept and skipped. It counts against the limits and when content is
 /// compared.
 #[test]
-fn an_unknown_field_is_kept() {
+fn unknown_field_is_preserved() {
     let headers = BTreeMap::from([("a".to_owned(), String::new())]);
     let known = plain(vec![Bytes::from("x").into(), Entry::new(Bytes::from("y"), &headers).unwrap()]);
     let mut bytes = known.encode().to_vec();

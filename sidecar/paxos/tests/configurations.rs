@@ -7,7 +7,7 @@ use synod_paxos::value::Value;
 use synod_paxos::{ClusterId, Genesis, MemberId, Slot, SystemState};
 
 fn history() -> ConfigurationHistory {
-    crate::common::mutants::plant();
+    crate::common::mutants::enable();
     let members = (1..=3).map(|m| (MemberId(m), format!("log-{m}"))).collect();
     let mut genesis = Genesis::new(ClusterId([1; 16]), members);
     genesis.alpha = 8;
@@ -53,7 +53,7 @@ fn a_change_while_one_is_pending_has_no_effect() {
 }
 
 #[test]
-fn an_id_is_used_once() {
+fn member_id_is_never_reused() {
     let mut history = history();
     history.apply(Slot(1), &entry(1, Change::Remove { member: MemberId(3) })).unwrap();
     assert_eq!(
@@ -64,7 +64,7 @@ fn an_id_is_used_once() {
 }
 
 #[test]
-fn the_last_voter_stays() {
+fn last_voter_cannot_be_removed() {
     let mut history = history();
     history.apply(Slot(1), &entry(1, Change::Remove { member: MemberId(1) })).unwrap();
     history.apply(Slot(20), &entry(2, Change::Remove { member: MemberId(2) })).unwrap();
@@ -73,7 +73,7 @@ fn the_last_voter_stays() {
 }
 
 #[test]
-fn learners_make_no_quorum() {
+fn learners_do_not_count_toward_a_quorum() {
     let mut history = history();
     history.apply(Slot(1), &entry(1, add(4))).unwrap();
     let configuration = history.latest();
@@ -83,23 +83,23 @@ fn learners_make_no_quorum() {
 }
 
 #[test]
-fn a_repeat_finds_what_its_operation_made() {
+fn retried_change_finds_its_configuration() {
     let mut history = history();
     history.apply(Slot(1), &entry(1, add(4))).unwrap();
     assert_eq!(history.created_by(&[1; 16]).map(|c| c.version), Some(2));
     assert_eq!(history.created_by(&[9; 16]), None);
-    assert_eq!(history.created_by(&[0; 16]), None, "the genesis is no operation's work");
+    assert_eq!(history.created_by(&[0; 16]), None, "no operation created the genesis");
 }
 
 /// After a recovery, the state of a log whose history of configurations is full can still be decoded.
 #[test]
-fn a_recovery_keeps_the_bound_of_the_history() {
-    crate::common::mutants::plant();
+fn history_stays_bounded_across_a_recovery() {
+    crate::common::mutants::enable();
     let members = (1..=3).map(|m| (MemberId(m), format!("log-{m}"))).collect();
     let genesis = Genesis { alpha: 1, ..Genesis::new(ClusterId([1; 16]), members) };
     let mut state = SystemState::new(&genesis);
-    let kept = synod_paxos::limits::HISTORY as u64;
-    for n in 0..kept {
+    let retained = synod_paxos::limits::HISTORY as u64;
+    for n in 0..retained {
         let change = match n % 2 {
             0 => add(100 + n),
             _ => Change::Remove { member: MemberId(100 + n - 1) },
@@ -107,9 +107,9 @@ fn a_recovery_keeps_the_bound_of_the_history() {
         let value = Value::Configuration(entry(n + 1, change)).encode();
         state.apply(Slot(n + 1), &value).unwrap();
     }
-    assert_eq!(state.configurations.all().len() as u64, kept);
+    assert_eq!(state.configurations.all().len() as u64, retained);
     let members = BTreeMap::from([(MemberId(7), "new".to_owned())]);
-    state.apply(Slot(kept + 1), &Value::Recovered { members }.encode()).unwrap();
-    assert_eq!(state.configurations.all().len() as u64, kept);
+    state.apply(Slot(retained + 1), &Value::Recovered { members }.encode()).unwrap();
+    assert_eq!(state.configurations.all().len() as u64, retained);
     assert_eq!(SystemState::decode(state.encode()).as_ref(), Ok(&state));
 }

@@ -3,6 +3,6 @@
 
 #[test]
 #[ignore = "suite: simulation"]
-fn nothing_gated_leaves_before_its_write() {
+fn persist_before_send_is_enforced_at_compile_time() {
     trybuild::TestCases::new().compile_fail("tests/compile_fail/*.rs");
 }

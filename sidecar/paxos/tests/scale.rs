@@ -38,14 +38,14 @@ fn cancel(request: u64) -> Input {
 /// Passes one input for each request to a member, in one iteration of its loop.
 fn submit(lab: &mut Lab, n: u64, requests: impl Iterator<Item = u64>, input: fn(u64) -> Input) {
     let now = lab.now;
-    requests.for_each(|request| lab.seat(n).node.handle(now, input(request)));
-    lab.take(n);
+    requests.for_each(|request| lab.member(n).node.handle(now, input(request)));
+    lab.drain_outputs(n);
 }
 
 fn responses(lab: &mut Lab, n: u64) -> u64 {
     let is_response =
         |output: &&Output| matches!(output, Output::CommandReply { .. } | Output::ReadReady { .. });
-    lab.seat(n).other.iter().filter(is_response).count() as u64
+    lab.member(n).outputs.iter().filter(is_response).count() as u64
 }
 
 #[test]
@@ -91,10 +91,10 @@ fn reads_take_a_heartbeat_round_each() {
     let mut lab = Lab::new(3, |_, disk| disk.genesis.iter_mut().for_each(|g| g.settings.leases = false));
     lab.elect(1);
     for request in 0..size() {
-        lab.pass(Duration::from_micros(1));
+        lab.advance(Duration::from_micros(1));
         lab.input(1, read(request));
-        assert_eq!(lab.mail_of(|message| matches!(message, Message::Heartbeat(_))), 2);
-        lab.mail.retain(|incoming| incoming.to == m(2));
+        assert_eq!(lab.count_messages(|message| matches!(message, Message::Heartbeat(_))), 2);
+        lab.messages.retain(|incoming| incoming.to == m(2));
         while lab.deliver(|_| true) {}
     }
     assert_eq!(responses(&mut lab, 1), size());

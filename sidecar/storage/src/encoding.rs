@@ -365,7 +365,7 @@ mod tests {
 
     /// Property: a sealed snapshot with any flipped bit is rejected (docs: decisions/0016).
     #[test]
-    fn a_flipped_bit_anywhere_breaks_the_seal() {
+    fn any_flipped_bit_fails_the_snapshot_checksum() {
         let sealed = seal_snapshot(7, b"\x03the state");
         assert_eq!(unseal_snapshot(7, &sealed).ok(), Some(b"\x03the state".as_slice()));
         for bit in 0..sealed.len() * 8 {

@@ -96,7 +96,8 @@ impl Cache {
     /// Returns the number of a fingerprint.
     pub(crate) fn number(&self, print: u128) -> u32 {
         self.with(|tables| {
-            let next = u32::try_from(tables.numbers.len() + 1).expect("memory ends before the numbers do");
+            let next =
+                u32::try_from(tables.numbers.len() + 1).expect("memory runs out before the numbers do");
             *tables.numbers.entry(print).or_insert(next)
         })
     }
@@ -105,7 +106,7 @@ impl Cache {
     pub(crate) fn mail(&self, mut incoming: Incoming) -> Mail {
         let print = Mail::normalize(&mut incoming);
         self.with(|tables| {
-            let next = u32::try_from(tables.mail.len() + 1).expect("memory ends before the numbers do");
+            let next = u32::try_from(tables.mail.len() + 1).expect("memory runs out before the numbers do");
             tables.mail.entry(print).or_insert_with(|| Mail::new(next, incoming)).clone()
         })
     }

@@ -33,7 +33,7 @@ const MASKED: &[&str] = &[
 ];
 
 /// Traces of past events that only rules outside the search read. The incarnation of a member, and what peers
-/// remember of it, must not be listed: a start that waits for every voter may depend on a write of one.
+/// remember of it, must not be listed: a start that waits forevery voter may depend on a write of one.
 const TRACES: &[&str] = &[
     // A timer.
     "waiting_since",
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_not_masked_tells_apart() {
+    fn masked_fields_do_not_change_the_fingerprint() {
         let one = print(1, 2, 3, None);
         assert_eq!(one, print(1, 7, 8, None));
         assert_ne!(one, print(2, 2, 3, None));

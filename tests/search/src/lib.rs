@@ -7,26 +7,26 @@
 //! A state is not a copy of three cores, but a number for each member and for each message in transit. A
 //! member's number represents a fingerprint of its core and disk, and one list of events that leads there,
 //! from which [`member::Member`] rebuilds both. The effect of each event on each member state is computed
-//! once (`known`).
+//! once (`cache`).
 //!
 //! # What is left out, and why nothing is lost by it
 //!
 //! | left out | why |
 //! |---|---|
-//! | copies of a message that is in progress | repeats change nothing: scripts `lost_messages`, and the simulator |
+//! | duplicates of a message | they change nothing: scripts `lost_messages`, and the simulator |
 //! | losing a message | the same as never delivering it: no rule waits for an absence |
 //! | a member that is down for a while | the same as one to which nothing is delivered; so a crash and the next start are one step |
-//! | writes in progress while others act, unless asked for | what waits for a write has not been said, so it may as well be said later; a crash right before each write is a step |
-//! | which life of its sender a message is of | members drop those of earlier lives; here they take them, which is more than can happen |
+//! | writes in progress while others act, unless asked for | a message that waits for a write was not sent, so it may as well be sent later; a crash right before each write is a step |
+//! | the incarnation of a message's sender | members drop messages of earlier incarnations; here they accept them, which is more than can happen |
 //! | time | a timeout is a step that any member may take whenever it likes; only its own clock moves |
 //! | pre-voting | everyone is always willing: safety must not rest on it |
-//! | leases | granted by heartbeats only; they hold promises up, and give none |
-//! | heartbeats, reads, forwarded calls | they choose nothing; `chosen_through` also travels with Accepts |
+//! | leases | granted by heartbeats only; they only delay promises |
+//! | heartbeats, reads, forwarded commands | they choose nothing; `chosen_through` also travels with Accepts |
 //! | the handshake after a restart | it is answered at once; write counters are equal (restored disks: the simulator) |
 //! | slots above the bound | Accepts for them are lost |
 //! | Nacks, unless asked for | they only make a leader stop, which is the same as delivering nothing to it |
 //! | counters of writes, views, timers, random numbers | masked in the fingerprint: no rule of agreement reads them |
-//! | mistakes of the fingerprint | states are told apart by 64 bits of it: of 10 million states, two are taken for one with a chance of 1 in 300,000 |
+//! | hash collisions | states are distinguished by 64 bits of the fingerprint: among 10 million states, two collide with a probability of 1 in 300,000 |
 //!
 //! # Reductions
 //!
@@ -39,11 +39,11 @@
 //!
 //! | reduction | what it does | why nothing is lost by it |
 //! |---|---|---|
-//! | `mail` | throws away a Prepare or Accept below a promise on its receiver's disk, and a response to a candidacy or leadership that is over | promises do not go back, which is a property of every search; no ballot is resumed. What such mail still does is to be answered with a Nack, or to raise the highest round that a member has *seen*: it campaigns above its own promise anyway |
-//! | `mail` | throws away what was tried, changes nothing at its receiver, is answered with nothing new, and never will be | tried on the core itself, writes included, so that a core that does act on it is seen. It stays without effect: Accepted, because a slot leaves flight once and a vote is counted once; a Promise, once its candidate's LeaderStart stands or all slots within the bound are proposed, because from then on it changes only who has promised, which matters where members get a vote (not in these cases); a Prepare at the very ballot that was promised, because what is left of it is its response; an Accept, once nobody crashes any more, because no member forgets |
-//! | `writes` | once nobody crashes any more, what a member writes is durable before anything else happens; what it applied on the way is judged all the same | without crashes a write only makes its messages later, and these may be late anyway. Not with `--slow-disks`, which is the test of that |
-//! | `traces` | takes for one what differs in [`print`]'s `TRACES` | each serves a rule that is left out above: heartbeats, learning from others, when the system state is written |
-//! | `quiet` | tells a member that will not campaign again, and is no proposer or has proposed in every slot within the bound, apart only by its disk, its acceptor, its ballot and the votes for it, and what it applied | it never again sends a Prepare, nor an Accept that is not lost. What is masked is read by candidates, by leaders for new slots, and by clients. Two such members may still differ in their own votes *above* the bound, where nothing can be chosen: of those, not all combinations are seen. Not in `growth`, where a leader may be asked for a change |
+//! | `mail` | discards a Prepare or Accept below a promise on its receiver's disk, and a response to a candidacy or leadership that is over | promises never decrease, which every search checks, and no ballot is resumed. Such a message can only cause a Nack, or raise the highest round that a member has *seen*: it campaigns above its own promise anyway |
+//! | `mail` | discards a message that changes nothing at its receiver and causes no new response, now or later | it is tried on the real core, including writes, so a core that does act on it is noticed. It stays without effect: Accepted, because a slot leaves flight once and a vote is counted once; a Promise, once its candidate's LeaderStart is proposed or all slots within the bound are proposed, because from then on it changes only who has promised, which matters where learners are promoted (not in these cases); a Prepare at the very ballot that was promised, because only its response matters; an Accept, once no crash is left, because no member forgets |
+//! | `writes` | once no crash is left, what a member writes is durable before anything else happens; what it applied on the way is still checked | without crashes a write only makes its messages later, and these may be late anyway. Not with `--slow-disks`, which is the test of that |
+//! | `traces` | treats states as equal that differ only in [`fingerprint`]'s `TRACES` | each serves a rule that is left out above: heartbeats, learning from others, when the system state is written |
+//! | `quiet` | distinguishes a member that will not campaign again, and is no proposer or has proposed in every slot within the bound, only by its disk, its acceptor, its ballot and the votes for it, and what it applied | it never again sends a Prepare, nor an Accept that is not lost. What is masked is read by candidates, by leaders for new slots, and by clients. Two such members may still differ in their own votes *above* the bound, where nothing can be chosen: of those, not all combinations are seen. Not in `growth`, where a leader may be asked for a change |
 //!
 //! # Completed searches
 //!

@@ -50,7 +50,7 @@ struct Arguments {
     /// `text` or `json`
     #[arg(short, long, default_value = "text", value_parser = ["text", "json"])]
     output: String,
-    /// Plant a bug by its name, as in sidecar/paxos/src/mutants.rs
+    /// Enable a mutant by its name, as in sidecar/paxos/src/mutants.rs
     #[cfg(feature = "mutants")]
     #[arg(long)]
     plant: Option<String>,
@@ -71,7 +71,7 @@ pub(crate) fn main() -> anyhow::Result<()> {
     #[cfg(feature = "mutants")]
     if let Some(name) = &arguments.plant {
         let bug = synod_paxos::mutants::Mutant::ALL.iter().find(|bug| bug.name() == name);
-        synod_paxos::mutants::plant(*bug.ok_or_else(|| anyhow::anyhow!("there is no bug named {name}"))?);
+        synod_paxos::mutants::enable(*bug.ok_or_else(|| anyhow::anyhow!("no mutant is named {name}"))?);
     }
     let cases: Vec<Case> = [Case::Leaders, Case::Growth]
         .into_iter()

@@ -263,7 +263,7 @@ impl Member {
         let seed = self.disk.state.member.0 + (self.boots << 32);
         match Node::new(self.disk.state.clone(), self.now, seed) {
             Ok(node) => self.node = node,
-            Err(error) => self.disk.facts.broken = Some(format!("does not start again: {error}")),
+            Err(error) => self.disk.facts.broken = Some(format!("cannot restart: {error}")),
         }
         self.take();
     }

@@ -1,4 +1,4 @@
-//! Plants bugs in the core, one at a time, and checks that the search finds each: a search that cannot fail
+//! Enables mutants in the core, one at a time, and checks that the search finds each: a search that cannot fail
 //! proves nothing. The bugs are compiled into a separate program.
 
 use std::path::{Path, PathBuf};

@@ -99,7 +99,7 @@ fn reductions_hide_nothing_in_later_rounds() {
 /// The same while a member becomes a voter.
 #[test]
 #[ignore = "suite: search"]
-fn reductions_hide_nothing_while_a_member_gets_a_vote() {
+fn reductions_hide_nothing_during_a_promotion() {
     let search = |reductions| checked(Case::Growth, |b| (b.crashes, b.reductions) = (0, reductions));
     let (with, without) = (search(Reductions::ALL), search(Reductions::NONE));
     assert_eq!(with.checked, without.checked);

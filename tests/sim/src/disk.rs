@@ -49,7 +49,7 @@ impl SimDisk {
     /// Returns a violation if the engine cannot create its files.
     pub fn with_files(member: MemberId) -> Result<SimDisk, Violation> {
         let real = RealDisk::new(member);
-        let real = real.or_else(|error| violation("an empty volume takes a member", error.to_string()))?;
+        let real = real.or_else(|error| violation("an empty volume can be opened", error.to_string()))?;
         let mut disk = SimDisk { real: Some(real), ..SimDisk::empty(member) };
         disk.image.state.incarnation = Incarnation(0);
         Ok(disk)
@@ -221,7 +221,7 @@ impl SimDisk {
         let actual = real.snapshot(slot);
         match (&actual, expected) {
             (Some(actual), Some(expected)) if actual != expected => {
-                violation("a snapshot is shown as it was written", format!("that of {slot:?}"))
+                violation("a snapshot is read as it was written", format!("that of {slot:?}"))
             }
             _ => Ok(actual),
         }
@@ -414,7 +414,7 @@ impl SimDisk {
             let intact = row.is_intact(cluster);
             if intact && expected.is_some_and(|expected| expected.is_intact(cluster) && expected != row) {
                 let evidence = format!("{row:?}, written was {expected:?}");
-                return violation("a row is shown as it was written", evidence);
+                return violation("a row is read as it was written", evidence);
             }
             if !intact && self.image.rows.get(&row.slot) == expected {
                 self.image.check_row(row, cluster)?;
@@ -439,7 +439,7 @@ impl SimDisk {
         let chosen = self.image.state.chosen_through;
         let missing = image.range(between).map(|(slot, _)| *slot).find(|slot| *slot > chosen);
         match missing {
-            Some(slot) => violation("no vote is gone without a trace", format!("the row of {slot:?}")),
+            Some(slot) => violation("no vote is lost silently", format!("the row of {slot:?}")),
             None => Ok(()),
         }
     }

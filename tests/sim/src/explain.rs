@@ -17,8 +17,8 @@ const SYMBOLS: &[(char, &str)] = &[
     ('c', "campaigns"),
     ('^', "starts"),
     ('x', "dies"),
-    ('d', "its disk goes wrong"),
-    ('X', "its volume is gone"),
+    ('d', "disk fault"),
+    ('X', "volume lost"),
 ];
 
 /// Returns the time line of a list of steps, with a row per member and a column per span of time.

@@ -50,7 +50,7 @@ impl Image {
                 Ok(())
             }
             expected => {
-                violation("a row is shown as it was written", format!("{row:?}, written was {expected:?}"))
+                violation("a row is read as it was written", format!("{row:?}, written was {expected:?}"))
             }
         }
     }

@@ -20,21 +20,21 @@ use synod_sim::violation::Violation;
 
 /// Runs Synod's consensus core against faulty networks, disks, clocks and processes.
 ///
-/// Every step of a run follows from its seed. If a seed breaks a promise, `explain` shrinks its steps to a
+/// Every step of a run follows from its seed. If a seed violates a property, `explain` shrinks its steps to a
 /// few, and shows them as a time line and a trace.
 #[derive(Parser, Debug)]
 #[command(version, about)]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
-    /// Plant this bug in the core first (only in a build made for that).
+    /// Enable this mutant in the core first (only in a build made for that).
     #[arg(long, global = true)]
     mutant: Option<String>,
 }
 
 #[derive(Subcommand, Debug)]
 enum Command {
-    /// Run many seeds, on all cores, until one breaks a promise.
+    /// Run many seeds, on all cores, until one violates a property.
     Sweep(Sweep),
     /// Run one seed.
     Seed {
@@ -62,7 +62,7 @@ enum Command {
         #[arg(long)]
         events: Option<PathBuf>,
     },
-    /// Repeat the steps of an event file, and show them.
+    /// Replay the steps of an event file, and show them.
     Replay {
         /// An event file from --events.
         file: PathBuf,
@@ -205,20 +205,20 @@ fn explain_seed(seed: u64, timeout: Duration, events: Option<&Path>) -> anyhow::
     silence_panics();
     let outcome = run(seed, Effort::default(), Keep { steps: true, ..Keep::default() });
     let Some(violation) = &outcome.violation else {
-        println!("seed {seed} breaks nothing: {} operations", outcome.operations);
+        println!("seed {seed} passes: {} operations", outcome.operations);
         return Ok(());
     };
     println!("seed {seed}: {}: {}", violation.property, violation.evidence);
     let first = outcome.steps.len();
-    let setup = outcome.setup.clone().context("it broke before its members had started")?;
+    let setup = outcome.setup.clone().context("it failed before its members had started")?;
     let mut failure = Failure { setup, steps: outcome.steps, violation: violation.clone() };
     let bar = ProgressBar::new_spinner();
     let found = find_shorter_run(seed, failure.violation.property, Instant::now() + timeout / 3, &|events| {
-        bar.set_message(format!("it breaks within {events} events"));
+        bar.set_message(format!("it fails within {events} events"));
     });
     bar.finish_and_clear();
     if let Some(found) = found.filter(|found| found.steps.len() < first) {
-        println!("a run of its kind breaks the same in {} steps instead of {first}", found.steps.len());
+        println!("a similar run has the same violation in {} steps instead of {first}", found.steps.len());
         failure = found;
     }
     shrink_and_show(failure, timeout * 2 / 3, events)
@@ -259,7 +259,7 @@ fn show(setup: &Setup, steps: &[Step], violation: Option<&Violation>) -> anyhow:
     match violation {
         Some(violation) => bail!("{}: {}", violation.property, violation.evidence),
         None => {
-            println!("nothing is broken by these steps");
+            println!("these steps violate nothing");
             Ok(())
         }
     }
@@ -284,7 +284,7 @@ fn enable_mutant(bug: Option<&str>) -> anyhow::Result<()> {
     let Some(name) = bug else { return Ok(()) };
     let bug = synod_paxos::mutants::Mutant::ALL.iter().find(|bug| bug.name() == name);
     let bug = bug.with_context(|| format!("no mutant is named {name}"))?;
-    synod_paxos::mutants::enable_mutant(*bug);
+    synod_paxos::mutants::enable(*bug);
     Ok(())
 }
 

@@ -86,7 +86,7 @@ impl Oracle {
                 && *before > time
             {
                 return violation(
-                    "times never go back",
+                    "entry times are monotonic",
                     format!("{index:?} is of {time:?}, the entry in front of it of {before:?}"),
                 );
             }
@@ -94,7 +94,7 @@ impl Oracle {
                 return violation("no duplicates", format!("{payload:?} at {other:?} and at {index:?}"));
             }
             if self.rejected.contains(payload) {
-                return violation("refused means not appended", format!("{payload:?} at {index:?}"));
+                return violation("rejected means not appended", format!("{payload:?} at {index:?}"));
             }
             self.log.insert(index, (entry.clone(), time));
             self.indexes.insert(payload.clone(), index);
@@ -158,7 +158,7 @@ impl Oracle {
             }
             (Operation::Read, Outcome::Read(index)) => {
                 if *index < open.floor {
-                    let evidence = format!("read {index:?} after {:?} had been shown", open.floor);
+                    let evidence = format!("read {index:?} after {:?} had been returned", open.floor);
                     return violation("linearizable reads", evidence);
                 }
                 self.floor = self.floor.max(*index);
@@ -167,7 +167,7 @@ impl Oracle {
                 // The bound is measured by the member's own clock, which is at most 1 % slow.
                 let floor = self.floor_at(open.begun.saturating_sub(bound + bound / 100));
                 if *index < floor {
-                    let evidence = format!("read {index:?}, {floor:?} had been shown {bound} ns before");
+                    let evidence = format!("read {index:?}, {floor:?} had been returned {bound} ns before");
                     return violation("reads of bounded staleness", evidence);
                 }
             }
@@ -202,17 +202,17 @@ impl Oracle {
     ) -> Result<(), Violation> {
         if last.0 + 1 != first.0 + entries.len() as u64 {
             return violation(
-                "a call's entries are neighbours",
+                "the entries of an append are consecutive",
                 format!("{first:?}..{last:?} for {}", entries.len()),
             );
         }
         if first <= open.floor {
             let evidence =
-                format!("{entries:?} at {first:?}, but {:?} had been shown before it began", open.floor);
+                format!("{entries:?} at {first:?}, but {:?} had been returned before it began", open.floor);
             return violation("real-time order", evidence);
         }
         if expected.is_some_and(|expected| expected.next() != first) {
-            return violation("expected_index", format!("{first:?}, expected behind {expected:?}"));
+            return violation("expected_index", format!("{first:?}, expected after {expected:?}"));
         }
         self.floor = self.floor.max(last);
         self.unverified.push((first, entries.to_vec()));
@@ -229,12 +229,12 @@ impl Oracle {
         if let Rejection::UnexpectedIndex { tail } = rejection
             && (expected.is_none_or(|expected| expected == *tail) || *tail < open.floor)
         {
-            return violation("expected_index", format!("refused at tail {tail:?}, expected {expected:?}"));
+            return violation("expected_index", format!("rejected at tail {tail:?}, expected {expected:?}"));
         }
         for Entry { payload, .. } in entries {
             if let Some(index) = self.indexes.get(payload) {
-                let evidence = format!("{payload:?} was refused ({rejection}) and stands at {index:?}");
-                return violation("refused means not appended", evidence);
+                let evidence = format!("{payload:?} was rejected ({rejection}) but is at {index:?}");
+                return violation("rejected means not appended", evidence);
             }
             self.rejected.insert(payload.clone());
         }

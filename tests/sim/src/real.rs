@@ -251,7 +251,7 @@ impl RealDisk {
             }
             (true, false) => Ok(true),
             (false, true) => Ok(false),
-            _ => violation("a commit is there as a whole or not at all", differences(before, &actual)),
+            _ => violation("a commit is atomic", differences(before, &actual)),
         }
     }
 
@@ -373,7 +373,7 @@ pub fn reconcile(model: &mut Model, actual: &BootState, cluster: ClusterId) -> R
     written.extend(expected.snapshots.clone());
     let other = state.snapshots.iter().find(|(slot, bytes)| written.remove(slot).as_ref() != Some(*bytes));
     if let Some((slot, _)) = other {
-        return violation("a snapshot is shown as it was written", format!("that of {slot:?}"));
+        return violation("a snapshot is read as it was written", format!("that of {slot:?}"));
     }
     model.unread = written;
     model.state.snapshots = state.snapshots.clone();
@@ -385,7 +385,7 @@ pub fn reconcile(model: &mut Model, actual: &BootState, cluster: ClusterId) -> R
     for slot in missing {
         // The core detects missing rows in the prefix that is known to be chosen.
         if slot > model.state.chosen_through {
-            return violation("no vote is gone without a trace", format!("the row of {slot:?}"));
+            return violation("no vote is lost silently", format!("the row of {slot:?}"));
         }
         model.lose(slot);
     }
@@ -425,5 +425,5 @@ fn differences(expected: &DurableState, actual: &DurableState) -> String {
             state.fenced,
         )
     };
-    format!("acknowledged {}; shown {}", text(expected), text(actual))
+    format!("acknowledged {}; found {}", text(expected), text(actual))
 }

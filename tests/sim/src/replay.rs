@@ -1,4 +1,4 @@
-//! Repeats a list of steps, from a file or from memory.
+//! Replays a list of steps, from a file or from memory.
 //!
 //! An event file consists of JSON lines: the setup first, then one step per line.
 

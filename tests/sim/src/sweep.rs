@@ -154,5 +154,5 @@ fn run_and_sample(seed: u64, effort: Effort) -> Outcome {
 pub fn parse_time(text: &str) -> Result<Duration, String> {
     let seconds = || text.parse().ok().map(Duration::from_secs);
     let time = parse_duration(text).or_else(seconds);
-    time.ok_or_else(|| format!("{text} is no time: write it as in 90s, 10m or 1h"))
+    time.ok_or_else(|| format!("{text} is not a duration: write it like 90s, 10m or 1h"))
 }

@@ -425,8 +425,8 @@ impl World {
         };
         self.trace.step(self.now, 10, id.0, request.0);
         self.trace.line(self.now, || match &command {
-            AdminCommand::Initialize(_) => format!("{id:?} is told to form the cluster"),
-            other => format!("{id:?} is told {other:?}"),
+            AdminCommand::Initialize(_) => format!("{id:?} gets Initialize"),
+            other => format!("{id:?} gets {other:?}"),
         });
         self.input(id, Input::Admin { request, command })?;
         Ok(self.is_running(id))

@@ -1,6 +1,6 @@
-//! Plants a bug in the core, and checks that the simulator explains the violation.
+//! Enables a mutant in the core, and checks that the simulator explains the violation.
 //!
-//! The bugs are compiled into a separate program. `tests/sim/mutants` plants the others.
+//! The bugs are compiled into a separate program. `tests/sim/mutants` enables the others.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -37,7 +37,7 @@ fn failing_seed(program: &Path, bug: &str) -> Option<String> {
 /// The failure of a seed is shrunk to a shorter list of steps with the same violation, which can be repeated.
 #[test]
 #[ignore = "suite: mutants"]
-fn a_failure_is_shrunk_to_steps_that_show_it() {
+fn failure_is_shrunk_to_a_reproducer() {
     const BUG: &str = "inference-with-at-least-for-equal";
     let program = build();
     let named = failing_seed(&program, BUG).expect("the bug is caught");

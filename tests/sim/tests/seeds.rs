@@ -6,14 +6,14 @@ use synod_sim::sweep::{Report, Seeds, sweep};
 
 /// Properties: those of `synod_sim::invariants` and of the oracle (docs: reliability.md, "Layers of testing", 2).
 #[test]
-fn a_short_fixed_range_of_seeds_breaks_nothing() {
+fn first_500_seeds_pass() {
     sweep_from_first_seed(500);
 }
 
 /// The same over enough seeds to reach every kind of fault.
 #[test]
 #[ignore = "suite: simulation"]
-fn a_fixed_range_of_seeds_breaks_nothing() {
+fn first_4000_seeds_pass() {
     let unreached = sweep_from_first_seed(4_000).unreached;
     assert!(unreached.is_empty(), "never reached: {unreached:?}");
 }
@@ -58,7 +58,7 @@ fn seeds_differ() {
 fn an_event_file_replays_to_the_same_trace() {
     for seed in 1..=40 {
         let outcome = run(seed, Effort::default(), Keep { steps: true, ..Keep::default() });
-        let setup = outcome.setup.expect("a run that began");
+        let setup = outcome.setup.expect("the run has a setup");
         let file = write_events(&setup, &outcome.steps).unwrap();
         let (read_setup, steps) = read_events(&file).unwrap();
         assert_eq!((&read_setup, &steps), (&setup, &outcome.steps), "seed {seed}");

@@ -37,7 +37,7 @@ fn genesis(format_level: u32) -> Write {
     Write::Genesis(genesis)
 }
 
-/// A member whose journal is in use, and its state.
+/// A member whose WAL is in use, and its state.
 fn member(disk: &Disk) -> (Opened, DurableState) {
     member_at(disk, Settings::FORMAT_LEVEL)
 }
@@ -94,7 +94,7 @@ proptest! {
     /// order, whether it went through the WAL or past it (docs: protocol.md, "Acceptor": "on disk
     /// before the answer leaves").
     #[test]
-    fn whatever_was_committed_is_there_after_a_kill(commits in vec((vec(writes(), 1..5), any::<bool>()), 1..40), level in 5..7_u32) {
+    fn commits_survive_a_kill(commits in vec((vec(writes(), 1..5), any::<bool>()), 1..40), level in 5..7_u32) {
         let disk = Disk::default();
         let (mut opened, mut state) = member_at(&disk, level);
         for (writes, tidies) in commits {
@@ -161,7 +161,7 @@ fn an_unreadable_last_record_is_undecided() {
     }
 }
 
-/// A write of which only some sectors reached the disk was never acknowledged, and holds up nothing.
+/// A write of which only some sectors reached the disk was never acknowledged, and blocks nothing.
 #[test]
 fn a_torn_write_is_dropped() {
     let disk = Disk::default();
@@ -181,7 +181,7 @@ fn a_torn_write_is_dropped() {
     }
 }
 
-/// Damage where no record of this run can be holds up nothing, and is repaired before the files are used again.
+/// Damage where no record of this run can be blocks nothing, and is repaired before the files are used again.
 #[test]
 fn damage_to_unused_sectors_is_harmless() {
     let disk = Disk::default();
@@ -319,9 +319,9 @@ fn the_previous_format_fails_for_a_lost_record() {
     }
 }
 
-/// A missing journal is not taken for an empty one. After a clean stop it is not needed.
+/// A missing WAL is not taken for an empty one. After a clean stop it is not needed.
 #[test]
-fn a_missing_wal_is_told_unless_the_stop_was_clean() {
+fn missing_wal_is_an_error_unless_the_stop_was_clean() {
     let disk = Disk::default();
     let (opened, states) = three_records(&disk);
     let without = |disk: &Disk| {
@@ -362,7 +362,7 @@ fn a_kill_while_records_are_moved_loses_none() {
 
 /// Reused files still contain records from an earlier run of the member, which are never applied.
 #[test]
-fn records_of_an_earlier_life_are_not_taken_for_this_ones() {
+fn records_of_an_earlier_run_are_not_replayed() {
     let disk = Disk::default();
     let (opened, states) = three_records(&disk);
     drop(opened);
@@ -398,16 +398,16 @@ fn killed_directory() -> (tempfile::TempDir, DurableState) {
 
 /// Offline tools report that a killed member's disk lacks entries, and find them in a copy.
 #[test]
-fn a_copy_of_a_killed_members_disk_has_what_its_wal_has() {
+fn offline_copy_replays_the_wal() {
     let ((killed, state), copy) = (killed_directory(), tempfile::tempdir().unwrap());
     assert!(matches!(Offline::open(killed.path(), None), Err(StorageError::Unclean { .. })));
     let offline = Offline::open(killed.path(), Some(copy.path())).unwrap();
     assert_eq!((offline.state(Rows::All).unwrap().rows, offline.wal_gap().unwrap()), (state.rows, None));
 }
 
-/// A corrupt journal stops the member, but not the offline tools. Their copy can never vote.
+/// A corrupt WAL stops the member, but not the offline tools. Their copy can never vote.
 #[test]
-fn a_copy_of_a_corrupt_wal_has_what_is_intact_and_reports_the_gap() {
+fn offline_copy_salvages_a_corrupt_wal_and_reports_the_gap() {
     let ((killed, mut state), copy) = (killed_directory(), tempfile::tempdir().unwrap());
     for name in ["journal-0", "journal-1"] {
         std::fs::write(killed.path().join("log").join(name), []).unwrap();

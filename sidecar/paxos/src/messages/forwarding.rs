@@ -1,56 +1,56 @@
-//! Clients' calls on their way to the leader.
+//! Clients' commands on their way to the leader.
 
 use crate::types::{Ballot, Incarnation, Index, RequestId, SessionId};
 use alloc::string::String;
 use bytes::Bytes;
 
-/// Forwards a client's call to the leader.
+/// Forwards a client's command to the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Forward {
-    /// The sender's id of the call.
+    /// The sender's id of the command.
     pub request: RequestId,
-    /// The ballot of the leader that should take the call; under any other ballot it is rejected.
+    /// The ballot of the leader that should take the command; under any other ballot it is rejected.
     pub ballot: Ballot,
-    /// Number of the call among those that the sender forwarded under this ballot, from 1 and without a gap.
-    /// With it the leader takes a call only once, even if it is sent again after a broken connection.
+    /// Number of the command among those that the sender forwarded under this ballot, from 1 and without a gap.
+    /// With it the leader takes a command only once, even if it is sent again after a broken connection.
     pub sequence: u64,
     /// The encoded [`crate::value::Call`].
     pub command: Bytes,
 }
 
-/// The outcome of a forwarded call.
+/// The outcome of a forwarded command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ForwardReply {
-    /// The receiver's id of the call.
+    /// The receiver's id of the command.
     pub request: RequestId,
     /// The receiver's incarnation: request ids start over with each.
     pub incarnation: Incarnation,
-    /// The ballot under which the call was forwarded.
+    /// The ballot under which the command was forwarded.
     pub ballot: Ballot,
-    /// What became of the call.
+    /// What became of the command.
     pub outcome: ForwardOutcome,
 }
 
-/// The outcome of a forwarded call. The member that forwarded it learns all other outcomes when it applies the
+/// The outcome of a forwarded command. The member that forwarded it learns all other outcomes when it applies the
 /// slot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ForwardOutcome {
-    /// The call was applied and appended entries.
+    /// The command was applied and appended entries.
     Appended {
         /// The index of the first entry.
         first: Index,
         /// The index of the last entry.
         last: Index,
-        /// Whether the call is a duplicate of an earlier one, whose indexes these are.
+        /// Whether the command is a duplicate of an earlier one, whose indexes these are.
         duplicate: bool,
     },
-    /// The call was applied and opened this session.
+    /// The command was applied and opened this session.
     SessionOpened(SessionId),
-    /// The call was applied and rejected, because the last index differs from the expected one.
+    /// The command was applied and rejected, because the last index differs from the expected one.
     UnexpectedIndex {
         /// The actual last index.
         tail: Index,
     },
-    /// The leader took the call under that ballot and never proposed it: nothing was appended.
+    /// The leader took the command under that ballot and never proposed it: nothing was appended.
     Rejected(String),
 }

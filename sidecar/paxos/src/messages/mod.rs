@@ -28,7 +28,7 @@ use core::fmt;
 pub enum Lane {
     /// Small, urgent messages.
     Control,
-    /// Accepts, their responses and forwarded calls.
+    /// Accepts, their responses and forwarded commands.
     Data,
     /// Promise chunks, learnt rows and snapshots.
     Bulk,
@@ -78,7 +78,7 @@ messages! {
 }
 
 impl Message {
-    /// Bytes of values, calls and snapshots in the message; everything else in it is small.
+    /// Bytes of values, commands and snapshots in the message; everything else in it is small.
     pub fn value_bytes(&self) -> usize {
         match self {
             Message::Accept(accept) => accept.value.len(),

@@ -59,8 +59,8 @@ pub struct Heartbeat {
     /// The member from which the receiver should fetch if it has much to learn: the least busy one that has
     /// the data.
     pub source: Option<MemberId>,
-    /// The receiver's incarnation, and the sequence number of its last forwarded call that the leader has
-    /// taken under this ballot. The receiver need not send calls up to it again.
+    /// The receiver's incarnation, and the sequence number of its last forwarded command that the leader has
+    /// taken under this ballot. The receiver need not send commands up to it again.
     pub taken: Option<(Incarnation, u64)>,
     /// The highest counters that the leader has seen of each other member of the newest configuration.
     pub counters: Vec<(MemberId, Counters)>,

@@ -22,9 +22,9 @@ const WITH_FIELDS: u8 = 16;
 /// Entries that share a slot and get consecutive indexes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Append {
-    /// How duplicates of this call are detected.
+    /// How duplicates of this command are detected.
     pub identity: Identity,
-    /// The last index that the client expects before the call, if any; checked at apply.
+    /// The last index that the client expects before the command, if any; checked at apply.
     pub expected_index: Option<Index>,
     /// At least one entry.
     pub entries: Vec<Entry>,
@@ -222,7 +222,7 @@ impl SystemState {
     ) -> Result<Outcome, ApplyError> {
         let tail = self.last_index;
         // A fence above the newest leadership belongs to a log that was lost, or is invented. It must not
-        // admit calls of every leadership until the log reaches that slot.
+        // admit commands of every leadership until the log reaches that slot.
         let newest = self.newest_leader().map_or(Slot(0), |(slot, _)| slot);
         if fence.is_some_and(|fence| fence != newest) {
             return Err(ApplyError::Fenced { epoch: self.fencing_epoch() });

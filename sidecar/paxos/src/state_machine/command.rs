@@ -180,7 +180,7 @@ impl Command {
         Command::decode(self.encode()).is_ok_and(|read| read == *self)
     }
 
-    /// Encodes the call alone, as it is forwarded.
+    /// Encodes the command alone, as it is forwarded.
     pub fn encode(&self) -> Bytes {
         let mut w = Writer::with_capacity(self.encoded_bytes());
         self.write(&mut w);
@@ -190,7 +190,7 @@ impl Command {
     /// Decodes the output of [`Call::encode`].
     ///
     /// # Errors
-    /// Returns an error if the bytes are not a call within its bounds.
+    /// Returns an error if the bytes are not a command within its bounds.
     pub fn decode(bytes: Bytes) -> Result<Command, DecodeError> {
         let mut r = Reader::new(bytes);
         let command = Command::read(&mut r)?;

@@ -117,7 +117,7 @@ pub enum Effect {
     None,
     /// A leader may serve requests under this ballot.
     LeaderStart(Ballot),
-    /// The calls of a batch were applied.
+    /// The commands of a batch were applied.
     Batch {
         /// The index of the first added entry.
         first: Index,
@@ -125,9 +125,9 @@ pub enum Effect {
         time: Option<Time>,
         /// The added entries.
         entries: Vec<Entry>,
-        /// Positions in the batch, from 0, of calls whose entries were not added.
+        /// Positions in the batch, from 0, of commands whose entries were not added.
         skipped: Vec<u32>,
-        /// One outcome for each call.
+        /// One outcome for each command.
         commands: Vec<CommandOutcome>,
     },
     /// A configuration entry was applied.
@@ -266,11 +266,11 @@ impl SystemState {
         self.checkpoints.as_slice().last().map_or(consumer, |newest| newest.index.min(consumer))
     }
 
-    /// Checks a call against the applied state, without changing it. A call that is out of bounds or certain
+    /// Checks a command against the applied state, without changing it. A command that is out of bounds or certain
     /// to be rejected need not be proposed.
     ///
     /// # Errors
-    /// Returns an error if the call is out of bounds or exceeds the limits in force.
+    /// Returns an error if the command is out of bounds or exceeds the limits in force.
     pub fn check_command(&self, command: &Command) -> Result<(), CommandError> {
         command.validate()?;
         match command.operation.as_append() {

@@ -8,10 +8,10 @@ use crate::settings::{Settings, SettingsError};
 use crate::types::{Incarnation, Index, MemberId, RequestId, SessionId, Slot};
 use alloc::string::String;
 
-/// The member and request that a call came from. That member answers the client when the call is applied.
+/// The member and request that a command came from. That member answers the client when the command is applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Origin {
-    /// The member that took the call from the client.
+    /// The member that took the command from the client.
     pub member: MemberId,
     /// The member's incarnation at that time: request ids start over with each.
     pub incarnation: Incarnation,
@@ -19,16 +19,16 @@ pub struct Origin {
     pub request: RequestId,
 }
 
-/// The outcome of one call of an applied slot.
+/// The outcome of one command of an applied slot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommandOutcome {
-    /// The member and request that answer the call.
+    /// The member and request that answer the command.
     pub origin: Origin,
     /// The response.
     pub result: Result<Reply, ApplyError>,
 }
 
-/// The response to an applied call.
+/// The response to an applied command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reply {
     /// The entries are in the log.
@@ -37,7 +37,7 @@ pub enum Reply {
         first: Index,
         /// The index of the last entry.
         last: Index,
-        /// Whether the call is a duplicate of an earlier one, which appended the entries.
+        /// Whether the command is a duplicate of an earlier one, which appended the entries.
         duplicate: bool,
     },
     /// The session is open.
@@ -58,7 +58,7 @@ pub enum Reply {
     CheckpointReplaced,
 }
 
-/// Why an applied call changed nothing.
+/// Why an applied command changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ApplyError {
     /// The last index differs from the expected one.
@@ -67,7 +67,7 @@ pub enum ApplyError {
         /// The actual last index.
         tail: Index,
     },
-    /// The newest leadership is not the one that the call is fenced to.
+    /// The newest leadership is not the one that the command is fenced to.
     #[error("another leadership is the newest, with the fencing epoch {epoch}: whoever leads now may append")]
     Fenced {
         /// The fencing epoch of the newest leadership.
@@ -105,13 +105,13 @@ pub enum ApplyError {
     },
 }
 
-/// Why a call with an identity was rejected.
+/// Why a command with an identity was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IdentityRejected {
     /// The session expired, was closed, or never existed.
     #[error("the session is not known (any more): what it had in flight may or may not have been appended")]
     SessionExpired,
-    /// An earlier call of the session is missing.
+    /// An earlier command of the session is missing.
     #[error("the session's next call has number {expected}: send that one first")]
     SequenceGap {
         /// The next expected number.
@@ -139,10 +139,10 @@ pub enum IdentityRejected {
     TooManySessions,
 }
 
-/// Why a call is rejected before it reaches the log.
+/// Why a command is rejected before it reaches the log.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CommandError {
-    /// The call has no entries.
+    /// The command has no entries.
     #[error("a call needs at least one entry (an empty entry is fine)")]
     Empty,
     /// An entry is too large.
@@ -155,7 +155,7 @@ pub enum CommandError {
         /// The limit in force, in bytes.
         limit: usize,
     },
-    /// The call is too large.
+    /// The command is too large.
     #[error(
         "the call is over its limits, {} entries and {limit} bytes, with {entries} and {bytes}: split it into several requests",
         limits::BATCH_ENTRIES
@@ -174,7 +174,7 @@ pub enum CommandError {
         /// Its length in bytes.
         bytes: usize,
     },
-    /// The sequence number is 0; a session's calls are numbered from 1.
+    /// The sequence number is 0; a session's commands are numbered from 1.
     #[error("the calls of a session are numbered from 1")]
     Sequence,
     /// The headers exceed a limit.

@@ -61,19 +61,19 @@ impl SessionOperation {
     }
 }
 
-/// How duplicate calls are detected (docs: protocol.md, "Sessions: exactly once").
+/// How duplicate commands are detected (docs: protocol.md, "Sessions: exactly once").
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Identity {
-    /// A duplicate cannot be detected, so Synod never sends such a call again.
+    /// A duplicate cannot be detected, so Synod never sends such a command again.
     #[default]
     None,
     /// By its sequence number in a session.
     Session {
         /// The session.
         session: SessionId,
-        /// 1 for the session's first call, raised by 1 with each.
+        /// 1 for the session's first command, raised by 1 with each.
         sequence: u64,
-        /// The client has the outcomes of all calls up to this one, so they may be forgotten.
+        /// The client has the outcomes of all commands up to this one, so they may be forgotten.
         acknowledged: u64,
     },
     /// By a key that the client chose.
@@ -86,7 +86,7 @@ pub enum Identity {
     },
 }
 
-/// The outcome of an append, remembered if the call has an identity.
+/// The outcome of an append, remembered if the command has an identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
     /// The entries were appended at these indexes.
@@ -111,18 +111,18 @@ struct CachedOutcome {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Session {
-    /// Log time of the session's last call.
+    /// Log time of the session's last command.
     used: Duration,
-    /// Sequence number of the session's last call.
+    /// Sequence number of the session's last command.
     last: u64,
-    /// Calls whose outcomes the client has not yet confirmed.
+    /// Commands whose outcomes the client has not yet confirmed.
     commands: BTreeMap<u64, CachedOutcome>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct KeyRow {
     key: Bytes,
-    /// The last index before the call with this key was applied.
+    /// The last index before the command with this key was applied.
     tail: Index,
     /// Log time of the key's first use.
     used: Duration,
@@ -132,13 +132,13 @@ struct KeyRow {
 /// The result of a lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Lookup {
-    /// The call was not applied before, and may be applied.
+    /// The command was not applied before, and may be applied.
     New,
-    /// The call was applied before, with this outcome.
+    /// The command was applied before, with this outcome.
     Duplicate(Outcome),
 }
 
-/// The table of sessions and keys. Invariant: `rows` counts sessions, their calls and keys. Old keys are
+/// The table of sessions and keys. Invariant: `rows` counts sessions, their commands and keys. Old keys are
 /// evicted first. The table exceeds its limit by at most the sessions' reserve, plus one row per session.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sessions {
@@ -157,12 +157,12 @@ pub struct Sessions {
 }
 
 impl Sessions {
-    /// Number of sessions, remembered calls and keys.
+    /// Number of sessions, remembered commands and keys.
     pub fn rows(&self) -> usize {
         self.rows
     }
 
-    /// Number of rows that cannot be evicted at log time `now`: sessions, their calls, and keys within their horizon.
+    /// Number of rows that cannot be evicted at log time `now`: sessions, their commands, and keys within their horizon.
     pub fn rows_in_use(&self, now: Duration, limits: &Limits) -> usize {
         let Some((&first, _)) = self.keys.first_key_value() else { return self.rows };
         // Keys have consecutive numbers in the order of their age: binary search for the first recent one.
@@ -189,7 +189,7 @@ impl Sessions {
         self.open.len()
     }
 
-    /// Only for a mutant: loses the last call of one session.
+    /// Only for a mutant: loses the last command of one session.
     pub(crate) fn lose_one(&mut self) {
         if let Some(session) = self.open.values_mut().next() {
             session.last = session.last.saturating_sub(1);
@@ -212,7 +212,7 @@ impl Sessions {
         })
     }
 
-    /// Opens a session under `wanted`, a random number from the member that took the call, or else under the
+    /// Opens a session under `wanted`, a random number from the member that took the command, or else under the
     /// next number.
     fn open(&mut self, wanted: Option<SessionId>, context: &Context) -> Result<SessionId, IdentityRejected> {
         self.evict_keys(context, 1);
@@ -260,7 +260,7 @@ impl Sessions {
         }
     }
 
-    /// Looks up a call in the table, without changing it.
+    /// Looks up a command in the table, without changing it.
     pub(super) fn lookup(&self, identity: &Identity, digest: u128) -> Result<Lookup, IdentityRejected> {
         let found = match identity {
             Identity::None => return Ok(Lookup::New),
@@ -305,7 +305,7 @@ impl Sessions {
         session.commands = unacknowledged;
     }
 
-    /// Records the outcome of a call that [`Sessions::lookup`] found new. `context` is the state before the
+    /// Records the outcome of a command that [`Sessions::lookup`] found new. `context` is the state before the
     /// append.
     pub(super) fn remember(
         &mut self,
@@ -325,7 +325,7 @@ impl Sessions {
                 session.commands.insert(*sequence, cached);
                 self.rows += 1;
                 // The table stays within its limit whatever the clients do: the session forgets its oldest
-                // outcome, and a retry of that call is rejected.
+                // outcome, and a retry of that command is rejected.
                 if (full && session.commands.len() > 1) || session.commands.len() > limits::SESSION_WINDOW {
                     session.commands.pop_first();
                     self.rows -= 1;

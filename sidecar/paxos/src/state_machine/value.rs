@@ -45,9 +45,9 @@ pub enum Value {
         /// The leader's ballot.
         ballot: Ballot,
     },
-    /// Clients' calls, in order.
+    /// Clients' commands, in order.
     Batch {
-        /// The ballot of the leader that took the calls. After a LeaderStart of a higher ballot the batch is
+        /// The ballot of the leader that took the commands. After a LeaderStart of a higher ballot the batch is
         /// void (docs: decisions/0002).
         ballot: Ballot,
         /// How far the batch advances log time: the leader's clock since its previous batch. For its first
@@ -55,7 +55,7 @@ pub enum Value {
         advance: Duration,
         /// Optional fields, see [`Value::time`].
         fields: Fields,
-        /// The calls.
+        /// The commands.
         commands: Vec<Command>,
     },
     /// A membership change.
@@ -252,7 +252,7 @@ fn read_commands(r: &mut Reader, count: usize) -> Result<Vec<Command>, DecodeErr
     Ok(commands)
 }
 
-/// Returns the entries that a batch added to the log: all but those of the calls in `skipped`, which are
+/// Returns the entries that a batch added to the log: all but those of the commands in `skipped`, which are
 /// positions in the batch (see [`crate::Applied::skipped`]). Other values add none.
 ///
 /// # Errors

@@ -17,21 +17,21 @@ pub(crate) const CLUSTER: ClusterId = ClusterId([9; 16]);
 const HEARTBEAT: Duration = Duration::from_millis(100);
 
 /// One member: its process, its disk, and its pending writes.
-pub(crate) struct Seat {
+pub(crate) struct TestMember {
     pub(crate) node: Node,
     pub(crate) disk: DurableState,
     pub(crate) writes: VecDeque<WriteBatch>,
     views: BTreeMap<ViewId, BTreeMap<Slot, Row>>,
     pub(crate) applied: Vec<Applied>,
-    pub(crate) other: Vec<Output>,
+    pub(crate) outputs: Vec<Output>,
 }
 
 /// The harness.
 pub(crate) struct Lab {
     pub(crate) now: Instant,
-    pub(crate) seats: BTreeMap<MemberId, Seat>,
+    pub(crate) members: BTreeMap<MemberId, TestMember>,
     /// Messages that were sent and not delivered.
-    pub(crate) mail: VecDeque<Incoming>,
+    pub(crate) messages: VecDeque<Incoming>,
     /// What happened, one line per event, for comparison in scripts.
     pub(crate) log: Vec<String>,
     /// Maximum number of rows per read of a view.
@@ -79,7 +79,7 @@ impl Lab {
             disk.genesis = Some(genesis(members));
             disk.genesis_confirmed = true;
             prepare(m(n), &mut disk);
-            lab.place(disk);
+            lab.start(disk);
         }
         for a in 1..=members {
             for b in (1..=members).filter(|b| *b != a) {
@@ -107,11 +107,11 @@ impl Lab {
 
     /// Returns a harness without members.
     pub(crate) fn empty() -> Lab {
-        crate::common::mutants::plant();
+        crate::common::mutants::enable();
         Lab {
             now: Instant(0),
-            seats: BTreeMap::new(),
-            mail: VecDeque::new(),
+            members: BTreeMap::new(),
+            messages: VecDeque::new(),
             log: Vec::new(),
             chunk_rows: usize::MAX,
             down: BTreeSet::new(),
@@ -120,25 +120,25 @@ impl Lab {
     }
 
     /// Starts a member on a disk whose incarnation is already raised.
-    pub(crate) fn place(&mut self, disk: DurableState) {
+    pub(crate) fn start(&mut self, disk: DurableState) {
         self.starts += 1;
         let member = disk.member;
         let node = Node::new(disk.clone(), self.now, self.starts).expect("a prepared disk is readable");
-        let seat = Seat {
+        let started = TestMember {
             node,
             disk,
             writes: VecDeque::new(),
             views: BTreeMap::new(),
             applied: Vec::new(),
-            other: Vec::new(),
+            outputs: Vec::new(),
         };
-        self.seats.insert(member, seat);
+        self.members.insert(member, started);
     }
 
     /// Ends a member's process. Writes that are not durable are lost; messages that it sent remain in
     /// transit.
     pub(crate) fn crash(&mut self, n: u64) {
-        self.seat(n).writes.clear();
+        self.member(n).writes.clear();
         self.down.insert(m(n));
         for other in self.others(n) {
             self.input(other, Input::PeerDisconnected(m(n)));
@@ -147,11 +147,11 @@ impl Lab {
 
     /// Restarts a member from its disk, and connects it to all others.
     pub(crate) fn restart(&mut self, n: u64) {
-        let mut disk = self.seat(n).disk.clone();
+        let mut disk = self.member(n).disk.clone();
         disk.boot();
-        self.place(disk);
+        self.start(disk);
         self.down.remove(&m(n));
-        self.take(n);
+        self.drain_outputs(n);
         self.connect(n);
     }
 
@@ -170,63 +170,63 @@ impl Lab {
 
     /// Running members.
     pub(crate) fn running(&self) -> Vec<u64> {
-        self.seats.keys().filter(|member| !self.down.contains(member)).map(|member| member.0).collect()
+        self.members.keys().filter(|member| !self.down.contains(member)).map(|member| member.0).collect()
     }
 
-    pub(crate) fn seat(&mut self, n: u64) -> &mut Seat {
-        self.seats.get_mut(&m(n)).expect("the test seated it")
+    pub(crate) fn member(&mut self, n: u64) -> &mut TestMember {
+        self.members.get_mut(&m(n)).expect("the test has started this member")
     }
 
     pub(crate) fn status(&mut self, n: u64) -> synod_paxos::Status {
         let now = self.now;
-        self.seat(n).node.status(now)
+        self.member(n).node.status(now)
     }
 
     /// Passes an input to a member and processes its outputs.
     pub(crate) fn input(&mut self, n: u64, input: Input) {
         let now = self.now;
-        self.seat(n).node.handle(now, input);
-        self.take(n);
+        self.member(n).node.handle(now, input);
+        self.drain_outputs(n);
     }
 
-    pub(crate) fn take(&mut self, n: u64) {
+    pub(crate) fn drain_outputs(&mut self, n: u64) {
         let now = self.now;
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         let chunk_rows = self.chunk_rows;
-        while let Some(output) = self.seat(n).node.poll_output(now) {
+        while let Some(output) = self.member(n).node.poll_output(now) {
             self.log.extend(show::output(n, &output).map(|line| format!("  {line}")));
-            let seat = self.seat(n);
+            let member = self.member(n);
             match output {
-                Output::Send(outgoing) => self.mail.push_back(outgoing.to_incoming()),
-                Output::Persist(batch) => seat.writes.push_back(batch),
+                Output::Send(outgoing) => self.messages.push_back(outgoing.to_incoming()),
+                Output::Persist(batch) => member.writes.push_back(batch),
                 Output::OpenView { view } => {
-                    let rows = seat.disk.rows.clone();
-                    seat.views.insert(view, rows);
+                    let rows = member.disk.rows.clone();
+                    member.views.insert(view, rows);
                 }
                 Output::ReadView { view, from, bytes: _ } => {
-                    let mut left = seat.views[&view].range(from..).map(|(_, r)| r.clone());
+                    let mut left = member.views[&view].range(from..).map(|(_, r)| r.clone());
                     let rows = left.by_ref().take(chunk_rows).collect();
-                    answers.push(Input::ViewRows { view, rows, end: left.next().is_none() });
+                    responses.push(Input::ViewRows { view, rows, end: left.next().is_none() });
                 }
-                Output::CloseView(view) => drop(seat.views.remove(&view)),
+                Output::CloseView(view) => drop(member.views.remove(&view)),
                 Output::ReadSnapshot { slot } => {
-                    let state = seat.disk.snapshots.get(&slot).cloned();
-                    answers.push(Input::SnapshotRead { slot, state });
+                    let state = member.disk.snapshots.get(&slot).cloned();
+                    responses.push(Input::SnapshotRead { slot, state });
                 }
-                Output::Applied(applied) => seat.applied.push(applied),
-                other => seat.other.push(other),
+                Output::Applied(applied) => member.applied.push(applied),
+                other => member.outputs.push(other),
             }
-            self.seat(n).node.check_invariants();
+            self.member(n).node.check_invariants();
         }
-        for answer in answers {
-            self.input(n, answer);
+        for response in responses {
+            self.input(n, response);
         }
     }
 
     /// Makes a member's writes durable, and passes the completion to it.
     pub(crate) fn sync(&mut self, n: u64) {
-        let batches: Vec<WriteBatch> = self.seat(n).writes.drain(..).collect();
-        let disk = &mut self.seat(n).disk;
+        let batches: Vec<WriteBatch> = self.member(n).writes.drain(..).collect();
+        let disk = &mut self.member(n).disk;
         let Ok(completed) = synod_paxos::storage::commit(batches, disk);
         if let Some(completed) = completed {
             self.log.push(format!("{n} has it on disk"));
@@ -236,8 +236,8 @@ impl Lab {
 
     /// Delivers the oldest message that `which` selects. Returns false if there is none.
     pub(crate) fn deliver(&mut self, which: impl Fn(&Incoming) -> bool) -> bool {
-        let Some(at) = self.mail.iter().position(which) else { return false };
-        let incoming = self.mail.remove(at).expect("it was just found");
+        let Some(at) = self.messages.iter().position(which) else { return false };
+        let incoming = self.messages.remove(at).expect("it was just found");
         let to = incoming.to.0;
         if self.running().contains(&to) {
             self.log.push(show::incoming(&incoming));
@@ -250,7 +250,7 @@ impl Lab {
     pub(crate) fn settle(&mut self) {
         loop {
             self.running().into_iter().for_each(|n| self.sync(n));
-            if !self.deliver(|_| true) && self.seats.values().all(|s| s.writes.is_empty()) {
+            if !self.deliver(|_| true) && self.members.values().all(|s| s.writes.is_empty()) {
                 break;
             }
         }
@@ -260,28 +260,28 @@ impl Lab {
     pub(crate) fn settle_without(&mut self, n: u64) {
         loop {
             self.running().into_iter().for_each(|n| self.sync(n));
-            self.mail.retain(|incoming| incoming.to != m(n));
-            if !self.deliver(|_| true) && self.seats.values().all(|s| s.writes.is_empty()) {
+            self.messages.retain(|incoming| incoming.to != m(n));
+            if !self.deliver(|_| true) && self.members.values().all(|s| s.writes.is_empty()) {
                 break;
             }
         }
     }
 
     /// Lets time pass, and ticks every member whose deadline is due.
-    pub(crate) fn pass(&mut self, span: Duration) {
+    pub(crate) fn advance(&mut self, span: Duration) {
         self.now = self.now.after(span);
         for n in self.running() {
-            if self.seat(n).node.next_deadline().is_some_and(|due| due <= self.now) {
+            if self.member(n).node.next_deadline().is_some_and(|due| due <= self.now) {
                 self.input(n, Input::Tick);
             }
         }
     }
 
     /// Lets time pass in small steps, and delivers what the members send meanwhile.
-    pub(crate) fn quiet(&mut self, span: Duration) {
+    pub(crate) fn run_for(&mut self, span: Duration) {
         let end = self.now.after(span);
         while self.now < end {
-            self.pass(HEARTBEAT);
+            self.advance(HEARTBEAT);
             self.settle();
         }
     }
@@ -300,7 +300,7 @@ impl Lab {
 
     /// Lets `count` heartbeat intervals pass, and delivers everything after each.
     pub(crate) fn beats(&mut self, count: u32) {
-        self.quiet(HEARTBEAT * count);
+        self.run_for(HEARTBEAT * count);
     }
 
     /// Lets one heartbeat interval pass with a tick only at member 1, and delivers everything.
@@ -325,7 +325,7 @@ impl Lab {
 
     /// The first response of member `n` to a client's command.
     pub(crate) fn response(&mut self, n: u64, to: u64) -> Option<Result<Reply, Rejection>> {
-        self.seat(n).other.iter().find_map(|output| match output {
+        self.member(n).outputs.iter().find_map(|output| match output {
             Output::CommandReply { request, outcome } if request.0 == to => Some(outcome.clone()),
             _ => None,
         })
@@ -333,7 +333,7 @@ impl Lab {
 
     /// The first response of member `n` to an admin command, without its details.
     pub(crate) fn admin_response(&mut self, n: u64) -> Result<(), Rejection> {
-        let response = self.seat(n).other.iter().find_map(|output| match output {
+        let response = self.member(n).outputs.iter().find_map(|output| match output {
             Output::AdminReply { outcome, .. } => Some(outcome.clone().map(drop)),
             _ => None,
         });
@@ -341,8 +341,8 @@ impl Lab {
     }
 
     /// Number of undelivered messages that `which` selects.
-    pub(crate) fn mail_of(&self, which: impl Fn(&Message) -> bool) -> usize {
-        self.mail.iter().filter(|incoming| which(&incoming.message)).count()
+    pub(crate) fn count_messages(&self, which: impl Fn(&Message) -> bool) -> usize {
+        self.messages.iter().filter(|incoming| which(&incoming.message)).count()
     }
 
     pub(crate) fn admin(&mut self, n: u64, command: AdminCommand) {
@@ -351,7 +351,7 @@ impl Lab {
 }
 
 /// Delivers a message to member `to` as if `from` had sent it in its first incarnation.
-pub(crate) fn tell(lab: &mut Lab, from: u64, to: u64, message: impl Into<Message>) {
+pub(crate) fn inject(lab: &mut Lab, from: u64, to: u64, message: impl Into<Message>) {
     let counters = Counters { incarnation: Incarnation(1), ..Counters::default() };
     let message = message.into();
     lab.input(to, Input::Message(Incoming { cluster: CLUSTER, from: m(from), counters, to: m(to), message }));

@@ -1,9 +1,6 @@
 //! Formats every event in the harness as one short line, for scripts and failing tests.
 
-#![allow(
-    unreachable_patterns,
-    reason = "what the core gains is printed as it is, until it has a line of its own"
-)]
+#![allow(unreachable_patterns, reason = "a new variant is printed with Debug until it has its own format")]
 
 use synod_paxos::configuration::Change;
 use synod_paxos::io::Applied;
@@ -44,7 +41,7 @@ fn message(message: &Message) -> String {
             format!("{word}, promised {promised:?}, chosen {chosen_through:?}")
         }
         Message::Prepare(Prepare { ballot, from, leader_transfer, .. }) => {
-            let why = leader_transfer.map(|b| format!(" handed over by {b:?}")).unwrap_or_default();
+            let why = leader_transfer.map(|b| format!(" transferred by {b:?}")).unwrap_or_default();
             format!("{ballot:?} from {from:?}{why}")
         }
         Message::Promise(Promise { ballot, chunk, last, trim_through, chosen_through, rows, .. }) => {
@@ -129,7 +126,7 @@ fn value(bytes: &bytes::Bytes, under: Ballot) -> String {
     }
 }
 
-/// Returns the entries of a call.
+/// Returns the entries of a command.
 fn entries(command: &Command) -> &[Entry] {
     match &command.operation {
         Operation::Append(append) => &append.entries,
@@ -187,7 +184,7 @@ pub(crate) fn output(member: u64, output: &Output) -> Option<String> {
         Output::LeaderChanged { leader: Some(ballot) } => format!("{member} follows {ballot:?}"),
         Output::LeaderChanged { leader: None } => format!("{member} follows nobody"),
         Output::Notice(notice) => format!("{member} notes: {}", self::notice(notice)),
-        Output::Installed { slot, index } => format!("{member} stands at {slot:?}, {index:?}"),
+        Output::Installed { slot, index } => format!("{member} is at {slot:?}, {index:?}"),
         Output::OpenView { .. }
         | Output::ReadView { .. }
         | Output::CloseView(_)

@@ -1,6 +1,6 @@
 //! T. Chandra, R. Griesemer, J. Redstone: *Paxos Made Live, An Engineering Perspective*, PODC 2007.
 
-use super::{append, elect, lead, rest, settle_among, texts};
+use super::{append, elect, lead, run_heartbeats, settle_among, texts};
 use crate::common::lab::{CLUSTER, Lab, accepted, ballot, m};
 use std::time::Duration;
 use synod_paxos::status::{MemberState, Role};
@@ -28,7 +28,7 @@ fn a_replica_with_a_damaged_file_promises_nothing() {
     elect(&mut lab, 1, &[1, 2, 3]);
     assert_eq!(lab.status(1).role, Role::Leader);
     assert_eq!(texts(&mut lab, 1), ["kept"]);
-    lab.pass(Duration::from_millis(100));
+    lab.advance(Duration::from_millis(100));
     lab.settle();
     assert_eq!(texts(&mut lab, 2), ["kept"]);
 }
@@ -42,8 +42,8 @@ fn a_replica_with_an_empty_disk_has_no_vote() {
     elect(&mut lab, 1, &[1, 2]);
     lab.crash(3);
     let wiped = DurableState::empty(m(33));
-    lab.place(wiped);
-    let digest = lab.seat(1).disk.genesis.as_ref().expect("a founder").digest();
+    lab.start(wiped);
+    let digest = lab.member(1).disk.genesis.as_ref().expect("a founder").digest();
     lab.input(
         33,
         Input::Admin { request: RequestId(1), command: AdminCommand::Join { cluster: CLUSTER, digest } },
@@ -58,7 +58,7 @@ fn a_replica_with_an_empty_disk_has_no_vote() {
     assert_eq!(texts(&mut lab, 1), [] as [&str; 0]);
     assert!(!lab.log.iter().any(|line| line.contains("1>33 Accept")), "{:?}", lab.log);
     settle_among(&mut lab, &[1, 2, 33]);
-    lab.pass(Duration::from_millis(300));
+    lab.advance(Duration::from_millis(300));
     settle_among(&mut lab, &[1, 2, 33]);
     assert_eq!(texts(&mut lab, 1), ["x"]);
 }
@@ -67,20 +67,20 @@ fn a_replica_with_an_empty_disk_has_no_vote() {
 /// instance. Under the old identity that is unsafe (docs: reliability.md, fault 27), so a disk that is behind
 /// what its peers remember is fenced permanently.
 #[test]
-fn a_replica_that_forgot_does_not_rejoin_under_its_old_name() {
+fn wiped_replica_does_not_rejoin_under_its_old_id() {
     let mut lab = Lab::new(3, |_, _| {});
     elect(&mut lab, 1, &[1, 2, 3]);
-    let copy = lab.seat(3).disk.clone();
+    let copy = lab.member(3).disk.clone();
     append(&mut lab, 1, 1, "x");
     lab.settle();
     lab.crash(3);
-    lab.seat(3).disk = copy;
+    lab.member(3).disk = copy;
     lab.restart(3);
     lab.settle();
     assert!(matches!(lab.status(3).state, MemberState::Fenced(_)));
     for request in 2..=20 {
         append(&mut lab, 1, request, "y");
-        lab.pass(Duration::from_millis(100));
+        lab.advance(Duration::from_millis(100));
         lab.settle();
     }
     assert!(matches!(lab.status(3).state, MemberState::Fenced(_)), "however many instances it sees");
@@ -89,7 +89,7 @@ fn a_replica_that_forgot_does_not_rejoin_under_its_old_name() {
 /// Section 5.3, epoch numbers: two requests at one master have the same epoch exactly if it was master in between
 /// without a break; every new mastership has a larger one.
 #[test]
-fn epochs_tell_masterships_apart() {
+fn epochs_distinguish_masterships() {
     let mut lab = Lab::new(3, |_, _| {});
     let mut epochs = Vec::new();
     for (turn, leader) in [1, 1, 2, 1].into_iter().enumerate() {
@@ -103,9 +103,9 @@ fn epochs_tell_masterships_apart() {
         let first = lab.status(leader).fencing_epoch;
         append(&mut lab, leader, 10 + turn as u64, "x");
         lab.settle();
-        assert_eq!(lab.status(leader).fencing_epoch, first, "the same while it leads on");
+        assert_eq!(lab.status(leader).fencing_epoch, first, "unchanged while it leads");
         epochs.push(first);
-        rest(&mut lab, &[1, 2, 3]);
+        run_heartbeats(&mut lab, &[1, 2, 3]);
     }
     assert!(epochs.windows(2).all(|pair| pair[0] < pair[1]), "{epochs:?}");
 }
@@ -123,13 +123,13 @@ fn a_lagging_replica_catches_up_without_consensus() {
     lab.beats(6);
     assert_eq!(texts(&mut lab, 3).len(), 10);
     assert!(lab.log.iter().any(|line| line.contains("Learned")));
-    assert!(!lab.mail.iter().any(|i| matches!(i.message, Message::Prepare(_))));
+    assert!(!lab.messages.iter().any(|i| matches!(i.message, Message::Prepare(_))));
 }
 
 /// Section 5.5, snapshots: if no replica has the log entries that a lagging one needs, it takes a snapshot
 /// from another one and then the rest of the log. Its promise does not change.
 #[test]
-fn a_replica_behind_the_log_takes_a_snapshot_and_the_rest() {
+fn replica_behind_the_log_installs_a_snapshot_and_catches_up() {
     let mut lab = Lab::new(3, |_, disk| {
         if let Some(genesis) = &mut disk.genesis {
             genesis.settings.retention.entries = Some(2);
@@ -141,10 +141,10 @@ fn a_replica_behind_the_log_takes_a_snapshot_and_the_rest() {
     for request in 1..=60 {
         append(&mut lab, 1, request, &format!("v{request}"));
         settle_among(&mut lab, &[1, 2]);
-        lab.pass(Duration::from_millis(100));
+        lab.advance(Duration::from_millis(100));
         settle_among(&mut lab, &[1, 2]);
     }
-    assert!(lab.status(1).trim_through > lab.status(3).chosen_through, "the log begins behind it");
+    assert!(lab.status(1).trim_through > lab.status(3).chosen_through, "the log begins after it");
     lab.restart(3);
     lab.beats(20);
     let (leader, follower) = (lab.status(1), lab.status(3));
@@ -152,6 +152,6 @@ fn a_replica_behind_the_log_takes_a_snapshot_and_the_rest() {
     assert_eq!(follower.promised, promised);
     assert!(lab.log.iter().any(|line| line.contains("SnapshotChunk")), "by a snapshot");
     let chains: Vec<u128> =
-        [1, 3].map(|n| lab.seat(n).node.system().expect("a founder").chain.head).into_iter().collect();
+        [1, 3].map(|n| lab.member(n).node.system().expect("a founder").chain.head).into_iter().collect();
     assert_eq!(chains[0], chains[1], "and its state is the same");
 }

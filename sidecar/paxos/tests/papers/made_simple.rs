@@ -1,6 +1,8 @@
 //! L. Lamport: *Paxos Made Simple*, 2001.
 
-use super::{accept, answer, append, batch, elect, held, prepare, proposals, settle_among, tell, texts};
+use super::{
+    accept, append, batch, elect, inject, prepare, proposals, response, settle_among, stored_row, texts,
+};
 use crate::common::lab::{CLUSTER, Lab, accepted, ballot, m};
 use synod_paxos::messages::Promise;
 use synod_paxos::state_machine::SystemState;
@@ -13,9 +15,9 @@ use synod_paxos::{Message, Row, Slot, row};
 fn p1_the_first_proposal_is_accepted() {
     let mut lab = Lab::new(3, |_, _| {});
     let value = batch("first", ballot(1, 1));
-    tell(&mut lab, 1, 2, accept(ballot(1, 1), 1, &value));
-    assert_eq!(answer(&mut lab, 2), "Accepted");
-    assert_eq!(held(&mut lab, 2, 1), Some((ballot(1, 1), value)));
+    inject(&mut lab, 1, 2, accept(ballot(1, 1), 1, &value));
+    assert_eq!(response(&mut lab, 2), "Accepted");
+    assert_eq!(stored_row(&mut lab, 2, 1), Some((ballot(1, 1), value)));
 }
 
 /// Section 2.2, P1a: "An acceptor can accept a proposal numbered n iff it has not responded to a prepare request
@@ -23,17 +25,17 @@ fn p1_the_first_proposal_is_accepted() {
 #[test]
 fn p1_a_an_accept_below_a_promise_is_rejected_and_no_other() {
     let mut lab = Lab::new(3, |_, _| {});
-    tell(&mut lab, 3, 2, prepare(ballot(2, 3), 1));
-    assert_eq!(answer(&mut lab, 2), "Promise");
+    inject(&mut lab, 3, 2, prepare(ballot(2, 3), 1));
+    assert_eq!(response(&mut lab, 2), "Promise");
     for slot in [1, 7] {
-        tell(&mut lab, 1, 2, accept(ballot(2, 1), slot, &Value::NoOp));
-        assert_eq!(answer(&mut lab, 2), "Nack");
-        assert_eq!(held(&mut lab, 2, slot), None);
+        inject(&mut lab, 1, 2, accept(ballot(2, 1), slot, &Value::NoOp));
+        assert_eq!(response(&mut lab, 2), "Nack");
+        assert_eq!(stored_row(&mut lab, 2, slot), None);
     }
-    tell(&mut lab, 3, 2, accept(ballot(2, 3), 1, &Value::NoOp));
-    assert_eq!(answer(&mut lab, 2), "Accepted", "equal to the promise");
-    tell(&mut lab, 1, 2, accept(ballot(3, 1), 2, &Value::NoOp));
-    assert_eq!(answer(&mut lab, 2), "Accepted", "above the promise");
+    inject(&mut lab, 3, 2, accept(ballot(2, 3), 1, &Value::NoOp));
+    assert_eq!(response(&mut lab, 2), "Accepted", "equal to the promise");
+    inject(&mut lab, 1, 2, accept(ballot(3, 1), 2, &Value::NoOp));
+    assert_eq!(response(&mut lab, 2), "Accepted", "above the promise");
     assert_eq!(lab.status(2).promised, ballot(3, 1));
 }
 
@@ -48,8 +50,8 @@ fn a_prepare_below_a_promise_is_rejected_and_ends_the_proposer() {
     });
     lab.campaign(1);
     settle_among(&mut lab, &[1, 3]);
-    tell(&mut lab, 1, 2, prepare(ballot(1, 1), 1));
-    assert_eq!(lab.mail.iter().filter(|i| matches!(i.message, Message::Nack(_))).count(), 1);
+    inject(&mut lab, 1, 2, prepare(ballot(1, 1), 1));
+    assert_eq!(lab.messages.iter().filter(|i| matches!(i.message, Message::Nack(_))).count(), 1);
     assert!(lab.deliver(|i| matches!(i.message, Message::Nack(_))));
     assert_eq!(lab.status(1).role, Role::Follower);
 }
@@ -86,7 +88,7 @@ fn p2c_the_highest_numbered_proposal_of_a_majority_binds() {
 /// Section 2.2, P2: "If a proposal with value v is chosen, then every higher-numbered proposal that is chosen has
 /// value v": the next leader's majority meets the one that chose.
 #[test]
-fn p2_a_chosen_value_stays() {
+fn p2_a_chosen_value_never_changes() {
     let mut lab = Lab::new(3, |_, _| {});
     elect(&mut lab, 1, &[1, 2]);
     append(&mut lab, 1, 1, "chosen");
@@ -94,7 +96,7 @@ fn p2_a_chosen_value_stays() {
     assert_eq!(texts(&mut lab, 1), ["chosen"]);
     for leader in [3, 2, 3] {
         elect(&mut lab, leader, &[2, 3]);
-        lab.pass(std::time::Duration::from_millis(10));
+        lab.advance(std::time::Duration::from_millis(10));
         settle_among(&mut lab, &[2, 3]);
     }
     assert_eq!(texts(&mut lab, 3), ["chosen"]);
@@ -105,18 +107,18 @@ fn p2_a_chosen_value_stays() {
 #[test]
 fn an_acceptor_remembers_across_a_restart() {
     let mut lab = Lab::new(3, |_, _| {});
-    tell(&mut lab, 1, 2, accept(ballot(1, 1), 1, &batch("kept", ballot(1, 1))));
-    assert_eq!(answer(&mut lab, 2), "Accepted");
-    tell(&mut lab, 3, 2, prepare(ballot(2, 3), 1));
-    assert_eq!(answer(&mut lab, 2), "Promise");
+    inject(&mut lab, 1, 2, accept(ballot(1, 1), 1, &batch("kept", ballot(1, 1))));
+    assert_eq!(response(&mut lab, 2), "Accepted");
+    inject(&mut lab, 3, 2, prepare(ballot(2, 3), 1));
+    assert_eq!(response(&mut lab, 2), "Promise");
     lab.crash(2);
     lab.restart(2);
     lab.settle();
-    tell(&mut lab, 1, 2, accept(ballot(1, 1), 2, &Value::NoOp));
-    assert_eq!(answer(&mut lab, 2), "Nack");
-    tell(&mut lab, 3, 2, prepare(ballot(3, 3), 1));
+    inject(&mut lab, 1, 2, accept(ballot(1, 1), 2, &Value::NoOp));
+    assert_eq!(response(&mut lab, 2), "Nack");
+    inject(&mut lab, 3, 2, prepare(ballot(3, 3), 1));
     lab.sync(2);
-    let reported = lab.mail.iter().find_map(|i| match &i.message {
+    let reported = lab.messages.iter().find_map(|i| match &i.message {
         Message::Promise(Promise { rows, .. }) => Some(rows.clone()),
         _ => None,
     });
@@ -127,7 +129,7 @@ fn an_acceptor_remembers_across_a_restart() {
 /// Section 2.5: "Different proposers choose their numbers from disjoint sets of numbers", and each remembers "the
 /// highest-numbered proposal it has tried to issue": no number is used twice, not even across a restart.
 #[test]
-fn a_number_is_never_used_twice() {
+fn proposal_number_is_never_reused() {
     let mut lab = Lab::new(3, |_, _| {});
     let mut used = Vec::new();
     for _ in 0..3 {

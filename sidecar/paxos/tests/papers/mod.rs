@@ -9,7 +9,7 @@ mod reconciliation;
 mod submissions;
 mod window;
 
-use crate::common::lab::{CLUSTER, Lab, ballot, batch, m, tell};
+use crate::common::lab::{CLUSTER, Lab, ballot, batch, inject, m};
 use synod_paxos::messages::{Accept, Prepare};
 use synod_paxos::value::{Append, Operation, Value};
 use synod_paxos::{Ballot, Message, Slot, row};
@@ -31,15 +31,15 @@ fn append(lab: &mut Lab, at: u64, request: u64, text: &str) {
 }
 
 /// Returns the kind of a member's last undelivered message, and removes its messages from the queue.
-fn answer(lab: &mut Lab, from: u64) -> String {
+fn response(lab: &mut Lab, from: u64) -> String {
     lab.sync(from);
     let kinds: Vec<String> = lab
-        .mail
+        .messages
         .iter()
         .filter(|i| i.from == m(from))
         .map(|i| crate::common::show::kind(&i.message))
         .collect();
-    lab.mail.retain(|i| i.from != m(from));
+    lab.messages.retain(|i| i.from != m(from));
     kinds.join(" ")
 }
 
@@ -57,13 +57,13 @@ fn lead(lab: &mut Lab, n: u64) {
         }
         lab.elect(n);
     }
-    panic!("{n} does not come to lead:\n{}", lab.log.join("\n"));
+    panic!("{n} is not elected:\n{}", lab.log.join("\n"));
 }
 
 /// Lets a leader's followers learn and durably record what is chosen.
-fn rest(lab: &mut Lab, members: &[u64]) {
+fn run_heartbeats(lab: &mut Lab, members: &[u64]) {
     for _ in 0..4 {
-        lab.pass(std::time::Duration::from_millis(100));
+        lab.advance(std::time::Duration::from_millis(100));
         settle_among(lab, members);
     }
 }
@@ -72,8 +72,8 @@ fn rest(lab: &mut Lab, members: &[u64]) {
 fn settle_among(lab: &mut Lab, members: &[u64]) {
     loop {
         members.iter().for_each(|n| lab.sync(*n));
-        lab.mail.retain(|i| members.contains(&i.to.0) && members.contains(&i.from.0));
-        if !lab.deliver(|_| true) && members.iter().all(|n| lab.seat(*n).writes.is_empty()) {
+        lab.messages.retain(|i| members.contains(&i.to.0) && members.contains(&i.from.0));
+        if !lab.deliver(|_| true) && members.iter().all(|n| lab.member(*n).writes.is_empty()) {
             return;
         }
     }
@@ -84,13 +84,13 @@ fn proposals(lab: &mut Lab, to: u64, members: &[u64]) -> Vec<(u64, Value)> {
     let mut proposed = Vec::new();
     loop {
         members.iter().for_each(|n| lab.sync(*n));
-        lab.mail.retain(|i| members.contains(&i.to.0) && members.contains(&i.from.0));
-        for incoming in lab.mail.iter().filter(|i| i.to == m(to)) {
+        lab.messages.retain(|i| members.contains(&i.to.0) && members.contains(&i.from.0));
+        for incoming in lab.messages.iter().filter(|i| i.to == m(to)) {
             if let Message::Accept(Accept { slot, value, .. }) = &incoming.message {
                 proposed.push((slot.0, Value::decode(value.clone()).expect("a value")));
             }
         }
-        if !lab.deliver(|_| true) && members.iter().all(|n| lab.seat(*n).writes.is_empty()) {
+        if !lab.deliver(|_| true) && members.iter().all(|n| lab.member(*n).writes.is_empty()) {
             break;
         }
     }
@@ -100,18 +100,18 @@ fn proposals(lab: &mut Lab, to: u64, members: &[u64]) -> Vec<(u64, Value)> {
 }
 
 fn texts(lab: &mut Lab, n: u64) -> Vec<String> {
-    let entries = lab.seat(n).applied.iter().flat_map(|a| a.entries.clone());
+    let entries = lab.member(n).applied.iter().flat_map(|a| a.entries.clone());
     entries.map(|e| crate::common::show::text(&e.payload)).collect()
 }
 
 /// Returns the ballot and value that a member's disk has in a slot.
-fn held(lab: &mut Lab, n: u64, slot: u64) -> Option<(Ballot, Value)> {
-    let row = lab.seat(n).disk.rows.get(&Slot(slot))?;
+fn stored_row(lab: &mut Lab, n: u64, slot: u64) -> Option<(Ballot, Value)> {
+    let row = lab.member(n).disk.rows.get(&Slot(slot))?;
     Some((row.ballot, Value::decode(row.value.clone()).expect("a value")))
 }
 
 #[test]
-fn the_bench_elects() {
+fn harness_elects_a_leader() {
     let mut lab = Lab::new(3, |_, _| {});
     elect(&mut lab, 1, &[1, 2]);
     assert_eq!(lab.status(1).role, synod_paxos::status::Role::Leader);

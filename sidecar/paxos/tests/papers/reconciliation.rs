@@ -2,7 +2,7 @@
 //! what a new leader finds in slots 0 to 4 of acceptors A1 to A3, and what it does. The text counts slots
 //! from 0, so slot n + 1 here is its slot n.
 
-use super::{batch, lead, proposals, rest, texts};
+use super::{batch, lead, proposals, run_heartbeats, texts};
 use crate::common::lab::{Lab, accepted, ballot};
 use synod_paxos::value::Value;
 use synod_paxos::{DurableState, Message, Slot};
@@ -37,7 +37,7 @@ fn table(knows: &[u64]) -> Lab {
 /// Slots 0 and 1 do not change, because a `chosen_through` of 1 is known. Slot 2 is adopted, slot 3 gets a
 /// no-op, and slot 4 is proposed again although a majority seems to have it.
 #[test]
-fn the_table() {
+fn new_leader_reconciles_the_example_table() {
     let old = ballot(1, 2);
     let mut lab = table(&[1, 2, 3]);
     lab.campaign(1);
@@ -81,7 +81,7 @@ fn a_value_that_no_majority_has_may_be_lost() {
     let proposed = proposals(&mut lab, 3, &[2, 3]);
     assert_eq!(proposed[..3], [(3, Value::NoOp), (4, Value::NoOp), (5, batch("C4", old))]);
     // A1 returns with C2 and campaigns: it learns that a no-op was chosen.
-    rest(&mut lab, &[2, 3]);
+    run_heartbeats(&mut lab, &[2, 3]);
     lead(&mut lab, 1);
     assert_eq!(texts(&mut lab, 1), ["C0", "C1", "C4"]);
 }
@@ -89,7 +89,7 @@ fn a_value_that_no_majority_has_may_be_lost() {
 /// "The new leader must reconcile the log before accepting new commands": an append that arrives early is
 /// proposed after everything that recovery decides.
 #[test]
-fn new_commands_come_behind_recovery() {
+fn new_commands_follow_recovered_slots() {
     let mut lab = table(&[1, 2, 3]);
     lab.campaign(1);
     super::append(&mut lab, 1, 1, "new");
@@ -98,5 +98,5 @@ fn new_commands_come_behind_recovery() {
     assert_eq!(slots, [3, 4, 5, 6, 7]);
     assert!(matches!(&proposed[4].1, Value::Batch { ballot: b, .. } if *b == ballot(2, 1)));
     assert_eq!(texts(&mut lab, 1).last().map(String::as_str), Some("new"));
-    assert_eq!(lab.mail.iter().filter(|i| matches!(i.message, Message::Nack(_))).count(), 0);
+    assert_eq!(lab.messages.iter().filter(|i| matches!(i.message, Message::Nack(_))).count(), 0);
 }

@@ -2,7 +2,7 @@
 //! another one submits at instance 4. Nodes A, B and C are members 1, 2 and 3; 1(A) is ballot 1.1. The first slot
 //! of a leader is its LeaderStart, so instance n is slot n + 1.
 
-use super::{answer, append, elect, prepare, settle_among, tell, texts};
+use super::{append, elect, inject, prepare, response, settle_among, texts};
 use crate::common::lab::{Lab, ballot, m};
 use std::time::Duration;
 use synod_paxos::status::Role;
@@ -42,7 +42,7 @@ fn another_node_interrupts_at_instance_4() {
     }
     assert_eq!(count(&lab, "  1>2 Prepare"), 1);
     // B learns what is chosen, does not hear a leader for a long time, and prepares.
-    lab.pass(Duration::from_millis(100));
+    lab.advance(Duration::from_millis(100));
     settle_among(&mut lab, &[1, 2, 3]);
     lab.campaign(2);
     while lab.deliver(|i| i.to != m(1) && i.from != m(1)) {
@@ -60,7 +60,7 @@ fn another_node_interrupts_at_instance_4() {
     assert_ne!(lab.status(1).role, Role::Leader);
     assert_eq!(texts(&mut lab, 1), ["a1", "a2", "a3"]);
     // To compete it must raise its number.
-    lab.mail.clear();
+    lab.messages.clear();
     lab.campaign(1);
     settle_among(&mut lab, &[1, 3]);
     assert!(lab.status(1).promised > ballot(2, 2));
@@ -105,10 +105,10 @@ fn an_accept_keeps_others_from_submitting() {
     append(&mut lab, 1, 1, "v");
     settle_among(&mut lab, &[1, 2, 3]);
     lab.log.clear();
-    lab.pass(Duration::from_millis(900));
-    lab.mail.clear();
+    lab.advance(Duration::from_millis(900));
+    lab.messages.clear();
     assert_eq!(count(&lab, "PreVote"), 0, "nobody campaigns");
-    lab.pass(Duration::from_millis(2_000));
+    lab.advance(Duration::from_millis(2_000));
     assert!(count(&lab, "PreVote") > 0, "until it has heard nothing for long");
 }
 
@@ -117,11 +117,11 @@ fn an_accept_keeps_others_from_submitting() {
 #[test]
 fn skipping_prepare_needs_the_promise() {
     let mut lab = Lab::new(3, |_, _| {});
-    tell(&mut lab, 2, 3, prepare(ballot(2, 2), 1));
-    assert_eq!(answer(&mut lab, 3), "Promise");
+    inject(&mut lab, 2, 3, prepare(ballot(2, 2), 1));
+    assert_eq!(response(&mut lab, 3), "Promise");
     let value = super::batch("a", ballot(1, 1));
     for slot in 1..=4 {
-        tell(&mut lab, 1, 3, super::accept(ballot(1, 1), slot, &value));
-        assert_eq!(answer(&mut lab, 3), "Nack");
+        inject(&mut lab, 1, 3, super::accept(ballot(1, 1), slot, &value));
+        assert_eq!(response(&mut lab, 3), "Nack");
     }
 }

@@ -1,6 +1,6 @@
 //! The window of α commands: *Paxos Made Simple*, section 3, on getting ahead and on changing the servers.
 
-use super::{answer, append, elect, proposals, rest, settle_among, texts};
+use super::{append, elect, proposals, response, run_heartbeats, settle_among, texts};
 use crate::common::lab::{CLUSTER, Lab, m};
 use synod_paxos::configuration::Change;
 use synod_paxos::messages::Accept;
@@ -20,7 +20,7 @@ fn lab() -> Lab {
 
 /// Returns the slots that were proposed to `to`.
 fn proposed(lab: &Lab, to: u64) -> Vec<u64> {
-    let slots = lab.mail.iter().filter(|i| i.to == m(to)).filter_map(|i| match &i.message {
+    let slots = lab.messages.iter().filter(|i| i.to == m(to)).filter_map(|i| match &i.message {
         Message::Accept(Accept { slot, .. }) => Some(slot.0),
         _ => None,
     });
@@ -30,7 +30,7 @@ fn proposed(lab: &Lab, to: u64) -> Vec<u64> {
 /// "A leader can get α commands ahead": it proposes commands i + 1 to i + α after commands 1 to i are chosen, and
 /// not one more.
 #[test]
-fn a_leader_gets_alpha_commands_ahead_and_no_further() {
+fn leader_runs_at_most_alpha_slots_ahead() {
     let mut lab = lab();
     elect(&mut lab, 1, &[1, 2]);
     let chosen = lab.status(1).chosen_through.0;
@@ -47,7 +47,7 @@ fn a_leader_gets_alpha_commands_ahead_and_no_further() {
 /// "If the leader fails, a gap of up to α - 1 commands could arise": the next leader fills it with no-ops,
 /// and the command after the gap keeps its slot.
 #[test]
-fn a_gap_of_alpha_less_one_is_filled() {
+fn gap_of_alpha_minus_one_is_filled() {
     let mut lab = lab();
     elect(&mut lab, 1, &[1, 2]);
     let first = lab.status(1).chosen_through.0 + 1;
@@ -60,9 +60,9 @@ fn a_gap_of_alpha_less_one_is_filled() {
     assert!(lab.deliver(|i| {
         i.to == m(2) && matches!(i.message, Message::Accept(Accept { slot, .. }) if slot == Slot(last))
     }));
-    assert_eq!(answer(&mut lab, 2), "Accepted");
+    assert_eq!(response(&mut lab, 2), "Accepted");
     lab.crash(1);
-    lab.mail.clear();
+    lab.messages.clear();
     lab.campaign(2);
     let proposed = proposals(&mut lab, 3, &[2, 3]);
     let gap: Vec<_> = (first..last).map(|slot| (slot, Value::NoOp)).collect();
@@ -94,6 +94,6 @@ fn a_change_in_slot_i_governs_from_i_plus_alpha() {
     assert!(proposed(&lab, 2).contains(&(i + ALPHA)));
     settle_among(&mut lab, &[1, 3]);
     assert_eq!(lab.status(1).chosen_through, Slot(i + ALPHA - 1), "a removed server's vote");
-    rest(&mut lab, &[1, 2]);
+    run_heartbeats(&mut lab, &[1, 2]);
     assert_eq!(texts(&mut lab, 1), ["new"]);
 }

@@ -23,53 +23,53 @@ fn fill(lab: &mut Lab, requests: std::ops::Range<u64>, size: usize, without: u64
 /// Delivers all messages except those to `without`. Wherever members report their load, that of `busy` is set
 /// high. Returns the members that were asked for rows, in order.
 fn settle_busy(lab: &mut Lab, busy: u64, without: Option<u64>) -> Vec<u64> {
-    let mut asked = Vec::new();
+    let mut requests = Vec::new();
     loop {
         lab.running().into_iter().for_each(|n| lab.sync(n));
-        lab.mail.retain(|incoming| Some(incoming.to.0) != without);
-        for incoming in &mut lab.mail {
+        lab.messages.retain(|incoming| Some(incoming.to.0) != without);
+        for incoming in &mut lab.messages {
             match &mut incoming.message {
                 Message::HeartbeatReply(HeartbeatReply { load, .. }) => {
                     *load = if incoming.from == m(busy) { 2 } else { 1 }
                 }
-                Message::LearnRequest(_) => asked.push(incoming.to.0),
+                Message::LearnRequest(_) => requests.push(incoming.to.0),
                 _ => {}
             }
         }
         if !lab.deliver(|_| true) {
-            asked.dedup();
-            return asked;
+            requests.dedup();
+            return requests;
         }
     }
 }
 
 /// "off the leader where possible": the member with the lowest load, as each reports it to the leader.
 #[test]
-fn a_member_far_behind_asks_the_one_nearest_to_idle() {
+fn lagging_member_fetches_from_the_least_loaded_peer() {
     for (busy, idle) in [(2, 3), (3, 2)] {
         let mut lab = Lab::with_leader(4);
         lab.disconnect(4);
         fill(&mut lab, 1..100, 10, 4);
         // The leader learns how far and how busy the others are.
         for _ in 0..2 {
-            lab.pass(BEAT);
+            lab.advance(BEAT);
             settle_busy(&mut lab, busy, Some(4));
         }
         lab.connect(4);
-        let mut asked = Vec::new();
+        let mut requests = Vec::new();
         for _ in 0..5 {
-            lab.pass(BEAT);
-            asked.extend(settle_busy(&mut lab, busy, None));
+            lab.advance(BEAT);
+            requests.extend(settle_busy(&mut lab, busy, None));
         }
         assert_eq!(lab.status(4).chosen_through, lab.status(1).chosen_through);
-        assert_eq!(asked, [idle]);
+        assert_eq!(requests, [idle]);
     }
 }
 
 /// Number of messages with rows that were sent to one member since the message queue was emptied.
 fn served(lab: &mut Lab) -> usize {
-    let count = lab.mail_of(|message| matches!(message, Message::Learned(_)));
-    lab.mail.clear();
+    let count = lab.count_messages(|message| matches!(message, Message::Learned(_)));
+    lab.messages.clear();
     count
 }
 
@@ -78,36 +78,36 @@ fn served(lab: &mut Lab) -> usize {
 fn request(lab: &mut Lab, from: u64, retries: u32) {
     let message = Message::LearnRequest(LearnRequest { from: Slot(from), through: Slot(40), retries });
 
-    crate::common::lab::tell(lab, 3, 2, message);
+    crate::common::lab::inject(lab, 3, 2, message);
 }
 
 /// "rate-limited", and only while appends continue.
 #[test]
-fn rows_are_served_at_a_pace_while_appends_go_on() {
+fn catch_up_is_rate_limited_during_appends() {
     let mut lab = Lab::with_leader(3);
     lab.chunk_rows = 1;
     lab.disconnect(3);
-    lab.pass(Duration::from_millis(1));
+    lab.advance(Duration::from_millis(1));
     lab.settle_without(3);
     fill(&mut lab, 1..4, LARGE, 3);
     lab.connect(3);
     lab.settle_without(3);
-    lab.mail.clear();
+    lab.messages.clear();
     request(&mut lab, 2, 0);
     assert_eq!(served(&mut lab), 1, "the first is served at once");
     for _ in 0..3 {
         request(&mut lab, 3, 0);
     }
     assert_eq!(served(&mut lab), 0, "the next one waits");
-    let due = lab.seat(2).node.next_deadline().unwrap();
+    let due = lab.member(2).node.next_deadline().unwrap();
     assert!(due > lab.now && due.since(lab.now) < BEAT / 2, "{due:?}");
-    lab.pass(due.since(lab.now));
-    assert_eq!(served(&mut lab), 1, "asked three times, it is served once when its turn has come");
+    lab.advance(due.since(lab.now));
+    assert_eq!(served(&mut lab), 1, "three requests get one response, when the rate limit allows");
     // No more appends.
     for _ in 0..3 {
-        lab.pass(BEAT);
+        lab.advance(BEAT);
     }
-    lab.mail.clear();
+    lab.messages.clear();
     for turn in 0..9 {
         request(&mut lab, 2 + turn % 2, 0);
         assert_eq!(served(&mut lab), 1);
@@ -116,7 +116,7 @@ fn rows_are_served_at_a_pace_while_appends_go_on() {
 
 /// "each retry is faster".
 #[test]
-fn whoever_fell_behind_again_is_served_faster() {
+fn rate_limit_rises_for_a_member_that_lags_again() {
     let wait = |retries: u32| {
         let mut lab = Lab::with_leader(3);
         lab.chunk_rows = 1;
@@ -124,13 +124,13 @@ fn whoever_fell_behind_again_is_served_faster() {
         fill(&mut lab, 1..4, LARGE, 3);
         lab.connect(3);
         lab.settle_without(3);
-        lab.mail.clear();
+        lab.messages.clear();
         let began = lab.now;
         for turn in 0..20 {
             request(&mut lab, 2 + turn % 2, retries);
             while served(&mut lab) == 0 {
-                let due = lab.seat(2).node.next_deadline().unwrap();
-                lab.pass(due.since(lab.now));
+                let due = lab.member(2).node.next_deadline().unwrap();
+                lab.advance(due.since(lab.now));
             }
             // Appends continue.
             fill(&mut lab, 100..101, 10, 3);
@@ -144,7 +144,7 @@ fn whoever_fell_behind_again_is_served_faster() {
 /// A member that catches up requests no more than its disk can write, so its memory is bounded however fast
 /// others are.
 #[test]
-fn a_slow_disk_holds_back_what_is_asked_for() {
+fn slow_disk_throttles_catch_up_requests() {
     let mut lab = Lab::with_leader(3);
     lab.chunk_rows = 1;
     lab.disconnect(3);
@@ -153,7 +153,7 @@ fn a_slow_disk_holds_back_what_is_asked_for() {
     lab.settle();
     let rounds = |lab: &mut Lab, disk: bool| {
         for _ in 0..10 {
-            lab.pass(BEAT);
+            lab.advance(BEAT);
             loop {
                 [1, 2].into_iter().for_each(|n| lab.sync(n));
                 if disk {

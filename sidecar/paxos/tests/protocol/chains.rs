@@ -17,19 +17,19 @@ fn lab(members: u64, differing: &[u64]) -> Lab {
     lab.beats(4);
     for n in differing {
         // A bug or a faulty disk could leave such a state, which was not produced from this log.
-        let mut disk = lab.seat(*n).disk.clone();
+        let mut disk = lab.member(*n).disk.clone();
         let mut state = SystemState::decode(disk.system.clone()).expect("it was written by a member");
         state.chain.head ^= 1;
         disk.system = state.encode();
         lab.crash(*n);
-        lab.seat(*n).disk = disk;
+        lab.member(*n).disk = disk;
         lab.restart(*n);
         lab.settle();
     }
     lab
 }
 
-fn run_on(lab: &mut Lab) {
+fn keep_appending(lab: &mut Lab) {
     for request in 10..30 {
         for n in lab.running() {
             if lab.status(n).role == Role::Leader {
@@ -42,38 +42,38 @@ fn run_on(lab: &mut Lab) {
 }
 
 #[test]
-fn the_member_that_differs_from_a_quorum_is_fenced() {
+fn diverged_member_is_fenced() {
     for differing in 1..=3 {
         let mut lab = lab(3, &[differing]);
-        run_on(&mut lab);
+        keep_appending(&mut lab);
         for n in 1..=3 {
             let fenced = matches!(lab.status(n).state, MemberState::Fenced(_));
             assert_eq!(fenced, n == differing, "member {n}, {differing} differs: {:?}", lab.status(n).state);
         }
-        assert!(lab.seat(differing).disk.fenced.is_some(), "for ever");
+        assert!(lab.member(differing).disk.fenced.is_some(), "for ever");
     }
 }
 
 #[test]
-fn without_an_agreeing_quorum_everybody_stops_and_nobody_is_fenced() {
+fn all_members_halt_without_an_agreeing_quorum() {
     let mut lab = lab(2, &[2]);
-    run_on(&mut lab);
+    keep_appending(&mut lab);
     for n in 1..=2 {
         assert!(matches!(lab.status(n).state, MemberState::Halted(_)), "{:?}", lab.status(n).state);
-        assert_eq!(lab.seat(n).disk.fenced, None);
+        assert_eq!(lab.member(n).disk.fenced, None);
     }
     lab.input(1, append(99, None, "refused"));
-    assert!(lab.seat(1).writes.is_empty());
+    assert!(lab.member(1).writes.is_empty());
 }
 
 #[test]
-fn members_that_agree_are_left_alone() {
+fn agreeing_members_stay_active() {
     let mut lab = lab(3, &[]);
-    run_on(&mut lab);
+    keep_appending(&mut lab);
     for n in 1..=3 {
         assert_eq!(lab.status(n).state, MemberState::Active);
     }
-    assert!(lab.seat(1).node.system().unwrap().chain.points.len() > 1);
+    assert!(lab.member(1).node.system().unwrap().chain.points.len() > 1);
 }
 
 /// Member 1 alone has chosen the entries 2 and 3, which a quorum has forgotten and replaced. It has restarted and
@@ -82,17 +82,17 @@ fn with_forked_log() -> Lab {
     let mut lab = Lab::with_leader(3);
     lab.input(1, append(1, None, "common"));
     lab.beats(8);
-    let earlier = [2, 3].map(|n| lab.seat(n).disk.clone());
+    let earlier = [2, 3].map(|n| lab.member(n).disk.clone());
     for request in [2, 3] {
         lab.input(1, append(request, None, "only at 1"));
         lab.settle();
     }
     lab.beats(8);
     (1..=3).for_each(|n| lab.crash(n));
-    lab.seat(1).disk.peers.clear();
+    lab.member(1).disk.peers.clear();
     for disk in earlier {
         let n = disk.member.0;
-        lab.seat(n).disk = disk;
+        lab.member(n).disk = disk;
         lab.restart(n);
     }
     lab.beats(60);
@@ -105,7 +105,7 @@ fn with_forked_log() -> Lab {
 }
 
 #[test]
-fn a_forked_member_is_fenced_when_it_connects_and_names_its_own_entries() {
+fn forked_member_is_fenced_on_connect_and_reports_its_entries() {
     let mut lab = with_forked_log();
     lab.beats(4);
     let MemberState::Fenced(why) = lab.status(1).state else { panic!("{:?}", lab.status(1).state) };
@@ -113,16 +113,16 @@ fn a_forked_member_is_fenced_when_it_connects_and_names_its_own_entries() {
 }
 
 #[test]
-fn a_forked_member_answers_no_linearizable_read_before_it_is_fenced() {
+fn forked_member_serves_no_linearizable_read() {
     let mut lab = with_forked_log();
     lab.settle();
     lab.input(1, Input::Read { request: RequestId(9), consistency: Consistency::Linearizable });
     for _ in 0..20 {
-        lab.pass(Duration::from_millis(100));
+        lab.advance(Duration::from_millis(100));
         lab.running().into_iter().for_each(|n| lab.sync(n));
-        while lab.deliver(|mail| !matches!(mail.message, Message::Diverged(_))) {}
+        while lab.deliver(|messages| !matches!(messages.message, Message::Diverged(_))) {}
     }
     assert!(lab.log.iter().any(|line| line.contains("ReadPoint")), "the read has its read point");
     let is_answer = |output: &Output| matches!(output, Output::ReadReady { outcome: Ok(_), .. });
-    assert!(!lab.seat(1).other.iter().any(is_answer));
+    assert!(!lab.member(1).outputs.iter().any(is_answer));
 }

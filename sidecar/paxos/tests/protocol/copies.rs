@@ -14,39 +14,39 @@ fn is_fenced(lab: &mut Lab, n: u64) -> bool {
 fn a_copy_that_starts_beside_the_original_changes_nothing() {
     let mut lab = Lab::with_leader(3);
     lab.beats(10);
-    let before = [1, 3].map(|n| lab.seat(n).disk.clone());
-    let mut disk = lab.seat(2).disk.clone();
+    let before = [1, 3].map(|n| lab.member(n).disk.clone());
+    let mut disk = lab.member(2).disk.clone();
     disk.boot();
     let mut copy = Node::new(disk, lab.now, 99).unwrap();
     [1, 3].into_iter().for_each(|n| copy.handle(lab.now, Input::PeerConnected(m(n))));
     while let Some(output) = copy.poll_output(lab.now) {
         if let Output::Send(outgoing) = output {
-            lab.mail.push_back(outgoing.to_incoming());
+            lab.messages.push_back(outgoing.to_incoming());
         }
     }
-    assert_eq!(lab.mail.len(), 2);
-    lab.quiet(Duration::from_secs(1));
-    assert_eq!([1, 3].map(|n| lab.seat(n).disk.clone()), before);
+    assert_eq!(lab.messages.len(), 2);
+    lab.run_for(Duration::from_secs(1));
+    assert_eq!([1, 3].map(|n| lab.member(n).disk.clone()), before);
     lab.crash(3);
     lab.input(1, append(1, None, "needs the original"));
     // Its first vote is dropped, until it has proved that it still runs.
-    lab.quiet(Duration::from_millis(900));
+    lab.run_for(Duration::from_millis(900));
     assert_eq!(texts(&mut lab, 1), ["needs the original"]);
 }
 
 /// A copy that is up to date and starts while the original is cut off is indistinguishable from a restart.
 #[test]
-fn an_original_whose_copy_took_its_place_is_told() {
+fn original_is_fenced_after_a_copy_supersedes_it() {
     let mut lab = Lab::with_leader(3);
     lab.beats(10);
-    let original = lab.seats.remove(&m(2)).unwrap();
-    lab.place(original.disk.clone());
+    let original = lab.members.remove(&m(2)).unwrap();
+    lab.start(original.disk.clone());
     lab.restart(2);
-    lab.quiet(Duration::from_secs(1));
-    lab.seats.insert(m(2), original);
+    lab.run_for(Duration::from_secs(1));
+    lab.members.insert(m(2), original);
     // The leader is gone, so only its own dropped messages can reveal it.
     lab.crash(1);
-    lab.quiet(Duration::from_secs(5));
+    lab.run_for(Duration::from_secs(5));
     let MemberState::Fenced(why) = lab.status(2).state else { panic!("{:?}", lab.status(2).state) };
     assert!(why.contains("duplicate identity"), "{why}");
 }
@@ -56,14 +56,14 @@ fn an_original_whose_copy_took_its_place_is_told() {
 fn an_old_copy_is_fenced_by_a_follower_after_three_heartbeats() {
     let mut lab = Lab::with_leader(3);
     lab.beats(10);
-    let copy = lab.seat(2).disk.clone();
+    let copy = lab.member(2).disk.clone();
     lab.input(1, append(1, None, "x"));
     lab.settle();
-    lab.quiet(Duration::from_millis(300));
+    lab.run_for(Duration::from_millis(300));
     (1..=3).for_each(|n| lab.crash(n));
-    lab.seat(2).disk = copy;
+    lab.member(2).disk = copy;
     [2, 3].into_iter().for_each(|n| lab.restart(n));
-    lab.quiet(Duration::from_secs(5));
+    lab.run_for(Duration::from_secs(5));
     assert!(is_fenced(&mut lab, 2));
 }
 
@@ -72,6 +72,6 @@ fn idle_members_stop_writing_each_others_counters() {
     let mut lab = Lab::with_leader(3);
     lab.beats(10);
     lab.log.clear();
-    lab.quiet(Duration::from_secs(2));
+    lab.run_for(Duration::from_secs(2));
     assert!(!lab.log.iter().any(|line| line.contains("has it on disk")), "{:#?}", lab.log);
 }

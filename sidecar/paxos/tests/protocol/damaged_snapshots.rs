@@ -1,7 +1,7 @@
 //! Snapshots that are damaged on the disk (docs: storage.md, "The scrubber").
 
 use super::snapshots::{beat, fill, trimming};
-use crate::common::lab::{Lab, m, tell};
+use crate::common::lab::{Lab, inject, m};
 use bytes::Bytes;
 use synod_paxos::messages::{SnapshotChunk, SnapshotRequest};
 use synod_paxos::value::{ConsumerOperation, Operation};
@@ -13,19 +13,19 @@ fn a_damaged_snapshot_is_written_again() {
     let mut lab = trimming();
     fill(&mut lab, 1..20, None);
     let trim = lab.status(2).trim_through;
-    let whole = lab.seats.get_mut(&m(2)).unwrap().disk.snapshots.insert(trim, "damaged".into());
-    let told = |lab: &mut Lab, slot| {
+    let whole = lab.members.get_mut(&m(2)).unwrap().disk.snapshots.insert(trim, "damaged".into());
+    let reported = |lab: &mut Lab, slot| {
         lab.input(2, Input::DamagedSnapshot(slot));
         lab.settle();
-        lab.seat(2).other.iter().any(|output| {
+        lab.member(2).outputs.iter().any(|output| {
             matches!(output, Output::Notice(synod_paxos::Notice::DamagedSnapshot { slot: of, healed: true }) if *of == slot)
         })
     };
-    assert!(told(&mut lab, trim));
-    assert_eq!(lab.seat(2).disk.snapshots.get(&trim), whole.as_ref());
+    assert!(reported(&mut lab, trim));
+    assert_eq!(lab.member(2).disk.snapshots.get(&trim), whole.as_ref());
     // A snapshot that was trimmed in the meantime is not restored.
-    assert!(!told(&mut lab, Slot(1)));
-    assert!(!lab.seat(2).disk.snapshots.contains_key(&Slot(1)));
+    assert!(!reported(&mut lab, Slot(1)));
+    assert!(!lab.member(2).disk.snapshots.contains_key(&Slot(1)));
 }
 
 /// A damaged snapshot that is not in memory is fetched from the disk of any peer.
@@ -40,39 +40,44 @@ fn a_damaged_snapshot_that_is_not_served_heals_from_a_peer() {
     lab.submit(1, 90, consumer);
     lab.settle();
     fill(&mut lab, 100..140, None);
-    let last = *lab.seat(2).disk.snapshots.keys().next_back().unwrap();
+    let last = *lab.member(2).disk.snapshots.keys().next_back().unwrap();
     assert!(last > lab.status(2).trim_through);
-    let whole = lab.seat(2).disk.snapshots.insert(last, "damaged".into());
+    let whole = lab.member(2).disk.snapshots.insert(last, "damaged".into());
     lab.input(2, Input::DamagedSnapshot(last));
     lab.settle();
-    assert_eq!(lab.seat(2).disk.snapshots.get(&last), whole.as_ref());
+    assert_eq!(lab.member(2).disk.snapshots.get(&last), whole.as_ref());
 }
 
 /// A peer that responds with other bytes is not asked more often than a silent one. In the end the
 /// member reports that no peer could help.
 #[test]
-fn a_damaged_snapshot_of_which_others_have_other_bytes_is_given_up() {
+fn snapshot_repair_stops_if_peers_have_other_bytes() {
     let mut lab = trimming();
     fill(&mut lab, 1..10, None);
     fill(&mut lab, 100..140, None);
     // Drop it from every member's memory.
     (0..30).for_each(|_| beat(&mut lab, None));
-    let last = *lab.seat(2).disk.snapshots.keys().next_back().unwrap();
+    let last = *lab.member(2).disk.snapshots.keys().next_back().unwrap();
     lab.input(2, Input::DamagedSnapshot(last));
     let is_request = |i: &synod_paxos::Incoming| {
         i.from == m(2)
             && matches!(i.message, Message::SnapshotRequest(SnapshotRequest { slot, .. }) if slot == last)
     };
     let other = Bytes::from_static(b"other");
-    let mut asked = Vec::new();
-    while let Some(at) = lab.mail.iter().position(is_request) {
-        let to = lab.mail.remove(at).unwrap().to;
-        asked.push(to.0);
-        assert!(asked.len() < 100, "asked without end: {asked:?}");
+    let mut requests = Vec::new();
+    while let Some(at) = lab.messages.iter().position(is_request) {
+        let to = lab.messages.remove(at).unwrap().to;
+        requests.push(to.0);
+        assert!(requests.len() < 100, "unbounded requests: {requests:?}");
         let (total, digest) = (other.len() as u64, xxhash_rust::xxh3::xxh3_128(&other));
-        tell(&mut lab, to.0, 2, SnapshotChunk { slot: last, total, digest, offset: 0, bytes: other.clone() });
+        inject(
+            &mut lab,
+            to.0,
+            2,
+            SnapshotChunk { slot: last, total, digest, offset: 0, bytes: other.clone() },
+        );
     }
-    assert!(asked.contains(&1) && asked.contains(&3), "{asked:?}");
+    assert!(requests.contains(&1) && requests.contains(&3), "{requests:?}");
     let given_up = |output: &Output| matches!(output, Output::Notice(Notice::DamagedSnapshot { slot, healed: false }) if *slot == last);
-    assert!(lab.seat(2).other.iter().any(given_up), "{asked:?}");
+    assert!(lab.member(2).outputs.iter().any(given_up), "{requests:?}");
 }

@@ -1,6 +1,6 @@
 //! docs: protocol.md, "Evidence of a dead leader".
 
-use crate::common::lab::{Lab, ballot, m, tell};
+use crate::common::lab::{Lab, ballot, inject, m};
 use std::time::Duration;
 use synod_paxos::messages::{Heartbeat, PreVote, PreVoteReply};
 use synod_paxos::status::Role;
@@ -11,7 +11,7 @@ const BEAT: Duration = Duration::from_millis(100);
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Returns three members, of which the first leads.
-fn led(leases: bool) -> Lab {
+fn with_leader(leases: bool) -> Lab {
     let mut lab = Lab::with_settings(3, |settings| settings.leases = leases);
     for _ in 0..3 {
         lab.leader_beat();
@@ -21,50 +21,50 @@ fn led(leases: bool) -> Lab {
 }
 
 /// Reports to member `at` that connections to `peer`, in the incarnation on its disk, are refused.
-fn reject(lab: &mut Lab, at: u64, peer: u64) {
-    let incarnation = lab.seat(peer).disk.incarnation;
+fn report_gone(lab: &mut Lab, at: u64, peer: u64) {
+    let incarnation = lab.member(peer).disk.incarnation;
     lab.input(at, Input::PeerDisconnected(m(peer)));
     lab.input(at, Input::PeerGone { member: m(peer), incarnation });
 }
 
 fn pre_votes(lab: &Lab) -> usize {
-    lab.mail_of(|message| matches!(message, Message::PreVote(_)))
+    lab.count_messages(|message| matches!(message, Message::PreVote(_)))
 }
 
 /// Lets `span` pass, a millisecond at a time, without member 1. Returns how many pre-votes members 2 and 3
 /// sent each other.
 fn pass_without_the_leader(lab: &mut Lab, span: Duration) -> usize {
-    let mut asked = 0;
+    let mut requests = 0;
     for _ in 0..span.as_millis() {
-        lab.pass(MILLISECOND);
-        lab.mail.retain(|incoming| incoming.to != m(1));
-        asked += pre_votes(lab);
+        lab.advance(MILLISECOND);
+        lab.messages.retain(|incoming| incoming.to != m(1));
+        requests += pre_votes(lab);
         lab.settle_without(1);
     }
-    asked
+    requests
 }
 
 /// Whether member 2 would promise to member 3.
 fn is_willing(lab: &mut Lab) -> bool {
     let from = lab.status(2).chosen_through.next();
-    tell(lab, 3, 2, PreVote { id: 7, ballot: ballot(90, 3), from, leader_transfer: None });
-    let mut replies = lab.mail.iter().filter_map(|incoming| match incoming.message {
+    inject(lab, 3, 2, PreVote { id: 7, ballot: ballot(90, 3), from, leader_transfer: None });
+    let mut replies = lab.messages.iter().filter_map(|incoming| match incoming.message {
         Message::PreVoteReply(PreVoteReply { id: 7, willing, .. }) => Some(willing),
         _ => None,
     });
     let willing = replies.next().expect("a pre-vote is answered");
-    lab.mail.clear();
+    lab.messages.clear();
     willing
 }
 
 /// "may pre-vote at once": replacing a killed process takes a fraction of a heartbeat interval, not an
 /// election timeout.
 #[test]
-fn a_killed_leader_is_followed_at_once() {
-    let mut lab = led(false);
+fn killed_leader_is_replaced_immediately() {
+    let mut lab = with_leader(false);
     lab.crash(1);
-    reject(&mut lab, 2, 1);
-    reject(&mut lab, 3, 1);
+    report_gone(&mut lab, 2, 1);
+    report_gone(&mut lab, 3, 1);
     pass_without_the_leader(&mut lab, BEAT / 4);
     let leads = |lab: &mut Lab| [2, 3].into_iter().filter(|n| lab.status(*n).role == Role::Leader).count();
     assert_eq!(leads(&mut lab), 1);
@@ -73,31 +73,31 @@ fn a_killed_leader_is_followed_at_once() {
 /// "a pre-vote is a question": a single member that is refused while the leader is up asks a few times, and
 /// changes nothing.
 #[test]
-fn one_member_that_is_rejected_disturbs_nobody() {
-    let mut lab = led(false);
+fn one_refused_connection_causes_no_election() {
+    let mut lab = with_leader(false);
     let (promised, leader) = (lab.status(1).promised, lab.status(1).leader);
-    reject(&mut lab, 2, 1);
-    let mut asked = 0;
+    report_gone(&mut lab, 2, 1);
+    let mut requests = 0;
     for _ in 0..30 {
         for _ in 0..100 {
-            lab.pass(MILLISECOND);
+            lab.advance(MILLISECOND);
             // The leader reaches only member 3.
-            lab.mail.retain(|incoming| (incoming.from, incoming.to) != (m(1), m(2)));
-            asked += pre_votes(&lab);
+            lab.messages.retain(|incoming| (incoming.from, incoming.to) != (m(1), m(2)));
+            requests += pre_votes(&lab);
             lab.settle();
         }
     }
-    assert!((1..=20).contains(&asked), "{asked} pre-votes in three seconds");
+    assert!((1..=20).contains(&requests), "{requests} pre-votes in three seconds");
     assert_eq!((lab.status(1).promised, lab.status(1).leader), (promised, leader));
     assert_eq!(lab.status(1).role, Role::Leader);
 }
 
 /// "Any word of the leader withdraws it".
 #[test]
-fn a_leader_that_speaks_is_not_gone() {
-    let mut lab = led(false);
+fn message_from_the_leader_withdraws_the_evidence() {
+    let mut lab = with_leader(false);
     assert!(!is_willing(&mut lab), "it hears the leader");
-    reject(&mut lab, 2, 1);
+    report_gone(&mut lab, 2, 1);
     assert!(is_willing(&mut lab), "it does not any more");
     lab.leader_beat();
     assert!(!is_willing(&mut lab), "it hears the leader again");
@@ -106,14 +106,14 @@ fn a_leader_that_speaks_is_not_gone() {
 /// Evidence against a later leader, to which this member promised nothing, does not count against one that it hears.
 #[test]
 fn a_leader_with_a_quorum_withdraws_evidence_against_a_later_one() {
-    let mut lab = led(false);
+    let mut lab = with_leader(false);
     lab.now = lab.now.after(BEAT);
     lab.input(1, Input::Tick);
-    let Some(Message::Heartbeat(sent)) = lab.mail.pop_front().map(|incoming| incoming.message) else {
+    let Some(Message::Heartbeat(sent)) = lab.messages.pop_front().map(|incoming| incoming.message) else {
         panic!("the leader sends heartbeats");
     };
-    tell(&mut lab, 3, 2, Heartbeat { ballot: ballot(2, 3), has_quorum: false, ..sent });
-    reject(&mut lab, 2, 3);
+    inject(&mut lab, 3, 2, Heartbeat { ballot: ballot(2, 3), has_quorum: false, ..sent });
+    report_gone(&mut lab, 2, 3);
     assert!(is_willing(&mut lab));
     lab.leader_beat();
     assert!(!is_willing(&mut lab), "it hears member 1");
@@ -122,12 +122,12 @@ fn a_leader_with_a_quorum_withdraws_evidence_against_a_later_one() {
 /// "Leases ... bind as without it".
 #[test]
 fn a_lease_outlives_its_holder() {
-    let mut lab = led(true);
+    let mut lab = with_leader(true);
     assert!(lab.status(1).lease);
     let promised = lab.status(2).promised;
     lab.crash(1);
-    reject(&mut lab, 2, 1);
-    reject(&mut lab, 3, 1);
+    report_gone(&mut lab, 2, 1);
+    report_gone(&mut lab, 3, 1);
     pass_without_the_leader(&mut lab, SECOND - MILLISECOND);
     assert_eq!((lab.status(2).promised, lab.status(3).promised), (promised, promised));
     // The lease has expired, so there is nothing left to wait for.
@@ -138,9 +138,9 @@ fn a_lease_outlives_its_holder() {
 
 /// "It counts against the leader that was heard last, in that life".
 #[test]
-fn evidence_of_another_life_or_leader_counts_for_nothing() {
-    let mut lab = led(false);
-    let former = lab.seat(1).disk.incarnation;
+fn evidence_about_another_incarnation_or_leader_is_ignored() {
+    let mut lab = with_leader(false);
+    let former = lab.member(1).disk.incarnation;
     lab.crash(1);
     lab.restart(1);
     lab.settle();
@@ -148,7 +148,7 @@ fn evidence_of_another_life_or_leader_counts_for_nothing() {
     assert_eq!(lab.status(3).role, Role::Leader);
     // Member 1 led before, and is gone again.
     lab.crash(1);
-    reject(&mut lab, 2, 1);
+    report_gone(&mut lab, 2, 1);
     assert!(!is_willing(&mut lab), "member 3 leads, and is heard");
     lab.restart(1);
     lab.settle();
@@ -156,24 +156,24 @@ fn evidence_of_another_life_or_leader_counts_for_nothing() {
     assert_eq!(lab.status(1).role, Role::Leader);
     lab.input(2, Input::PeerDisconnected(m(1)));
     lab.input(2, Input::PeerGone { member: m(1), incarnation: former });
-    assert!(!is_willing(&mut lab), "an earlier life of the leader ended, not this one");
+    assert!(!is_willing(&mut lab), "an earlier incarnation of the leader ended, not this one");
 }
 
 /// "The election timer goes on": a listener that repeatedly disappears does not postpone an election.
 #[test]
-fn a_listener_that_flaps_puts_no_election_off() {
-    let mut lab = led(false);
+fn flapping_listener_does_not_delay_an_election() {
+    let mut lab = with_leader(false);
     lab.input(2, Input::PeerDisconnected(m(1)));
-    let mut asked = 0;
+    let mut requests = 0;
     for _ in 0..40 {
-        reject(&mut lab, 2, 1);
+        report_gone(&mut lab, 2, 1);
         lab.input(2, Input::PeerConnected(m(1)));
         lab.now = lab.now.after(BEAT / 2);
-        if lab.seat(2).node.next_deadline().is_some_and(|due| due <= lab.now) {
+        if lab.member(2).node.next_deadline().is_some_and(|due| due <= lab.now) {
             lab.input(2, Input::Tick);
         }
-        asked += pre_votes(&lab);
-        lab.mail.clear();
+        requests += pre_votes(&lab);
+        lab.messages.clear();
     }
-    assert!(asked > 0, "no pre-vote in two election timeouts");
+    assert!(requests > 0, "no pre-vote in two election timeouts");
 }

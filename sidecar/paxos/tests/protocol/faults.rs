@@ -15,7 +15,7 @@ fn an_entry_that_is_damaged_on_all_members_stops_the_log() {
         row.checksum ^= 1;
         disk.rows.insert(Slot(1), row);
     });
-    lab.quiet(Duration::from_secs(20));
+    lab.run_for(Duration::from_secs(20));
     for n in 1..=3 {
         let status = lab.status(n);
         assert_eq!((status.promised, status.chosen_through), (ballot(1, 3), Slot(0)));

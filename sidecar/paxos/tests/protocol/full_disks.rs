@@ -27,7 +27,7 @@ fn append_each(lab: &mut Lab, requests: std::ops::Range<u64>) {
     for request in requests {
         lab.input(1, append(request, None, "x"));
         lab.settle();
-        lab.quiet(SECOND / 10);
+        lab.run_for(SECOND / 10);
         lab.log.clear();
     }
 }
@@ -37,7 +37,7 @@ fn retain_one_entry(lab: &mut Lab) {
     settings.retention.entries = Some(1);
     let operation = Operation::ChangeSettings { expected_version: settings.version, settings };
     lab.submit(1, 9_000, operation);
-    lab.quiet(5 * SECOND);
+    lab.run_for(5 * SECOND);
     assert!(matches!(lab.response(1, 9_000), Some(Ok(_))), "the settings are changed");
 }
 
@@ -48,10 +48,10 @@ fn spent_member_stores_no_entries_while_a_quorum_has_space() {
     set_space(&mut lab, &[3], SpaceLevel::Spent, 1 << 20);
     append_each(&mut lab, 0..50);
     assert_eq!([1, 2, 3].map(|n| lab.status(n).last_index.0), [50, 50, 0]);
-    assert!(lab.seat(3).disk.rows.len() < 10, "only marks are stored");
-    assert_eq!([1, 2, 3].map(|n| lab.seat(n).node.disk_full()), [None, None, Some(DiskFull::Own)]);
+    assert!(lab.member(3).disk.rows.len() < 10, "only snapshot points are stored");
+    assert_eq!([1, 2, 3].map(|n| lab.member(n).node.disk_full()), [None, None, Some(DiskFull::Own)]);
     set_space(&mut lab, &[], SpaceLevel::Plenty, 0);
-    lab.quiet(SECOND);
+    lab.run_for(SECOND);
     assert_eq!(lab.status(3).last_index.0, 50);
 }
 
@@ -65,11 +65,11 @@ fn repair_is_possible_with_one_member_spent_and_one_down() {
         append_each(&mut lab, 0..behind);
         lab.crash(2);
         lab.input(1, append(1_000, None, "in flight"));
-        lab.quiet(SECOND);
+        lab.run_for(SECOND);
         assert!(matches!(lab.response(1, 1_000), Some(Ok(_))), "{behind} behind");
-        assert_eq!(lab.seat(1).node.disk_full(), Some(DiskFull::Quorum));
+        assert_eq!(lab.member(1).node.disk_full(), Some(DiskFull::Quorum));
         let is_logged = |o: &Output| matches!(o, Output::Notice(Notice::Space(SpaceEvent::QuorumFull)));
-        assert_eq!(lab.seat(1).other.iter().filter(|o| is_logged(o)).count(), 1);
+        assert_eq!(lab.member(1).outputs.iter().filter(|o| is_logged(o)).count(), 1);
         lab.input(1, append(1_001, None, "rejected"));
         assert_eq!(lab.response(1, 1_001), Some(Err(Rejection::QuorumFull)));
         retain_one_entry(&mut lab);
@@ -78,16 +78,16 @@ fn repair_is_possible_with_one_member_spent_and_one_down() {
             1,
             AdminCommand::Change { cluster: CLUSTER, expected_version: 1, operation: [1; 16], change },
         );
-        lab.quiet(SECOND);
+        lab.run_for(SECOND);
         lab.crash(1);
         lab.restart(1);
-        lab.quiet(10 * SECOND);
+        lab.run_for(10 * SECOND);
         assert!([1, 3].iter().any(|n| lab.status(*n).role == Role::Leader), "{behind} behind");
-        let system = lab.seat(1).node.system().unwrap();
+        let system = lab.member(1).node.system().unwrap();
         assert_eq!(system.configurations.at(system.applied).version, 2);
         set_space(&mut lab, &[], SpaceLevel::Plenty, 0);
-        lab.quiet(5 * SECOND);
-        assert_eq!(lab.seat(1).node.disk_full(), None);
+        lab.run_for(5 * SECOND);
+        assert_eq!(lab.member(1).node.disk_full(), None);
         assert_eq!(lab.status(3).chain, lab.status(1).chain);
     }
 }
@@ -100,14 +100,14 @@ fn spent_member_votes_for_a_proposal_that_stalls() {
     set_space(&mut lab, &[3], SpaceLevel::Spent, 0);
     lab.input(1, append(1, None, "x"));
     for _ in 0..40 {
-        lab.pass(SECOND / 10);
+        lab.advance(SECOND / 10);
         while {
             [1, 3].into_iter().for_each(|n| lab.sync(n));
             lab.deliver(|_| true)
         } {}
     }
     assert!(matches!(lab.response(1, 1), Some(Ok(_))));
-    assert_eq!(lab.seat(1).node.disk_full(), Some(DiskFull::Quorum));
+    assert_eq!(lab.member(1).node.disk_full(), Some(DiskFull::Quorum));
 }
 
 /// Followers exchange no messages, so each knows only of its own disk and the leader's.
@@ -117,15 +117,15 @@ fn followers_learn_from_the_leader_that_no_quorum_has_space() {
     lab.beats(20);
     set_space(&mut lab, &[3, 4, 5], SpaceLevel::Spent, 0);
     (2..=5).for_each(|n| lab.input(n, Input::FullDisks([].into())));
-    lab.quiet(SECOND / 2);
-    assert_eq!(lab.seat(2).node.disk_full(), Some(DiskFull::Quorum));
+    lab.run_for(SECOND / 2);
+    assert_eq!(lab.member(2).node.disk_full(), Some(DiskFull::Quorum));
     lab.input(2, append(1, None, "x"));
     lab.settle();
     assert_eq!(lab.response(2, 1), Some(Err(Rejection::QuorumFull)));
     set_space(&mut lab, &[4, 5], SpaceLevel::Spent, 0);
     lab.input(2, Input::FullDisks([m(3), m(4), m(5)].into()));
-    lab.quiet(SECOND / 2);
-    assert_eq!(lab.seat(2).node.disk_full(), None, "an outdated report of a follower decides nothing");
+    lab.run_for(SECOND / 2);
+    assert_eq!(lab.member(2).node.disk_full(), None, "an outdated report of a follower decides nothing");
 }
 
 /// The trim comes after an entry that the member without space has dropped.
@@ -141,10 +141,10 @@ fn spent_member_trims_without_catching_up() {
     let first = lab.status(1).first_index;
     assert!(first > Index(30), "{first:?}");
     assert_eq!((lab.status(3).first_index, lab.status(3).last_index), (first, Index(60)));
-    assert_eq!(lab.status(1).trim_through, lab.seat(3).disk.trim_through);
+    assert_eq!(lab.status(1).trim_through, lab.member(3).disk.trim_through);
     lab.crash(3);
     lab.restart(3);
-    lab.quiet(2 * SECOND);
+    lab.run_for(2 * SECOND);
     assert_eq!(lab.status(3).chain, lab.status(1).chain);
 }
 
@@ -156,7 +156,7 @@ fn needed_member_catches_up_within_a_quarter_of_its_free_space() {
         set_space(&mut lab, &[3], SpaceLevel::Spent, free);
         append_each(&mut lab, 0..20);
         lab.crash(2);
-        lab.quiet(5 * SECOND);
+        lab.run_for(5 * SECOND);
         let applied = lab.status(3).last_index.0;
         assert!(expected.contains(&applied), "{applied} entries with {free} bytes free");
     }
@@ -167,7 +167,7 @@ fn full_leader_transfers_leadership_to_a_member_with_space() {
     let mut lab = Lab::with_leader(5);
     lab.beats(20);
     set_space(&mut lab, &[1, 5], SpaceLevel::Full, 0);
-    lab.quiet(SECOND);
+    lab.run_for(SECOND);
     assert!((2..=4).any(|n| lab.status(n).role == Role::Leader));
-    assert_eq!(lab.seat(2).node.disk_full(), None);
+    assert_eq!(lab.member(2).node.disk_full(), None);
 }

@@ -27,11 +27,11 @@ fn prepare(lab: &mut Lab, from: u64, round: u64) {
     let message =
         Message::Prepare(Prepare { ballot: ballot(round, from), from: next, leader_transfer: None });
 
-    crate::common::lab::tell(lab, from, 2, message);
+    crate::common::lab::inject(lab, from, 2, message);
 }
 
 fn reads(lab: &mut Lab, n: u64) -> Vec<(u64, Index)> {
-    let outputs = lab.seat(n).other.iter();
+    let outputs = lab.member(n).outputs.iter();
     outputs
         .filter_map(|output| match output {
             Output::ReadReady { request, outcome: Ok(index) } => Some((request.0, *index)),
@@ -46,11 +46,11 @@ fn read(lab: &mut Lab, n: u64, request: u64) {
 
 /// "while it lives, another's Prepare answers `Busy`", and not a moment longer.
 #[test]
-fn nobody_else_is_promised_anything_while_a_lease_lives() {
+fn no_promise_to_another_candidate_during_a_lease() {
     let mut lab = leased();
     let promised = lab.status(2).promised;
     prepare(&mut lab, 3, 9);
-    assert_eq!(lab.mail_of(|m| matches!(m, Message::Busy(_))), 1);
+    assert_eq!(lab.count_messages(|m| matches!(m, Message::Busy(_))), 1);
     assert_eq!(lab.status(2).promised, promised);
     lab.now = lab.now.after(SECOND);
     prepare(&mut lab, 3, 9);
@@ -59,7 +59,7 @@ fn nobody_else_is_promised_anything_while_a_lease_lives() {
 
 /// "The leader counts T from when it *sent* the heartbeat, shortened by the drift bound".
 #[test]
-fn a_lease_is_counted_from_the_sending_and_shortened() {
+fn lease_starts_at_send_time_and_allows_for_drift() {
     let mut lab = leased();
     lab.now = lab.now.after(BEAT);
     let sent = lab.now;
@@ -75,14 +75,14 @@ fn a_lease_is_counted_from_the_sending_and_shortened() {
     lab.now = sent.after(Duration::from_millis(949));
     assert!(lab.status(1).lease);
     lab.now = sent.after(Duration::from_millis(951));
-    assert!(!lab.status(1).lease, "five hundredths are the clocks' drift");
+    assert!(!lab.status(1).lease, "the clocks may drift by 5%");
 }
 
 /// "the longest T ever granted is durable and is the wait after a restart".
 #[test]
-fn a_granter_that_restarted_waits_as_long_as_it_ever_granted() {
+fn restarted_member_waits_for_its_longest_grant() {
     let mut lab = leased();
-    assert_eq!(lab.seat(2).disk.lease, SECOND);
+    assert_eq!(lab.member(2).disk.lease, SECOND);
     lab.crash(2);
     lab.restart(2);
     lab.settle();
@@ -98,13 +98,13 @@ fn a_granter_that_restarted_waits_as_long_as_it_ever_granted() {
 
 /// A lease is not granted before its length is on disk.
 #[test]
-fn a_grant_waits_for_the_disk_that_will_remember_it() {
+fn lease_length_is_durable_before_the_grant() {
     let mut lab = Lab::with_settings(3, |settings| settings.leases = true);
     let granted = |lab: &Lab| {
-        lab.mail_of(|m| matches!(m, Message::HeartbeatReply(HeartbeatReply { granted: true, .. })))
+        lab.count_messages(|m| matches!(m, Message::HeartbeatReply(HeartbeatReply { granted: true, .. })))
     };
     for n in [2, 3] {
-        lab.seat(n).disk.lease = Duration::ZERO;
+        lab.member(n).disk.lease = Duration::ZERO;
     }
     lab.crash(2);
     lab.restart(2);
@@ -128,10 +128,10 @@ fn a_leader_with_a_lease_reads_without_a_round() {
     lab.settle();
     read(&mut lab, 1, 7);
     assert_eq!(reads(&mut lab, 1), [(7, Index(1))]);
-    assert!(lab.mail.is_empty(), "nothing was asked of anybody: {:?}", lab.mail);
+    assert!(lab.messages.is_empty(), "no message was sent: {:?}", lab.messages);
     read(&mut lab, 2, 8);
     assert!(lab.deliver(|i| matches!(i.message, Message::ReadPointRequest(_))));
-    assert_eq!(lab.mail_of(|m| matches!(m, Message::Heartbeat(_))), 0);
+    assert_eq!(lab.count_messages(|m| matches!(m, Message::Heartbeat(_))), 0);
     lab.settle();
     assert_eq!(lab.status(1).reads_under_lease, 2);
 }
@@ -143,7 +143,7 @@ fn a_leader_without_a_lease_asks_a_quorum() {
     lab.now = lab.now.after(SECOND);
     read(&mut lab, 1, 7);
     assert_eq!(reads(&mut lab, 1), []);
-    assert_eq!(lab.mail_of(|m| matches!(m, Message::Heartbeat(_))), 2);
+    assert_eq!(lab.count_messages(|m| matches!(m, Message::Heartbeat(_))), 2);
     lab.settle();
     assert_eq!(reads(&mut lab, 1), [(7, Index(0))]);
 }
@@ -154,16 +154,17 @@ fn a_member_whose_disk_hangs_grants_nothing() {
     let mut lab = leased();
     lab.input(1, append(1, None, "x"));
     while lab.deliver(|i| i.to == m(2)) {}
-    assert!(!lab.seat(2).writes.is_empty());
+    assert!(!lab.member(2).writes.is_empty());
     // Its disk completes no write for half an election timeout, while it responds to heartbeats.
     let mut granted = true;
     for _ in 0..8 {
         lab.now = lab.now.after(BEAT);
         lab.input(1, Input::Tick);
         while lab.deliver(|i| i.to == m(2)) {}
-        granted =
-            lab.mail_of(|m| matches!(m, Message::HeartbeatReply(HeartbeatReply { granted: true, .. }))) > 0;
-        lab.mail.retain(|i| i.from != m(2));
+        granted = lab
+            .count_messages(|m| matches!(m, Message::HeartbeatReply(HeartbeatReply { granted: true, .. })))
+            > 0;
+        lab.messages.retain(|i| i.from != m(2));
         lab.sync(1);
         lab.sync(3);
         while lab.deliver(|i| i.to != m(2)) {}
@@ -183,7 +184,7 @@ fn a_leader_transfer_ends_the_lease_before_the_successor_is_asked() {
     assert!(!lab.status(1).lease);
     assert_eq!(lab.status(1).role, Role::Leader);
     lab.settle();
-    assert_eq!(lab.status(2).role, Role::Leader, "at once, though the grants live");
+    assert_eq!(lab.status(2).role, Role::Leader, "at once, although the grants are valid");
     assert_eq!(lab.status(1).role, Role::Follower);
 }
 
@@ -200,7 +201,7 @@ fn an_isolated_leader_stops_reading_before_another_leads() {
         lab.now = lab.now.after(Duration::from_millis(10));
         for n in [1, 2, 3] {
             let now = lab.now;
-            if lab.seat(n).node.next_deadline().is_some_and(|due| due <= now) {
+            if lab.member(n).node.next_deadline().is_some_and(|due| due <= now) {
                 lab.input(n, Input::Tick);
             }
         }
@@ -215,7 +216,7 @@ fn an_isolated_leader_stops_reading_before_another_leads() {
 /// "`stale-bounded(d)`": served from a read point that is at most d old by this member's own clock; otherwise
 /// the leader is asked (docs: decisions/0005).
 #[test]
-fn a_bounded_read_uses_a_young_point_and_no_other() {
+fn bounded_stale_read_uses_only_a_recent_read_point() {
     let mut lab = leased();
     lab.input(1, append(1, None, "x"));
     lab.settle();
@@ -231,9 +232,9 @@ fn a_bounded_read_uses_a_young_point_and_no_other() {
     }
     bounded(&mut lab, 2, 250);
     assert_eq!(reads(&mut lab, 2).last(), Some(&(2, Index(1))));
-    assert!(lab.mail.is_empty());
+    assert!(lab.messages.is_empty());
     bounded(&mut lab, 3, 150);
-    assert_eq!(lab.mail_of(|m| matches!(m, Message::ReadPointRequest(_))), 1);
+    assert_eq!(lab.count_messages(|m| matches!(m, Message::ReadPointRequest(_))), 1);
     lab.settle();
     assert_eq!(reads(&mut lab, 2).len(), 3);
 }
@@ -252,7 +253,7 @@ fn no_lease_before_leader_start_is_applied() {
             lab.sync(n);
         }
         early |= lab.status(2).role == Role::Candidate && lab.status(2).lease;
-        let waiting = [2, 3].iter().any(|n| !lab.seat(*n).writes.is_empty());
+        let waiting = [2, 3].iter().any(|n| !lab.member(*n).writes.is_empty());
         if !lab.deliver(|i| i.to != m(1)) && !waiting {
             break;
         }

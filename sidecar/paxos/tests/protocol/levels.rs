@@ -23,7 +23,7 @@ fn lab(old: &[u64]) -> Lab {
             genesis.settings.format_level = OLD;
         }
     });
-    old.iter().for_each(|n| lab.seat(*n).node.set_readable_level(OLD));
+    old.iter().for_each(|n| lab.member(*n).node.set_readable_level(OLD));
     lab.elect(1);
     lab.beats(3);
     lab
@@ -35,10 +35,10 @@ fn raise(lab: &mut Lab, n: u64, level: u32) -> Option<Result<u32, Rejection>> {
         expected_version: now.version,
         settings: Settings { format_level: level, ..now },
     };
-    lab.seat(n).other.clear();
+    lab.member(n).outputs.clear();
     lab.submit(n, 700, operation);
     lab.settle();
-    lab.seat(n).other.iter().find_map(|output| match output {
+    lab.member(n).outputs.iter().find_map(|output| match output {
         Output::CommandReply { request: RequestId(700), outcome } => Some(match outcome {
             Ok(Reply::SettingsChanged(settings)) => Ok(settings.format_level),
             Ok(other) => panic!("{other:?}"),
@@ -83,11 +83,11 @@ fn the_level_rises_when_every_member_reads_the_next() {
 /// The report of a member that has fallen silent no longer counts: it may run another version when it
 /// returns.
 #[test]
-fn a_silent_member_holds_the_level_back() {
+fn silent_member_blocks_a_level_increase() {
     let mut lab = lab(&[]);
     lab.crash(3);
     for _ in 0..12 {
-        lab.pass(Duration::from_millis(100));
+        lab.advance(Duration::from_millis(100));
         lab.settle_without(3);
     }
     assert_eq!(raise(&mut lab, 1, NEW), Some(Err(Rejection::NotEveryMember { member: m(3), level: NEW })));
@@ -95,9 +95,9 @@ fn a_silent_member_holds_the_level_back() {
 }
 
 fn change(lab: &mut Lab, operation: u8, change: Change) -> Result<(), Rejection> {
-    let version = lab.seat(1).node.system().map(|s: &SystemState| s.configurations.latest().version);
+    let version = lab.member(1).node.system().map(|s: &SystemState| s.configurations.latest().version);
     let expected_version = version.expect("it belongs to a cluster");
-    lab.seat(1).other.clear();
+    lab.member(1).outputs.clear();
     let operation = [operation; 16];
     lab.admin(1, AdminCommand::Change { cluster: CLUSTER, expected_version, operation, change });
     lab.beats(3);
@@ -105,11 +105,11 @@ fn change(lab: &mut Lab, operation: u8, change: Change) -> Result<(), Rejection>
 }
 
 fn join(lab: &mut Lab, member: MemberId, reads: u32) {
-    let digest = lab.seat(1).disk.genesis.as_ref().expect("it is a founder").digest();
+    let digest = lab.member(1).disk.genesis.as_ref().expect("it is a bootstrap member").digest();
     let mut empty = DurableState::empty(member);
     empty.joined = Some((CLUSTER, digest));
-    lab.place(empty);
-    lab.seat(member.0).node.set_readable_level(reads);
+    lab.start(empty);
+    lab.member(member.0).node.set_readable_level(reads);
     lab.connect(member.0);
 }
 
@@ -126,14 +126,14 @@ fn a_level_below_the_oldest_is_rejected() {
 
 /// Times of entries never decrease, even if a clock is set back or the next leader's clock is behind.
 #[test]
-fn times_never_go_back() {
+fn entry_times_are_monotonic() {
     let mut lab = Lab::with_leader(3);
     let times = |lab: &mut Lab| -> Vec<u64> {
-        let applied = lab.seat(3).applied.iter().filter(|a| !a.entries.is_empty());
+        let applied = lab.member(3).applied.iter().filter(|a| !a.entries.is_empty());
         applied.map(|a| a.time.expect("the log has times").0).collect()
     };
     for (request, wall) in [(1, 5_000), (2, 4_000), (3, 6_000)] {
-        lab.seat(1).node.set_wall_clock(Time(wall));
+        lab.member(1).node.set_wall_clock(Time(wall));
         lab.input(1, append(request, None, "of the first"));
         lab.beats(3);
     }
@@ -142,7 +142,7 @@ fn times_never_go_back() {
     lab.beats(3);
     assert_eq!(lab.status(3).leader.map(|ballot| ballot.member), Some(m(2)));
     for (request, wall) in [(4, 10), (5, 7_000)] {
-        lab.seat(2).node.set_wall_clock(Time(wall));
+        lab.member(2).node.set_wall_clock(Time(wall));
         lab.input(2, append(request, None, "of the second"));
         lab.beats(3);
     }
@@ -166,7 +166,7 @@ fn a_learner_of_an_older_version_is_not_promoted() {
 }
 
 #[test]
-fn a_learner_holds_the_level_back_until_it_says_that_it_reads_the_next() {
+fn old_learner_blocks_a_level_increase() {
     let mut lab = lab(&[]);
     join(&mut lab, m(4), OLD);
     assert_eq!(change(&mut lab, 1, Change::AddLearner { member: m(4), name: "log-3".into() }), Ok(()));

@@ -23,13 +23,13 @@ fn backlog() -> Lab {
 /// "flow-controlled chunks": the sender of a promise that takes longer than an election timeout does not
 /// campaign meanwhile. Otherwise no member could lead after a long backlog.
 #[test]
-fn a_long_promise_is_waited_for_by_its_sender() {
+fn sender_of_a_long_promise_does_not_campaign() {
     let mut lab = backlog();
     for _ in 0..10_000 {
         (1..=3).for_each(|n| lab.sync(n));
-        if lab.mail_of(|m| matches!(m, Message::PromiseMore(_))) > 0 {
+        if lab.count_messages(|m| matches!(m, Message::PromiseMore(_))) > 0 {
             // A short time per message, which makes many timeouts for all chunks.
-            lab.pass(Duration::from_millis(50));
+            lab.advance(Duration::from_millis(50));
         }
         if !lab.deliver(|_| true) {
             break;
@@ -46,7 +46,7 @@ fn a_long_promise_is_waited_for_by_its_sender() {
 fn a_long_promise_is_not_interrupted_for_another_candidate() {
     let mut lab = backlog();
     let between = |a: u64, b: u64| move |i: &Incoming| [(m(a), m(b)), (m(b), m(a))].contains(&(i.from, i.to));
-    while lab.mail_of(|m| matches!(m, Message::PromiseMore(_))) == 0 {
+    while lab.count_messages(|m| matches!(m, Message::PromiseMore(_))) == 0 {
         (1..=3).for_each(|n| lab.sync(n));
         assert!(lab.deliver(between(1, 2)));
     }
@@ -57,7 +57,7 @@ fn a_long_promise_is_not_interrupted_for_another_candidate() {
         }
         lab.input(3, Input::Tick);
         assert!(lab.deliver(|i| i.to == m(2) && matches!(i.message, Message::PreVote(_))));
-        let last = lab.mail.iter().rev().find_map(|i| match i.message {
+        let last = lab.messages.iter().rev().find_map(|i| match i.message {
             Message::PreVoteReply(PreVoteReply { willing, .. }) if i.from == m(2) && i.to == m(3) => {
                 Some(willing)
             }

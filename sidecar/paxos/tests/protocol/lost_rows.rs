@@ -10,7 +10,7 @@ use synod_paxos::{Slot, row};
 
 /// All members have accepted a value. Only the first, which leads, has applied it and knows it to be chosen,
 /// and its row has a wrong checksum.
-fn a_row_that_only_its_leader_knows_chosen() -> (Lab, Value) {
+fn row_chosen_only_at_the_leader() -> (Lab, Value) {
     let value = batch("x", 1, 1);
     let mut lab = Lab::new(3, |member, disk| {
         disk.promised = ballot(1, 1);
@@ -28,11 +28,11 @@ fn a_row_that_only_its_leader_knows_chosen() -> (Lab, Value) {
     (lab, value)
 }
 
-fn heals_everywhere(lab: &mut Lab, value: &Value) {
+fn assert_healed(lab: &mut Lab, value: &Value) {
     lab.beats(100);
     for n in 1..=3 {
         assert_eq!(texts(lab, n), if n == 1 { Vec::new() } else { vec!["x"] }, "member {n}");
-        let row = &lab.seat(n).disk.rows[&Slot(1)];
+        let row = &lab.member(n).disk.rows[&Slot(1)];
         assert!(row.is_intact(CLUSTER) && row.value == value.encode(), "member {n}: {row:?}");
     }
 }
@@ -41,17 +41,17 @@ fn heals_everywhere(lab: &mut Lab, value: &Value) {
 /// of the simulator). The leader steps down, and the next one gets the value back from the members that
 /// accepted it.
 #[test]
-fn a_leader_that_lost_a_row_that_only_it_knows_chosen_gives_way() {
-    let (mut lab, value) = a_row_that_only_its_leader_knows_chosen();
-    heals_everywhere(&mut lab, &value);
+fn leader_steps_down_after_losing_a_row_that_only_it_knows_chosen() {
+    let (mut lab, value) = row_chosen_only_at_the_leader();
+    assert_healed(&mut lab, &value);
 }
 
 /// The same if it is elected again before the others were ready to lead (seed 13925): it steps down again.
 #[test]
-fn who_is_elected_again_without_its_row_gives_way_again() {
-    let (mut lab, value) = a_row_that_only_its_leader_knows_chosen();
+fn reelected_leader_without_its_row_steps_down_again() {
+    let (mut lab, value) = row_chosen_only_at_the_leader();
     while lab.status(1).role == Role::Leader {
-        lab.pass(Duration::from_millis(100));
+        lab.advance(Duration::from_millis(100));
         lab.settle();
     }
     // It waits longer than others would before it campaigns again; here no other member's clock advances.
@@ -59,12 +59,12 @@ fn who_is_elected_again_without_its_row_gives_way_again() {
         lab.elect(1);
     }
     assert_eq!(lab.status(1).role, Role::Leader, "again");
-    heals_everywhere(&mut lab, &value);
+    assert_healed(&mut lab, &value);
 }
 
 /// The first member has applied V and lost its row. The second has V too, and the third has what an older
 /// ballot proposed in that slot.
-fn a_chosen_row_that_is_missing(found: bool) -> (Lab, Value) {
+fn missing_chosen_row(found: bool) -> (Lab, Value) {
     let (chosen, old) = (batch("V", 2, 1), batch("old", 1, 3));
     let mut lab = Lab::new(3, |member, disk| {
         let (by, value) = match member.0 {
@@ -88,19 +88,19 @@ fn a_chosen_row_that_is_missing(found: bool) -> (Lab, Value) {
 }
 
 /// The third member campaigns and hears only the first; then all are connected.
-fn never_what_was_not_chosen(lab: &mut Lab, chosen: &Value) {
+fn assert_only_chosen_values(lab: &mut Lab, chosen: &Value) {
     for _ in 0..40 {
         lab.now = lab.now.after(Duration::from_millis(500));
         lab.input(3, synod_paxos::Input::Tick);
         lab.settle_without(2);
     }
-    let held = |lab: &mut Lab, n: u64| lab.seat(n).disk.rows.get(&Slot(1)).cloned();
-    assert!(held(lab, 1).is_none_or(|row| row.value == chosen.encode()), "{:?}", held(lab, 1));
+    let stored_row = |lab: &mut Lab, n: u64| lab.member(n).disk.rows.get(&Slot(1)).cloned();
+    assert!(stored_row(lab, 1).is_none_or(|row| row.value == chosen.encode()), "{:?}", stored_row(lab, 1));
     assert!(texts(lab, 3).is_empty(), "{:?}", texts(lab, 3));
     lab.beats(200);
     for n in 1..=3 {
         assert_eq!(texts(lab, n), if n == 1 { Vec::new() } else { vec!["V"] }, "member {n}");
-        let row = held(lab, n).unwrap_or_else(|| panic!("member {n} has no row"));
+        let row = stored_row(lab, n).unwrap_or_else(|| panic!("member {n} has no row"));
         assert!(row.is_intact(CLUSTER) && row.value == chosen.encode(), "member {n}: {row:?}");
     }
 }
@@ -108,21 +108,21 @@ fn never_what_was_not_chosen(lab: &mut Lab, chosen: &Value) {
 /// "Integrity": a row that is missing at or below what is known to be chosen is never read as empty. Here the
 /// scrubber has found it.
 #[test]
-fn a_missing_row_bars_a_promise_over_it() {
-    let (mut lab, chosen) = a_chosen_row_that_is_missing(true);
-    never_what_was_not_chosen(&mut lab, &chosen);
+fn missing_row_prevents_a_promise() {
+    let (mut lab, chosen) = missing_chosen_row(true);
+    assert_only_chosen_values(&mut lab, &chosen);
 }
 
 /// The same without the scrubber: the member notices it when it reads the rows for its promise.
 #[test]
-fn a_row_that_a_promise_lacks_is_found_missing() {
-    let (mut lab, chosen) = a_chosen_row_that_is_missing(false);
-    never_what_was_not_chosen(&mut lab, &chosen);
+fn missing_row_is_detected_while_reading_a_promise() {
+    let (mut lab, chosen) = missing_chosen_row(false);
+    assert_only_chosen_values(&mut lab, &chosen);
 }
 
 /// A start notices that a row below its watermark is missing. Like a damaged row, this blocks every promise.
 #[test]
-fn a_start_finds_a_row_missing_below_its_watermark() {
+fn missing_row_below_the_watermark_is_detected_at_start() {
     let value = batch("x", 1, 1);
     let mut lab = Lab::new(3, |member, disk| {
         disk.promised = ballot(1, 1);
@@ -155,12 +155,12 @@ fn a_promise_that_lacks_a_chosen_row_does_not_count() {
     lab.campaign(3);
     while lab.deliver(|i| !matches!(i.message, synod_paxos::Message::Prepare(_))) {}
     lab.sync(3);
-    let prepared = lab.mail.iter().find_map(|mail| match mail.message {
+    let prepared = lab.messages.iter().find_map(|messages| match messages.message {
         synod_paxos::Message::Prepare(Prepare { ballot, from, .. }) => Some((ballot, from)),
         _ => None,
     });
     let (ballot, from) = prepared.expect("it has prepared");
-    lab.mail.clear();
+    lab.messages.clear();
     let promise = Promise {
         ballot,
         from,
@@ -172,8 +172,8 @@ fn a_promise_that_lacks_a_chosen_row_does_not_count() {
         chosen_through: Slot(1),
         rows: Vec::new(),
     };
-    crate::common::lab::tell(&mut lab, 1, 3, promise);
-    assert_eq!(lab.mail_of(|m| matches!(m, synod_paxos::Message::Accept(_))), 0);
+    crate::common::lab::inject(&mut lab, 1, 3, promise);
+    assert_eq!(lab.count_messages(|m| matches!(m, synod_paxos::Message::Accept(_))), 0);
     assert_ne!(lab.status(3).role, Role::Leader);
 }
 
@@ -187,41 +187,41 @@ fn many_lost_rows_heal_without_waiting_for_heartbeats() {
         lab.input(2, super::append(n + 1, None, "x"));
         lab.settle();
     }
-    lab.pass(Duration::from_millis(100));
+    lab.advance(Duration::from_millis(100));
     lab.settle();
     let last = lab.status(1).chosen_through;
     assert!(last.0 >= LOST);
     for slot in (1..=last.0).map(Slot) {
-        lab.seat(1).disk.rows.remove(&slot);
+        lab.member(1).disk.rows.remove(&slot);
         lab.input(1, synod_paxos::Input::Damaged(slot));
     }
     let beats = 10;
     for _ in 0..beats {
-        lab.pass(Duration::from_millis(100));
+        lab.advance(Duration::from_millis(100));
         lab.settle();
     }
     assert_eq!(lab.status(1).damaged, [], "after {beats} heartbeats");
-    assert!((1..=last.0).all(|slot| lab.seat(1).disk.rows.contains_key(&Slot(slot))));
+    assert!((1..=last.0).all(|slot| lab.member(1).disk.rows.contains_key(&Slot(slot))));
 }
 
 /// A disk that has lost a row may show the one that it replaced. The applied value is known, so the old one
 /// is never sent: the row heals from members that have it.
 #[test]
-fn an_older_row_in_an_applied_slot_is_not_told() {
+fn stale_row_in_an_applied_slot_is_not_reported() {
     let mut lab = Lab::with_leader(3);
     lab.input(1, super::append(1, None, "V"));
     lab.settle();
     let slot = lab.status(1).applied;
     for _ in 0..3 {
         // The watermark becomes durable.
-        lab.pass(Duration::from_millis(100));
+        lab.advance(Duration::from_millis(100));
         lab.settle();
     }
     let older = accepted(slot.0, ballot(1, 3), &batch("old", 1, 3));
-    lab.seat(1).disk.rows.insert(slot, older);
+    lab.member(1).disk.rows.insert(slot, older);
     let asks = LearnRequest { from: slot, through: slot, retries: 0 };
-    crate::common::lab::tell(&mut lab, 3, 1, asks);
-    for incoming in &lab.mail {
+    crate::common::lab::inject(&mut lab, 3, 1, asks);
+    for incoming in &lab.messages {
         if let synod_paxos::Message::Learned(Learned { rows, .. }) = &incoming.message {
             assert!(rows.is_empty(), "{rows:?}");
         }
@@ -229,14 +229,14 @@ fn an_older_row_in_an_applied_slot_is_not_told() {
     assert_eq!(lab.status(1).damaged, [slot]);
     lab.beats(10);
     assert_eq!(lab.status(1).damaged, []);
-    let healed = lab.seat(1).disk.rows[&slot].clone();
+    let healed = lab.member(1).disk.rows[&slot].clone();
     let has_v = healed.value.windows(1).any(|byte| byte == b"V");
     assert!(healed.is_intact(CLUSTER) && has_v, "{healed:?}");
 }
 
 /// The same above the chosen prefix: a promise with an older vote in place of the last one is not sent.
 #[test]
-fn an_older_vote_in_place_of_the_last_one_is_not_promised() {
+fn stale_vote_is_not_reported_in_a_promise() {
     let (last, old) = (batch("V", 2, 1), batch("old", 1, 3));
     let mut lab = Lab::new(3, |member, disk| {
         disk.promised = ballot(2, 1);
@@ -244,25 +244,26 @@ fn an_older_vote_in_place_of_the_last_one_is_not_promised() {
             disk.rows.insert(Slot(1), accepted(1, ballot(2, 1), &last));
         }
     });
-    lab.seat(2).disk.rows.insert(Slot(1), accepted(1, ballot(1, 3), &old));
+    lab.member(2).disk.rows.insert(Slot(1), accepted(1, ballot(1, 3), &old));
     lab.campaign(3);
     for _ in 0..6 {
         (1..=3).for_each(|n| lab.sync(n));
         while lab.deliver(|i| !matches!(i.message, synod_paxos::Message::Promise(_))) {}
     }
-    let promised = lab.mail.iter().filter(|incoming| incoming.from == m(2)).find_map(|i| match &i.message {
-        synod_paxos::Message::Promise(Promise { rows, .. }) => Some(rows.clone()),
-        _ => None,
-    });
+    let promised =
+        lab.messages.iter().filter(|incoming| incoming.from == m(2)).find_map(|i| match &i.message {
+            synod_paxos::Message::Promise(Promise { rows, .. }) => Some(rows.clone()),
+            _ => None,
+        });
     assert_eq!(promised, None);
     // The member still has the vote in memory, and has written it to the disk again.
-    assert_eq!(lab.seat(2).disk.rows[&Slot(1)].ballot, ballot(2, 1));
+    assert_eq!(lab.member(2).disk.rows[&Slot(1)].ballot, ballot(2, 1));
 }
 
 /// A promise that the disk cannot provide is not started: a candidate that waited for it would prevent others
 /// from leading.
 #[test]
-fn a_promise_that_cannot_be_read_is_not_begun() {
+fn unreadable_promise_is_not_started() {
     let mut lab = Lab::new(3, |_, disk| {
         disk.promised = ballot(1, 3);
         disk.rows.insert(Slot(1), accepted(1, ballot(1, 3), &batch("x", 1, 3)));
@@ -280,7 +281,7 @@ fn a_promise_that_cannot_be_read_is_not_begun() {
 /// "Integrity": the chosen byte of a stored row is covered by its checksum, so any other value than the
 /// written one is detected (docs: decisions/0016).
 #[test]
-fn no_byte_but_the_written_one_says_that_a_row_is_chosen() {
+fn checksum_covers_the_chosen_flag() {
     let _bench = Lab::empty();
     let value = batch("x", 1, 1).encode();
     let sum = row::checksum(CLUSTER, Slot(1), ballot(1, 1), &value);

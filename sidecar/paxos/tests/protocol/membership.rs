@@ -1,6 +1,6 @@
 //! Changes of the membership: docs: protocol.md, "Configurations".
 
-use crate::common::lab::{CLUSTER, Lab, accepted, ballot, m, tell};
+use crate::common::lab::{CLUSTER, Lab, accepted, ballot, inject, m};
 use std::time::Duration;
 use synod_paxos::configuration::{Change, ConfigurationEntry};
 use synod_paxos::messages::Retire;
@@ -12,7 +12,7 @@ use synod_paxos::{AdminCommand, AdminOutcome, Message, Output, Rejection, Slot};
 /// with the same base can both be chosen: the second leader's quorum did not know the first one's change, and
 /// a third leader's does.
 #[test]
-fn of_two_changes_from_one_base_that_are_chosen_the_second_is_void() {
+fn second_change_from_the_same_base_is_void() {
     let add = |member: u64, operation: u8| {
         let change = Change::AddLearner { member: m(member), name: format!("log-{member}") };
         Value::Configuration(ConfigurationEntry { expected_version: 1, operation: [operation; 16], change })
@@ -37,13 +37,13 @@ fn of_two_changes_from_one_base_that_are_chosen_the_second_is_void() {
         disk.rows = rows.into_iter().map(|row| (row.slot, row)).collect();
     });
     lab.crash(1);
-    lab.mail.clear();
+    lab.messages.clear();
     lab.campaign(3);
     lab.settle_without(1);
     assert_eq!(lab.status(3).role, Role::Leader);
     for n in [2, 3] {
         assert!(lab.status(n).applied > Slot(4), "both changes are chosen and applied at {n}");
-        let configurations = &lab.seat(n).node.system().unwrap().configurations;
+        let configurations = &lab.member(n).node.system().unwrap().configurations;
         assert!(
             configurations.created_by(&[8; 16]).is_some_and(|c| c.slot == Slot(3)),
             "the first took effect"
@@ -60,24 +60,25 @@ fn of_two_changes_from_one_base_that_are_chosen_the_second_is_void() {
 fn a_retire_without_the_entry_that_removes_this_member_is_ignored() {
     let mut lab = Lab::with_leader(3);
     for slot in 0..4 {
-        tell(&mut lab, 1, 2, Retire { version: 2, slot: Slot(slot) });
+        inject(&mut lab, 1, 2, Retire { version: 2, slot: Slot(slot) });
     }
     lab.settle();
     assert_eq!(lab.status(2).state, MemberState::Active);
-    assert_eq!(lab.seat(2).disk.tombstone, None);
+    assert_eq!(lab.member(2).disk.tombstone, None);
 }
 
 /// "A removed leader finishes, then hands over": even if the remaining members never promised it anything,
 /// and no longer do (simulator, seed 27286: no other member campaigned, because the removed one still led).
 #[test]
-fn a_removed_leader_hands_over_without_their_promises() {
+fn removed_leader_transfers_without_promises_of_the_new_voters() {
     let mut lab = Lab::new(3, |_, _| {});
     // The third member gets everything except its Prepare: the leader and the second are a quorum.
     let settle = |lab: &mut Lab| {
         loop {
-            lab.mail.retain(|mail| mail.to != m(3) || !matches!(mail.message, Message::Prepare(_)));
+            lab.messages
+                .retain(|messages| messages.to != m(3) || !matches!(messages.message, Message::Prepare(_)));
             (1..=3).for_each(|n| lab.sync(n));
-            if !lab.deliver(|_| true) && lab.seats.values().all(|seat| seat.writes.is_empty()) {
+            if !lab.deliver(|_| true) && lab.members.values().all(|seat| seat.writes.is_empty()) {
                 break;
             }
         }
@@ -85,7 +86,7 @@ fn a_removed_leader_hands_over_without_their_promises() {
     lab.campaign(1);
     settle(&mut lab);
     for _ in 0..3 {
-        lab.pass(Duration::from_millis(100));
+        lab.advance(Duration::from_millis(100));
         settle(&mut lab);
     }
     assert_eq!(lab.status(1).role, Role::Leader);
@@ -118,7 +119,7 @@ fn a_removed_leader_steps_down_if_its_successor_cannot_campaign() {
         lab.campaign(1);
         lab.admin(stopping, AdminCommand::PrepareStop);
         lab.settle();
-        lab.quiet(Duration::from_secs(10));
+        lab.run_for(Duration::from_secs(10));
         let roles = [stopping, other].map(|n| lab.status(n).role);
         assert!(roles.contains(&Role::Leader), "{roles:?} while member {stopping} is stopping");
     }
@@ -126,7 +127,7 @@ fn a_removed_leader_steps_down_if_its_successor_cannot_campaign() {
 
 /// Takes the responses to admin requests that a member has given.
 fn transferred(lab: &mut Lab, n: u64) -> Vec<Result<AdminOutcome, Rejection>> {
-    let replies = std::mem::take(&mut lab.seat(n).other).into_iter();
+    let replies = std::mem::take(&mut lab.member(n).outputs).into_iter();
     let outcomes = replies.filter_map(|output| match output {
         Output::AdminReply { outcome, .. } => Some(outcome),
         _ => None,
@@ -136,16 +137,16 @@ fn transferred(lab: &mut Lab, n: u64) -> Vec<Result<AdminOutcome, Rejection>> {
 
 /// A member that is no longer active responds to the requests that wait for its leadership.
 #[test]
-fn a_removed_member_does_not_let_a_request_to_lead_wait() {
+fn removed_member_rejects_a_pending_transfer_request() {
     let mut lab = Lab::with_leader(3);
     let change = Change::Remove { member: m(3) };
     lab.admin(1, AdminCommand::Change { cluster: CLUSTER, expected_version: 1, operation: [1; 16], change });
     for _ in 0..5 {
         lab.settle_without(3);
-        lab.pass(Duration::from_millis(20));
+        lab.advance(Duration::from_millis(20));
     }
     lab.admin(3, AdminCommand::TransferLeader { cluster: CLUSTER, to: Some(m(3)) });
-    lab.mail.retain(|mail| !matches!(mail.message, Message::LeaderTransfer(_)));
+    lab.messages.retain(|messages| !matches!(messages.message, Message::LeaderTransfer(_)));
     assert_eq!(transferred(&mut lab, 3), []);
     lab.beats(10);
     assert_eq!(lab.status(3).state, MemberState::Removed);
@@ -155,7 +156,7 @@ fn a_removed_member_does_not_let_a_request_to_lead_wait() {
 /// "Hand-over": "A member that is asked to lead itself sends `LeaderTransfer{b}` to the leader of `b`, which then hands
 /// over to it."
 #[test]
-fn a_follower_that_shall_lead_asks_its_leader_for_it() {
+fn transfer_target_forwards_the_request_to_the_leader() {
     let wants = AdminCommand::TransferLeader { cluster: CLUSTER, to: Some(m(2)) };
     let mut lab = Lab::with_leader(3);
     // Until the leader has seen that the member keeps up, it does not stop proposing for it.
@@ -178,7 +179,7 @@ fn a_follower_that_shall_lead_asks_its_leader_for_it() {
 
     // The leader does not respond, so the request fails after a while, and nothing changes.
     lab.admin(1, AdminCommand::TransferLeader { cluster: CLUSTER, to: Some(m(1)) });
-    lab.mail.clear();
+    lab.messages.clear();
     lab.beats(25);
     assert_eq!(transferred(&mut lab, 1), [Err(Rejection::NotTransferred)]);
     assert_eq!(lab.status(2).role, Role::Leader);

@@ -46,7 +46,7 @@ fn append(request: u64, expected: Option<u64>, text: &'static str) -> Input {
 }
 
 fn texts(lab: &mut Lab, n: u64) -> Vec<String> {
-    let entries = lab.seat(n).applied.iter().flat_map(|a| a.entries.clone());
+    let entries = lab.member(n).applied.iter().flat_map(|a| a.entries.clone());
     entries.map(|e| String::from_utf8_lossy(&e.payload).into_owned()).collect()
 }
 
@@ -56,11 +56,11 @@ fn prepare_waits_for_the_candidates_own_disk() {
     let mut lab = Lab::new(3, |_, _| {});
     lab.campaign(1);
     while lab.deliver(|i| matches!(i.message, Message::PreVote(_) | Message::PreVoteReply(_))) {}
-    assert!(!lab.seat(1).writes.is_empty(), "the promise is on its way to the disk");
-    assert_eq!(lab.mail_of(|m| matches!(m, Message::Prepare(_))), 0);
+    assert!(!lab.member(1).writes.is_empty(), "the promise is on its way to the disk");
+    assert_eq!(lab.count_messages(|m| matches!(m, Message::Prepare(_))), 0);
     lab.sync(1);
-    assert_eq!(lab.mail_of(|m| matches!(m, Message::Prepare(_))), 2);
-    assert_eq!(lab.seat(1).disk.promised, ballot(1, 1));
+    assert_eq!(lab.count_messages(|m| matches!(m, Message::Prepare(_))), 2);
+    assert_eq!(lab.member(1).disk.promised, ballot(1, 1));
 }
 
 /// "Acceptor": promised is on disk before the Promise leaves, accepted before the Accepted leaves.
@@ -71,14 +71,14 @@ fn promise_and_accepted_wait_for_the_acceptors_disk() {
     while lab.deliver(|i| matches!(i.message, Message::PreVote(_) | Message::PreVoteReply(_))) {}
     lab.sync(1);
     assert!(lab.deliver(|i| i.to == m(2) && matches!(i.message, Message::Prepare(_))));
-    assert_eq!(lab.mail_of(|m| matches!(m, Message::Promise(_))), 0);
+    assert_eq!(lab.count_messages(|m| matches!(m, Message::Promise(_))), 0);
     lab.sync(2);
-    assert_eq!(lab.mail_of(|m| matches!(m, Message::Promise(_))), 1);
+    assert_eq!(lab.count_messages(|m| matches!(m, Message::Promise(_))), 1);
     assert!(lab.deliver(|i| matches!(i.message, Message::Promise(_))));
     assert!(lab.deliver(|i| i.to == m(2) && matches!(i.message, Message::Accept(_))));
-    assert_eq!(lab.mail_of(|m| matches!(m, Message::Accepted(_))), 0);
+    assert_eq!(lab.count_messages(|m| matches!(m, Message::Accepted(_))), 0);
     lab.sync(2);
-    assert_eq!(lab.mail_of(|m| matches!(m, Message::Accepted(_))), 1);
+    assert_eq!(lab.count_messages(|m| matches!(m, Message::Accepted(_))), 1);
 }
 
 /// "Leader", rule 5: the leader's own vote counts when its write is durable; a quorum of followers chooses
@@ -100,7 +100,7 @@ fn the_leaders_own_vote_waits_for_its_disk() {
 /// chosen and do not change, 3 is adopted, 4 gets a no-op, and 5 is proposed again although a majority has
 /// it.
 #[test]
-fn a_new_leader_reconciles_what_its_predecessor_left() {
+fn new_leader_reconciles_its_predecessors_slots() {
     let old = ballot(1, 3);
     let mut lab = Lab::new(3, |member, disk| {
         disk.promised = old;
@@ -120,11 +120,11 @@ fn a_new_leader_reconciles_what_its_predecessor_left() {
         }
         disk.chosen_through = Slot(2);
     });
-    lab.seats.remove(&m(3));
+    lab.members.remove(&m(3));
     lab.campaign(1);
     let mut proposed = Vec::new();
     loop {
-        for incoming in &lab.mail {
+        for incoming in &lab.messages {
             if let Message::Accept(Accept { slot, value, .. }) = &incoming.message
                 && incoming.to == m(2)
             {
@@ -133,7 +133,7 @@ fn a_new_leader_reconciles_what_its_predecessor_left() {
         }
         lab.sync(1);
         lab.sync(2);
-        if !lab.deliver(|_| true) && lab.seats.values().all(|s| s.writes.is_empty()) {
+        if !lab.deliver(|_| true) && lab.members.values().all(|s| s.writes.is_empty()) {
             break;
         }
     }
@@ -163,7 +163,7 @@ fn the_highest_ballot_is_adopted() {
         };
         disk.rows.insert(Slot(1), row);
     });
-    lab.seats.remove(&m(3));
+    lab.members.remove(&m(3));
     lab.elect(1);
     assert_eq!(texts(&mut lab, 1), ["high"]);
 }
@@ -171,7 +171,7 @@ fn the_highest_ballot_is_adopted() {
 /// "Leader", rule 6: a follower treats a slot as chosen only if its row has *exactly* the ballot of the
 /// message that says so; otherwise it asks for the value.
 #[test]
-fn an_older_ballots_row_is_not_taken_as_chosen() {
+fn row_of_an_older_ballot_is_not_inferred_chosen() {
     let old = ballot(1, 3);
     let mut lab = Lab::new(3, |member, disk| {
         if member == m(2) {
@@ -186,7 +186,7 @@ fn an_older_ballots_row_is_not_taken_as_chosen() {
     lab.settle_without(2);
     assert_eq!(lab.status(1).chosen_through, Slot(2));
     // Now 2 receives a heartbeat that says that slot 1 is chosen; its own row there has another ballot.
-    lab.pass(Duration::from_millis(100));
+    lab.advance(Duration::from_millis(100));
     assert!(lab.deliver(|i| i.to == m(2) && matches!(i.message, Message::Heartbeat(_))));
     assert_eq!(lab.status(2).chosen_through, Slot(0));
     assert!(texts(&mut lab, 2).is_empty());
@@ -195,7 +195,7 @@ fn an_older_ballots_row_is_not_taken_as_chosen() {
     assert_eq!(texts(&mut lab, 2), ["new"]);
 }
 
-/// "Leader", rule 7: a Nack above its current ballot ends a leadership; queued calls are not lost.
+/// "Leader", rule 7: a Nack above its current ballot ends a leadership; queued commands are not lost.
 #[test]
 fn a_nack_ends_leadership() {
     let mut lab = Lab::with_leader(3);
@@ -215,7 +215,7 @@ fn a_nack_ends_leadership() {
     assert_eq!((status.role, status.promised.round), (Role::Leader, 8), "a ballot above every round seen");
 }
 
-/// "Sessions": `expected_index` is checked at apply, against the last index before the call.
+/// "Sessions": `expected_index` is checked at apply, against the last index before the command.
 #[test]
 fn an_unexpected_index_is_rejected_at_apply() {
     let mut lab = Lab::with_leader(1);
@@ -224,8 +224,8 @@ fn an_unexpected_index_is_rejected_at_apply() {
     lab.input(1, append(3, Some(1), "x"));
     lab.settle();
     let replies: Vec<_> = lab
-        .seat(1)
-        .other
+        .member(1)
+        .outputs
         .iter()
         .filter_map(|output| match output {
             Output::CommandReply { request, outcome } => Some((request.0, outcome.clone())),
@@ -239,7 +239,7 @@ fn an_unexpected_index_is_rejected_at_apply() {
 
 /// "Configurations": a member promises nothing until it knows that every listed member holds this genesis.
 #[test]
-fn nobody_leads_before_every_bootstrap_member_holds_the_genesis() {
+fn no_leader_before_every_bootstrap_member_has_the_genesis() {
     let mut lab = Lab::new(3, |member, disk| {
         if member == m(3) {
             disk.genesis = None;
@@ -250,7 +250,7 @@ fn nobody_leads_before_every_bootstrap_member_holds_the_genesis() {
     assert_eq!(lab.status(1).role, Role::None);
     lab.admin(3, synod_paxos::AdminCommand::Initialize(crate::common::lab::genesis(3)));
     lab.settle();
-    lab.pass(Duration::from_millis(200));
+    lab.advance(Duration::from_millis(200));
     lab.settle();
     lab.elect(1);
     assert_eq!(lab.status(1).role, Role::Leader);
@@ -260,26 +260,26 @@ fn nobody_leads_before_every_bootstrap_member_holds_the_genesis() {
 /// it. Otherwise it would never stop waiting for a bootstrap member that is lost permanently, and the log would have no
 /// quorum.
 #[test]
-fn a_bootstrap_member_that_is_gone_permanently_keeps_no_other_from_joining() {
+fn lost_bootstrap_member_does_not_block_a_join() {
     let mut lab = Lab::empty();
     for n in [1, 3] {
         let mut disk = synod_paxos::DurableState::empty(m(n));
         disk.genesis = Some(crate::common::lab::genesis(3));
         disk.genesis_confirmed = n == 1;
-        lab.place(disk);
+        lab.start(disk);
     }
     lab.connect(1);
     lab.settle();
     assert_eq!(lab.status(3).state, MemberState::Joining);
     let mut waited = Duration::ZERO;
     for _ in 0..100 {
-        lab.pass(Duration::from_millis(100));
+        lab.advance(Duration::from_millis(100));
         lab.settle();
         waited += Duration::from_millis(100) * u32::from(lab.status(3).state == MemberState::Recovering);
     }
     let roles = [lab.status(1).role, lab.status(3).role];
     assert!(roles.contains(&Role::Leader), "{roles:?}");
-    assert!(lab.seat(3).disk.genesis_confirmed, "it is on disk");
+    assert!(lab.member(3).disk.genesis_confirmed, "it is on disk");
     // Its disk may be an old copy, of which only a slow peer knows (docs: decisions/0008).
     assert!(waited >= crate::common::lab::genesis(3).settings.election.timeout, "it waited for {waited:?}");
 }
@@ -287,7 +287,7 @@ fn a_bootstrap_member_that_is_gone_permanently_keeps_no_other_from_joining() {
 /// "Configurations": the vote of a bootstrap member tells others that every bootstrap member holds this genesis. So one that was
 /// told to join by mistake has to wait for all of them, like one that was initialized.
 #[test]
-fn a_bootstrap_member_that_is_told_to_join_waits_for_every_other_one() {
+fn joining_bootstrap_member_waits_for_all_others() {
     let mut lab = Lab::new(3, |member, disk| {
         if member != m(1) {
             disk.genesis = None;
@@ -320,16 +320,16 @@ fn a_disk_restored_from_an_old_copy_is_fenced() {
     });
     // Its messages have an older incarnation than its peers remember, so they are dropped. What a live peer
     // remembers of it fences it.
-    lab.seat(3).disk.incarnation = Incarnation(4);
-    let mut disk = lab.seat(3).disk.clone();
+    lab.member(3).disk.incarnation = Incarnation(4);
+    let mut disk = lab.member(3).disk.clone();
     disk.boot();
     let node = synod_paxos::Node::new(disk.clone(), lab.now, 33).unwrap();
-    lab.seat(3).node = node;
-    lab.seat(3).disk = disk;
-    lab.mail.clear();
+    lab.member(3).node = node;
+    lab.member(3).disk = disk;
+    lab.messages.clear();
     lab.input(3, Input::PeerConnected(m(1)));
     lab.settle();
     let state = lab.status(3).state;
     assert!(matches!(state, synod_paxos::status::MemberState::Fenced(_)), "{state:?}");
-    assert!(lab.seat(3).disk.fenced.is_some(), "the fence is on disk");
+    assert!(lab.member(3).disk.fenced.is_some(), "the fence is on disk");
 }

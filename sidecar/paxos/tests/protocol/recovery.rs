@@ -22,7 +22,7 @@ fn in_session(request: u64, sequence: u64, text: &'static str) -> Input {
 }
 
 fn appended(lab: &mut Lab, n: u64, request: u64) -> Option<(Index, bool)> {
-    lab.seat(n).other.iter().find_map(|output| match output {
+    lab.member(n).outputs.iter().find_map(|output| match output {
         Output::CommandReply { request: of, outcome: Ok(Reply::Appended { first, duplicate, .. }) }
             if of.0 == request =>
         {
@@ -32,7 +32,7 @@ fn appended(lab: &mut Lab, n: u64, request: u64) -> Option<(Index, bool)> {
     })
 }
 
-/// Returns the disks of three stopped members after two calls of a session.
+/// Returns the disks of three stopped members after two commands of a session.
 fn survivors() -> Vec<DurableState> {
     let mut lab = Lab::with_leader(3);
     lab.submit(1, 1, Operation::Session(SessionOperation::Open));
@@ -42,15 +42,15 @@ fn survivors() -> Vec<DurableState> {
     lab.input(1, in_session(3, 2, "b"));
     lab.settle();
     lab.beats(4);
-    (1..=3).map(|n| lab.seat(n).disk.clone()).collect()
+    (1..=3).map(|n| lab.member(n).disk.clone()).collect()
 }
 
-fn lab_of(plan: &Plan) -> Lab {
+fn recovered_cluster(plan: &Plan) -> Lab {
     let members = BTreeMap::from([(m(11), "log-0".to_owned())]);
     let mut lab = Lab::empty();
     for mut disk in plan.bootstrap(NEW, &members).expect("the ids are new") {
         disk.boot();
-        lab.place(disk);
+        lab.start(disk);
     }
     lab.elect(11);
     lab
@@ -58,12 +58,12 @@ fn lab_of(plan: &Plan) -> Lab {
 
 /// "New cluster id and member ids; indexes and sessions continue"; a member that joins later has the whole log.
 #[test]
-fn one_survivor_carries_the_log_on() {
+fn log_is_recovered_from_one_survivor() {
     let disks = survivors();
     let plan = plan(&disks[1..2]).unwrap();
     assert_eq!((plan.last_index, plan.lost.len()), (Index(2), 0));
     assert_eq!(plan.missing, [m(1), m(3)]);
-    let mut lab = lab_of(&plan);
+    let mut lab = recovered_cluster(&plan);
     assert_eq!(lab.status(11).role, Role::Leader);
     assert_eq!((lab.status(11).cluster, lab.status(11).recoveries), (Some(NEW), 1));
     lab.input(11, in_session(1, 2, "b"));
@@ -74,10 +74,10 @@ fn one_survivor_carries_the_log_on() {
     // A learner replays the whole log, including the old configurations, and reaches the state of the others.
     let mut empty = DurableState::empty(m(12));
     empty.joined = Some((NEW, plan.genesis_digest(NEW)));
-    lab.place(empty);
+    lab.start(empty);
     lab.connect(12);
     let change = |member, name: &str| Change::AddLearner { member, name: name.into() };
-    let version = lab.seat(11).node.system().unwrap().configurations.latest().version;
+    let version = lab.member(11).node.system().unwrap().configurations.latest().version;
     let command = AdminCommand::Change {
         cluster: NEW,
         expected_version: version,
@@ -102,13 +102,13 @@ fn the_highest_ballot_is_kept_up_to_the_first_hole() {
     };
     put(&mut disks[0], end + 1, 5, "old");
     put(&mut disks[1], end + 1, 6, "new");
-    put(&mut disks[0], end + 3, 6, "behind the hole");
+    put(&mut disks[0], end + 3, 6, "after the hole");
     let found = plan(&disks[..2]).unwrap();
     assert_eq!((found.kept_through, found.chosen_through), (Slot(end + 1), Slot(end)));
     let lost = |slot, held| LostSlot { slot: Slot(slot), chosen: false, held };
     assert_eq!(found.lost, [lost(end + 2, false), lost(end + 3, true)]);
     assert_eq!(found.missing, [m(3)]);
-    let mut lab = lab_of(&found);
+    let mut lab = recovered_cluster(&found);
     lab.input(11, append(9, None, "after"));
     lab.settle();
     assert_eq!(texts(&mut lab, 11), ["a", "b", "new", "after"]);
@@ -131,7 +131,7 @@ fn a_damaged_row_is_taken_from_another_survivor_or_reported() {
 
 /// Slots after the first hole are kept if a disk has a snapshot there, and an administrator confirms it.
 #[test]
-fn a_log_may_begin_behind_the_first_hole() {
+fn recovered_log_may_begin_after_the_first_hole() {
     let mut disk = survivors().swap_remove(0);
     let (end, mut state) = (disk.chosen_through, SystemState::new(disk.genesis.as_ref().unwrap()));
     for (slot, row) in disk.rows.range(..=end) {
@@ -151,7 +151,7 @@ fn a_log_may_begin_behind_the_first_hole() {
     let found = begin(end).unwrap();
     assert_eq!((found.trimmed, found.last_index, &found.lost[..]), (Index(2), Index(3), &[][..]));
     assert_ne!(found.fingerprint(), short.fingerprint());
-    let mut lab = lab_of(&found);
+    let mut lab = recovered_cluster(&found);
     lab.input(11, append(9, None, "after"));
     lab.settle();
     assert_eq!(texts(&mut lab, 11), ["behind", "after"]);
@@ -160,7 +160,7 @@ fn a_log_may_begin_behind_the_first_hole() {
 /// An entry that no version can read was chosen. It is reported, and left out only if an administrator names exactly
 /// this one.
 #[test]
-fn an_entry_that_nobody_reads_is_left_out_where_it_is_named() {
+fn undecodable_entry_is_skipped_only_on_request() {
     let mut disks = survivors();
     let slot = disks[0].chosen_through.next();
     let value = bytes::Bytes::from_static(&[1, 99]);
@@ -188,14 +188,14 @@ fn an_entry_that_nobody_reads_is_left_out_where_it_is_named() {
     let found = without(vec![(slot, digest)]).unwrap();
     assert_eq!(found.skipped, BTreeMap::from([(slot, digest)]));
     assert_eq!((found.kept_through, found.last_index), (slot.next(), Index(3)));
-    let mut lab = lab_of(&found);
+    let mut lab = recovered_cluster(&found);
     lab.input(11, append(9, None, "after"));
     lab.settle();
     assert_eq!(texts(&mut lab, 11), ["a", "b", "behind", "after"]);
 }
 
 #[test]
-fn what_cannot_be_recovered_from_is_rejected() {
+fn invalid_recovery_inputs_are_rejected() {
     let disks = survivors();
     assert_eq!(plan(&[]), Err(RecoveryError::NoSurvivors));
     assert_eq!(plan(&[DurableState::empty(m(9))]), Err(RecoveryError::NoCluster(m(9))));
@@ -216,9 +216,9 @@ fn what_cannot_be_recovered_from_is_rejected() {
 /// The recovered log elects its first leader in a slot that a lost leadership may have had.
 #[test]
 fn fencing_epoch_grows_across_a_recovery() {
-    let mut lab = lab_of(&plan(&survivors()[1..2]).unwrap());
+    let mut lab = recovered_cluster(&plan(&survivors()[1..2]).unwrap());
     let epoch = lab.status(11).fencing_epoch;
-    let system = lab.seat(11).node.system().unwrap();
+    let system = lab.member(11).node.system().unwrap();
     let (slot, _) = system.newest_leader().unwrap();
     assert_eq!(epoch, Slot((1 << 44) + slot.0));
     let history: Vec<Slot> = system.leaderships().into_iter().map(|(epoch, _)| epoch).collect();
@@ -227,7 +227,7 @@ fn fencing_epoch_grows_across_a_recovery() {
         let operation = Operation::FencedAppend { fence, append: Append::plain(vec!["x".into()]) };
         lab.submit(11, request, operation);
         lab.settle();
-        lab.seat(11).other.iter().find_map(|output| match output {
+        lab.member(11).outputs.iter().find_map(|output| match output {
             Output::CommandReply { request: of, outcome } if of.0 == request => {
                 Some(outcome.clone().map(drop))
             }

@@ -20,6 +20,6 @@ fn removed_member_learns_its_removal_and_no_later_entry() {
     assert_eq!(texts(&mut lab, 2), ["before", "after"]);
     lab.restart(3);
     lab.beats(100);
-    assert!(lab.seat(3).node.system().unwrap().is_removed(m(3)));
+    assert!(lab.member(3).node.system().unwrap().is_removed(m(3)));
     assert_eq!(texts(&mut lab, 3), ["before"]);
 }

@@ -1,7 +1,7 @@
 //! Rules of docs: protocol.md that none of the longer scenarios covers on its own.
 
 use super::{append, batch, texts};
-use crate::common::lab::{CLUSTER, Lab, accepted, ballot, m, tell};
+use crate::common::lab::{CLUSTER, Lab, accepted, ballot, inject, m};
 use bytes::Bytes;
 use std::time::Duration;
 use synod_paxos::messages::{
@@ -32,22 +32,22 @@ fn candidate() -> Lab {
     while lab.deliver(|i| matches!(i.message, Message::PreVote(_) | Message::PreVoteReply(_))) {}
     lab.sync(1);
     assert_eq!(lab.status(1).role, Role::Candidate);
-    lab.mail.clear();
+    lab.messages.clear();
     lab
 }
 
 fn proposals(lab: &Lab) -> usize {
-    lab.mail_of(|m| matches!(m, Message::Accept(_)))
+    lab.count_messages(|m| matches!(m, Message::Accept(_)))
 }
 
 /// "Acceptor": a promise counts "not while the candidate's own chosen prefix is below that trim point".
 #[test]
 fn a_promise_of_a_member_that_has_trimmed_further_does_not_count() {
     let mut lab = candidate();
-    tell(&mut lab, 2, 1, promise(ballot(1, 1), 9, 9, Vec::new()));
+    inject(&mut lab, 2, 1, promise(ballot(1, 1), 9, 9, Vec::new()));
     assert_eq!(proposals(&lab), 0, "slots 1 to 9 are chosen and unknown here");
     let mut lab = candidate();
-    tell(&mut lab, 2, 1, promise(ballot(1, 1), 0, 0, Vec::new()));
+    inject(&mut lab, 2, 1, promise(ballot(1, 1), 0, 0, Vec::new()));
     assert!(proposals(&lab) > 0, "the same promise without a trim counts");
 }
 
@@ -59,9 +59,9 @@ fn already_chosen_is_no_vote() {
     lab.input(1, append(1, None, "x"));
     lab.sync(1);
     let slot = before.next();
-    tell(&mut lab, 2, 1, AlreadyChosen { ballot: ballot(1, 1), trim_through: slot });
+    inject(&mut lab, 2, 1, AlreadyChosen { ballot: ballot(1, 1), trim_through: slot });
     assert_eq!(lab.status(1).chosen_through, before);
-    tell(&mut lab, 2, 1, Accepted { ballot: ballot(1, 1), slots: vec![slot] });
+    inject(&mut lab, 2, 1, Accepted { ballot: ballot(1, 1), slots: vec![slot] });
     assert_eq!(lab.status(1).chosen_through, slot);
 }
 
@@ -74,7 +74,7 @@ fn a_leader_that_learns_another_batch_in_its_slot_steps_down() {
         lab.input(1, append(1, None, "x"));
         lab.sync(1);
         let slot = lab.status(1).chosen_through.next();
-        let mine = lab.mail.iter().find_map(|i| match &i.message {
+        let mine = lab.messages.iter().find_map(|i| match &i.message {
             Message::Accept(Accept { value, .. }) => Some(value.clone()),
             _ => None,
         });
@@ -83,7 +83,7 @@ fn a_leader_that_learns_another_batch_in_its_slot_steps_down() {
         let checksum = row::checksum(CLUSTER, slot, by, &value);
         let rows = vec![Row { slot, ballot: by, chosen: true, value, checksum }];
         let (trim_through, chosen_through) = (Slot(0), slot);
-        tell(&mut lab, 2, 1, Learned { from: slot, trim_through, chosen_through, rows });
+        inject(&mut lab, 2, 1, Learned { from: slot, trim_through, chosen_through, rows });
         assert_eq!(lab.status(1).role == Role::Leader, leads);
         assert_eq!(lab.status(1).chosen_through, slot);
         assert_eq!(texts(&mut lab, 1), [text]);
@@ -110,7 +110,10 @@ fn a_member_behind_the_chosen_prefix_learns_before_it_campaigns() {
         lab.sync(1);
         lab.sync(2);
         behind |= lab.status(1).role == Role::Candidate && lab.status(1).chosen_through < Slot(3);
-        if !lab.deliver(|i| i.to != m(3)) && lab.seat(1).writes.is_empty() && lab.seat(2).writes.is_empty() {
+        if !lab.deliver(|i| i.to != m(3))
+            && lab.member(1).writes.is_empty()
+            && lab.member(2).writes.is_empty()
+        {
             break;
         }
     }
@@ -122,9 +125,9 @@ fn a_member_behind_the_chosen_prefix_learns_before_it_campaigns() {
 /// "Sessions": "Log time advances by the leader's boot-clock time since its previous stamp (a new leader's first
 /// adds 0)."
 #[test]
-fn log_time_is_the_leaders_and_goes_on_with_the_next_one() {
+fn log_time_follows_the_leaders_clock_across_elections() {
     let mut lab = Lab::new(3, |_, _| {});
-    let time = |lab: &mut Lab| lab.seat(1).node.system().unwrap().log_time;
+    let time = |lab: &mut Lab| lab.member(1).node.system().unwrap().log_time;
     lab.elect(1);
     lab.input(1, append(1, None, "a"));
     lab.settle();
@@ -134,7 +137,7 @@ fn log_time_is_the_leaders_and_goes_on_with_the_next_one() {
     lab.settle();
     assert_eq!(time(&mut lab), Duration::from_millis(300));
     // The next leader learns from a heartbeat that the batch is chosen, and measures the time from then on.
-    lab.pass(Duration::from_millis(100));
+    lab.advance(Duration::from_millis(100));
     lab.settle();
     lab.now = lab.now.after(Duration::from_millis(500));
     lab.admin(1, synod_paxos::AdminCommand::TransferLeader { cluster: CLUSTER, to: Some(m(2)) });
@@ -142,7 +145,7 @@ fn log_time_is_the_leaders_and_goes_on_with_the_next_one() {
     assert_eq!(lab.status(2).role, Role::Leader);
     lab.input(2, append(3, None, "c"));
     lab.settle();
-    lab.pass(Duration::from_millis(100));
+    lab.advance(Duration::from_millis(100));
     lab.settle();
     assert_eq!(texts(&mut lab, 1), ["a", "b", "c"]);
     assert_eq!(time(&mut lab), Duration::from_millis(800), "never more than passed, which is 900 ms");
@@ -161,8 +164,8 @@ fn an_unknown_entry_kind_halts() {
     assert_eq!(lab.status(1).chosen_through, Slot(0));
     lab.input(1, append(1, None, "x"));
     let rejected = lab
-        .seat(1)
-        .other
+        .member(1)
+        .outputs
         .iter()
         .any(|output| matches!(output, Output::CommandReply { request: RequestId(1), outcome: Err(_) }));
     assert!(rejected);
@@ -171,7 +174,7 @@ fn an_unknown_entry_kind_halts() {
 /// Settings that no member could read back are rejected before they are proposed, since every member would
 /// halt at them.
 #[test]
-fn settings_that_nobody_could_read_are_never_proposed() {
+fn undecodable_settings_are_never_proposed() {
     let mut lab = Lab::with_leader(1);
     let before = lab.status(1).chosen_through;
     let good = lab.status(1).settings.unwrap();
@@ -192,7 +195,7 @@ fn settings_that_nobody_could_read_are_never_proposed() {
 
 /// "Identity": "late messages are dropped, they fence nobody."
 #[test]
-fn a_message_of_an_earlier_life_is_dropped() {
+fn message_of_an_earlier_incarnation_is_dropped() {
     let mut lab = Lab::with_leader(3);
     lab.crash(2);
     lab.restart(2);
@@ -200,9 +203,9 @@ fn a_message_of_an_earlier_life_is_dropped() {
     let (before, slot) = (lab.status(1).chosen_through, lab.status(1).chosen_through.next());
     lab.input(1, append(1, None, "x"));
     lab.sync(1);
-    lab.mail.clear();
+    lab.messages.clear();
     // Sent before member 2 crashed, under the same ballot: the vote may not be on its disk.
-    tell(&mut lab, 2, 1, Accepted { ballot: ballot(1, 1), slots: vec![slot] });
+    inject(&mut lab, 2, 1, Accepted { ballot: ballot(1, 1), slots: vec![slot] });
     assert_eq!(lab.status(1).chosen_through, before);
     assert_eq!(lab.status(2).state, MemberState::Active);
 }
@@ -210,25 +213,25 @@ fn a_message_of_an_earlier_life_is_dropped() {
 /// "Leader", rule 5: an older leader that returns cannot replace what was chosen without it (seed 1109 of the
 /// simulator). A new leader that proposes the chosen value again gets a vote.
 #[test]
-fn a_chosen_slot_takes_no_other_value() {
+fn chosen_slot_accepts_no_other_value() {
     let mut lab = Lab::new(3, |_, _| {});
     let (learnt, stale) = (batch("chosen", 6, 3), batch("stale", 5, 2));
     let rows = vec![Row { chosen: true, ..accepted(1, ballot(6, 3), &learnt) }];
     let learned = Learned { from: Slot(1), trim_through: Slot(0), chosen_through: Slot(1), rows };
-    tell(&mut lab, 3, 1, learned);
+    inject(&mut lab, 3, 1, learned);
     lab.sync(1);
-    lab.mail.clear();
+    lab.messages.clear();
     let accept = |by, value: &Value| {
         let Row { slot, ballot, value, checksum, .. } = accepted(1, by, value);
         Message::Accept(Accept { ballot, slot, value, checksum, chosen_through: Slot(0), has_quorum: true })
     };
-    tell(&mut lab, 2, 1, accept(ballot(5, 2), &stale));
+    inject(&mut lab, 2, 1, accept(ballot(5, 2), &stale));
     lab.sync(1);
-    assert_eq!(lab.mail_of(|m| matches!(m, Message::Accepted(_))), 0);
-    assert_eq!(lab.seat(1).disk.rows[&Slot(1)].value, learnt.encode());
-    tell(&mut lab, 2, 1, accept(ballot(7, 2), &learnt));
+    assert_eq!(lab.count_messages(|m| matches!(m, Message::Accepted(_))), 0);
+    assert_eq!(lab.member(1).disk.rows[&Slot(1)].value, learnt.encode());
+    inject(&mut lab, 2, 1, accept(ballot(7, 2), &learnt));
     lab.sync(1);
-    assert_eq!(lab.mail_of(|m| matches!(m, Message::Accepted(_))), 1);
+    assert_eq!(lab.count_messages(|m| matches!(m, Message::Accepted(_))), 1);
     assert_eq!(lab.status(1).last_index, Index(1));
 }
 
@@ -237,7 +240,7 @@ fn a_chosen_slot_takes_no_other_value() {
 #[test]
 fn a_vote_of_an_older_ballot_does_not_count() {
     let mut lab = Lab::with_leader(3);
-    tell(&mut lab, 2, 1, Nack { ballot: ballot(1, 1), promised: ballot(2, 2) });
+    inject(&mut lab, 2, 1, Nack { ballot: ballot(1, 1), promised: ballot(2, 2) });
     for _ in 0..3 {
         lab.elect(1);
     }
@@ -247,36 +250,36 @@ fn a_vote_of_an_older_ballot_does_not_count() {
     lab.input(1, append(1, None, "x"));
     lab.sync(1);
     let slots = vec![before.next()];
-    tell(&mut lab, 2, 1, Accepted { ballot: ballot(1, 1), slots: slots.clone() });
+    inject(&mut lab, 2, 1, Accepted { ballot: ballot(1, 1), slots: slots.clone() });
     assert_eq!(lab.status(1).chosen_through, before);
-    tell(&mut lab, 2, 1, Accepted { ballot: mine, slots });
+    inject(&mut lab, 2, 1, Accepted { ballot: mine, slots });
     assert_eq!(lab.status(1).chosen_through, before.next());
 }
 
 /// "Leader", rule 3: "No slot at or below a reported `chosen_through` is ever given a no-op", nor anything else.
 #[test]
-fn nothing_is_proposed_where_others_know_what_is_chosen() {
+fn no_proposal_below_a_reported_watermark() {
     let mut lab = candidate();
-    tell(&mut lab, 2, 1, promise(ballot(1, 1), 0, 5, Vec::new()));
+    inject(&mut lab, 2, 1, promise(ballot(1, 1), 0, 5, Vec::new()));
     assert_eq!(proposals(&lab), 0);
     let mut lab = candidate();
     let above = accepted(7, ballot(0, 3), &batch("above", 0, 3));
-    tell(&mut lab, 2, 1, promise(ballot(1, 1), 0, 5, vec![above]));
+    inject(&mut lab, 2, 1, promise(ballot(1, 1), 0, 5, vec![above]));
     assert_eq!(proposals(&lab), 0);
 }
 
 /// The same if the member that knows has trimmed, so that its promise does not count, and a quorum of the
 /// others reports nothing because one of them has lost its vote.
 #[test]
-fn nothing_is_proposed_where_a_member_that_has_trimmed_knows_what_is_chosen() {
+fn no_proposal_below_the_watermark_of_a_trimmed_member() {
     let mut lab = candidate();
-    tell(&mut lab, 2, 1, promise(ballot(1, 1), 5, 5, Vec::new()));
-    tell(&mut lab, 3, 1, promise(ballot(1, 1), 0, 0, Vec::new()));
+    inject(&mut lab, 2, 1, promise(ballot(1, 1), 5, 5, Vec::new()));
+    inject(&mut lab, 3, 1, promise(ballot(1, 1), 0, 0, Vec::new()));
     assert_eq!(proposals(&lab), 0);
 }
 
 fn proposed_in(lab: &Lab, slot: u64) -> Option<Value> {
-    lab.mail.iter().find_map(|incoming| match &incoming.message {
+    lab.messages.iter().find_map(|incoming| match &incoming.message {
         Message::Accept(Accept { slot: at, value, .. }) if at.0 == slot => {
             Some(Value::decode(value.clone()).expect("the core encoded it"))
         }
@@ -289,24 +292,24 @@ fn proposed_in(lab: &Lab, slot: u64) -> Option<Value> {
 fn a_report_that_comes_during_recovery_extends_it() {
     let mut lab = candidate();
     let old = |slot, text| accepted(slot, ballot(0, 3), &batch(text, 0, 3));
-    tell(&mut lab, 2, 1, promise(ballot(1, 1), 0, 0, vec![old(1, "one")]));
+    inject(&mut lab, 2, 1, promise(ballot(1, 1), 0, 0, vec![old(1, "one")]));
     assert_eq!(proposed_in(&lab, 1), Some(batch("one", 0, 3)));
-    tell(&mut lab, 3, 1, promise(ballot(1, 1), 0, 0, vec![old(2, "two")]));
+    inject(&mut lab, 3, 1, promise(ballot(1, 1), 0, 0, vec![old(2, "two")]));
     lab.sync(1);
-    tell(&mut lab, 2, 1, Accepted { ballot: ballot(1, 1), slots: vec![Slot(1)] });
+    inject(&mut lab, 2, 1, Accepted { ballot: ballot(1, 1), slots: vec![Slot(1)] });
     assert_eq!(proposed_in(&lab, 2), Some(batch("two", 0, 3)));
 }
 
 /// docs: decisions/0002: what a promise reports after LeaderStart was not chosen, and is not adopted.
 #[test]
-fn a_report_behind_leader_start_is_not_adopted() {
+fn report_after_leader_start_is_not_adopted() {
     let mut lab = candidate();
-    tell(&mut lab, 2, 1, promise(ballot(1, 1), 0, 0, Vec::new()));
+    inject(&mut lab, 2, 1, promise(ballot(1, 1), 0, 0, Vec::new()));
     assert_eq!(proposed_in(&lab, 1), Some(Value::LeaderStart { ballot: ballot(1, 1) }));
     let late = accepted(2, ballot(0, 3), &batch("late", 0, 3));
-    tell(&mut lab, 3, 1, promise(ballot(1, 1), 0, 0, vec![late]));
+    inject(&mut lab, 3, 1, promise(ballot(1, 1), 0, 0, vec![late]));
     lab.sync(1);
-    tell(&mut lab, 2, 1, Accepted { ballot: ballot(1, 1), slots: vec![Slot(1)] });
+    inject(&mut lab, 2, 1, Accepted { ballot: ballot(1, 1), slots: vec![Slot(1)] });
     assert_eq!(lab.status(1).role, Role::Leader);
     assert_eq!(proposed_in(&lab, 2), None);
     lab.input(1, append(1, None, "new"));
@@ -317,39 +320,40 @@ fn a_report_behind_leader_start_is_not_adopted() {
 /// "Leases and reads": "a read never joins a round that began before it arrived", and ignores the response to a
 /// request of an earlier incarnation.
 #[test]
-fn a_read_point_for_an_earlier_life_is_no_answer() {
+fn read_point_for_an_earlier_incarnation_is_ignored() {
     let mut lab = Lab::with_leader(3);
-    lab.pass(Duration::from_millis(100));
+    lab.advance(Duration::from_millis(100));
     lab.settle();
     let read = |lab: &mut Lab, request| {
         let consistency = synod_paxos::Consistency::Linearizable;
         lab.input(2, Input::Read { request: RequestId(request), consistency });
     };
     read(&mut lab, 1);
-    let asked = lab.mail.iter().find_map(|incoming| match &incoming.message {
+    let requests = lab.messages.iter().find_map(|incoming| match &incoming.message {
         Message::ReadPointRequest(ReadPointRequest { request, .. }) => Some(*request),
         _ => None,
     });
-    let late = ReadPoint { request: asked.unwrap(), slot: Some(lab.status(1).chosen_through), chain: None };
-    lab.mail.clear();
+    let late =
+        ReadPoint { request: requests.unwrap(), slot: Some(lab.status(1).chosen_through), chain: None };
+    lab.messages.clear();
     lab.crash(2);
     lab.restart(2);
     lab.settle();
-    lab.pass(Duration::from_millis(100));
+    lab.advance(Duration::from_millis(100));
     lab.settle();
     lab.input(1, append(1, None, "acknowledged before the second read"));
     lab.sync(1);
-    lab.mail.retain(|incoming| incoming.to != m(2));
+    lab.messages.retain(|incoming| incoming.to != m(2));
     lab.settle_without(2);
     read(&mut lab, 2);
     let ready = |lab: &mut Lab| {
-        lab.seat(2)
-            .other
+        lab.member(2)
+            .outputs
             .iter()
             .any(|o| matches!(o, Output::ReadReady { request: RequestId(2), outcome: Ok(_) }))
     };
-    assert!(lab.mail_of(|m| matches!(m, Message::ReadPointRequest(_))) > 0, "it is asked again");
-    tell(&mut lab, 1, 2, late);
+    assert!(lab.count_messages(|m| matches!(m, Message::ReadPointRequest(_))) > 0, "it is asked again");
+    inject(&mut lab, 1, 2, late);
     assert!(!ready(&mut lab), "the point lies before an acknowledged append");
 }
 
@@ -364,12 +368,12 @@ fn a_recovering_leader_that_learns_a_higher_leader_start_steps_down() {
         let mut lab = candidate();
         let rows = vec![chosen_leader_start(1, ballot(2, 3))];
         if in_promise {
-            tell(&mut lab, 2, 1, promise(ballot(1, 1), 0, 1, rows));
+            inject(&mut lab, 2, 1, promise(ballot(1, 1), 0, 1, rows));
         } else {
             // Slot 1 is at member 2's trim point, so the promise counts only once the candidate has learnt it.
-            tell(&mut lab, 2, 1, promise(ballot(1, 1), 1, 1, Vec::new()));
+            inject(&mut lab, 2, 1, promise(ballot(1, 1), 1, 1, Vec::new()));
             let learned = Learned { from: Slot(1), trim_through: Slot(0), chosen_through: Slot(1), rows };
-            tell(&mut lab, 3, 1, learned);
+            inject(&mut lab, 3, 1, learned);
         }
         assert_eq!(lab.status(1).chosen_through, Slot(1));
         assert_eq!(proposals(&lab), 0, "a LeaderStart of the lower ballot would revive its void batches");
@@ -386,14 +390,14 @@ fn a_new_leader_outranks_every_applied_leader_start() {
         disk.chosen_through = Slot(1);
     });
     lab.elect(1);
-    let (slot, newest) = lab.seat(1).node.system().unwrap().newest_leader().unwrap();
+    let (slot, newest) = lab.member(1).node.system().unwrap().newest_leader().unwrap();
     assert!(slot > Slot(1) && newest > learnt, "{newest:?} at {slot:?}");
 }
 
 /// "Leader", rule 2, in a log whose ballots go down. A leader between the two would propose only void batches.
 #[test]
 fn a_leader_outranks_the_highest_leader_start_after_a_disaster_recovery() {
-    let mut survivor = Lab::new(3, |_, _| {}).seat(1).disk.clone();
+    let mut survivor = Lab::new(3, |_, _| {}).member(1).disk.clone();
     for (slot, by) in [(1, ballot(7, 3)), (2, ballot(2, 2))] {
         survivor.rows.insert(Slot(slot), chosen_leader_start(slot, by));
     }
@@ -404,7 +408,7 @@ fn a_leader_outranks_the_highest_leader_start_after_a_disaster_recovery() {
     assert!(disk.promised < ballot(7, 3));
     disk.boot();
     let mut lab = Lab::empty();
-    lab.place(disk);
+    lab.start(disk);
     lab.elect(11);
     lab.input(11, append(1, None, "x"));
     lab.settle();
@@ -418,11 +422,11 @@ fn no_request_is_forwarded_to_a_superseded_leader() {
         let mut lab = Lab::with_leader(3);
         let slot = Slot(2);
         let rows = vec![chosen_leader_start(slot.0, started)];
-        tell(&mut lab, 3, 2, Learned { from: slot, trim_through: Slot(0), chosen_through: slot, rows });
-        lab.pass(Duration::from_millis(100));
+        inject(&mut lab, 3, 2, Learned { from: slot, trim_through: Slot(0), chosen_through: slot, rows });
+        lab.advance(Duration::from_millis(100));
         while lab.deliver(|i| i.to == m(2)) {}
         assert_eq!(lab.status(2).chosen_through, slot);
         lab.input(2, append(1, None, "x"));
-        assert_eq!(lab.mail_of(|m| matches!(m, Message::Forward(_))), forwards, "after {started:?}");
+        assert_eq!(lab.count_messages(|m| matches!(m, Message::Forward(_))), forwards, "after {started:?}");
     }
 }

@@ -1,7 +1,7 @@
 //! A follower with a disk slower than the log keeps a bounded part of it in memory (docs: reliability.md,
 //! "Bounds"). A leader with such a disk transfers leadership (docs: protocol.md, "Leadership transfer").
 
-use crate::common::lab::{CLUSTER, Lab, ballot, m, tell};
+use crate::common::lab::{CLUSTER, Lab, ballot, inject, m};
 use bytes::Bytes;
 use std::time::Duration;
 use synod_paxos::messages::{Accept, Incoming, Message};
@@ -14,7 +14,7 @@ const LARGE: usize = 1_000_000;
 /// The disk of member 3 hangs while the others append 100 MB. The leader sends no more than may be in flight,
 /// the others continue, and member 3 has everything once its disk works again.
 #[test]
-fn a_disk_that_stands_still_bounds_what_waits_for_it() {
+fn backlog_of_a_stalled_disk_is_bounded() {
     let mut lab = Lab::new(3, |_, _| {});
     lab.chunk_rows = 1;
     lab.elect(1);
@@ -24,14 +24,14 @@ fn a_disk_that_stands_still_bounds_what_waits_for_it() {
         lab.submit(1, request, Operation::Append(append));
         loop {
             [1, 2].into_iter().for_each(|n| lab.sync(n));
-            if !lab.deliver(|_| true) && [1, 2].into_iter().all(|n| lab.seat(n).writes.is_empty()) {
+            if !lab.deliver(|_| true) && [1, 2].into_iter().all(|n| lab.member(n).writes.is_empty()) {
                 break;
             }
         }
         lab.log.clear();
         most = most.max(lab.status(3).unwritten_bytes);
     }
-    assert_eq!(lab.status(1).last_index.0, 100, "a quorum goes on without it");
+    assert_eq!(lab.status(1).last_index.0, 100, "a quorum continues without it");
     assert!(most > limits::PIPELINE_BYTES / 2, "{most}");
     assert!(most <= limits::PIPELINE_BYTES, "{most} bytes wait for the disk");
     for _ in 0..1_000 {
@@ -40,7 +40,7 @@ fn a_disk_that_stands_still_bounds_what_waits_for_it() {
         if lab.status(3).applied == lab.status(1).applied {
             break;
         }
-        lab.pass(std::time::Duration::from_millis(100));
+        lab.advance(std::time::Duration::from_millis(100));
     }
     assert_eq!(lab.status(3).last_index.0, 100);
     assert_eq!(lab.status(3).chain, lab.status(1).chain);
@@ -58,7 +58,7 @@ fn a_disk_that_hangs_is_reported() {
             lab.deliver(|_| true)
         } {}
         assert_eq!([1, 2, 3].map(|n| lab.status(n).disk_hangs), [false, false, tenths >= 50], "{tenths}");
-        lab.pass(Duration::from_millis(100));
+        lab.advance(Duration::from_millis(100));
     }
     lab.settle();
     assert!(!lab.status(3).disk_hangs);
@@ -67,7 +67,7 @@ fn a_disk_that_hangs_is_reported() {
 /// A leader of an earlier version does not limit what it sends: the follower drops everything above its own
 /// limit.
 #[test]
-fn accepts_that_nobody_bounds_are_dropped() {
+fn accepts_beyond_the_backlog_limit_are_dropped() {
     let mut lab = Lab::new(3, |_, _| {});
     let leader = ballot(1, 1);
     let mut accept = |slot: u64, value: &Value| {
@@ -75,7 +75,7 @@ fn accepts_that_nobody_bounds_are_dropped() {
         let checksum = row::checksum(CLUSTER, Slot(slot), leader, &value);
         let (slot, chosen_through) = (Slot(slot), Slot(slot - 1));
         let accept = Accept { ballot: leader, slot, value, checksum, chosen_through, has_quorum: true };
-        tell(&mut lab, 1, 3, accept);
+        inject(&mut lab, 1, 3, accept);
         lab.log.clear();
         lab.status(3).unwritten_bytes
     };
@@ -100,8 +100,9 @@ fn append_for(lab: &mut Lab, leader: u64, span: Duration, slow: &[u64]) -> u64 {
 
 /// The same; no `LeaderTransfer` reaches the member `deaf`.
 fn append_without(lab: &mut Lab, leader: u64, span: Duration, slow: &[u64], deaf: Option<u64>) -> u64 {
-    let arrives =
-        |mail: &Incoming| deaf != Some(mail.to.0) || !matches!(mail.message, Message::LeaderTransfer { .. });
+    let arrives = |messages: &Incoming| {
+        deaf != Some(messages.to.0) || !matches!(messages.message, Message::LeaderTransfer { .. })
+    };
     let (end, step) = (lab.now.after(span), Duration::from_millis(50));
     let members = lab.running();
     let mut leader = leader;
@@ -120,7 +121,7 @@ fn append_without(lab: &mut Lab, leader: u64, span: Duration, slow: &[u64], deaf
             }
         }
         lab.log.clear();
-        lab.pass(step);
+        lab.advance(step);
         leader = members.iter().copied().find(|n| lab.status(*n).role == Role::Leader).unwrap_or(leader);
     }
     leader
@@ -129,7 +130,7 @@ fn append_without(lab: &mut Lab, leader: u64, span: Duration, slow: &[u64], deaf
 /// Each batch waits for the leader's own disk. The successor has one of the faster disks, and keeps the
 /// leadership.
 #[test]
-fn a_leader_leaves_its_slow_disk_for_a_faster_one() {
+fn leader_with_a_slow_disk_transfers_leadership() {
     for (members, slow) in [(3, &[1][..]), (5, &[1, 2]), (5, &[1, 5])] {
         let mut lab = Lab::with_leader(members);
         let leader = append_for(&mut lab, 1, Duration::from_secs(25), slow);
@@ -153,9 +154,9 @@ fn the_successor_is_a_member_that_can_lead() {
     }
 }
 
-/// No other leader would be faster where a quorum needs a slow disk, and none where no call waits.
+/// No other leader would be faster where a quorum needs a slow disk, and none where no command waits.
 #[test]
-fn a_leader_stays_where_its_disk_holds_up_nothing() {
+fn leader_stays_if_its_slow_disk_delays_no_append() {
     for (members, slow) in [(3, &[1, 2, 3][..]), (3, &[1, 2]), (3, &[2, 3]), (5, &[1, 2, 3]), (2, &[1])] {
         let mut lab = Lab::with_leader(members);
         assert_eq!(append_for(&mut lab, 1, Duration::from_secs(60), slow), 1, "{members} members, {slow:?}");

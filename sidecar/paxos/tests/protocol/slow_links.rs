@@ -26,18 +26,18 @@ struct Links {
 
 impl Links {
     fn take(&mut self, lab: &mut Lab) {
-        while let Some(mail) = lab.mail.pop_front() {
-            let link = (mail.from, mail.to);
-            let bytes = mail.message.value_bytes();
+        while let Some(messages) = lab.messages.pop_front() {
+            let link = (messages.from, messages.to);
+            let bytes = messages.message.value_bytes();
             *self.sent.entry(link).or_default() += bytes;
-            let at = if mail.message.lane() == Lane::Control {
+            let at = if messages.message.lane() == Lane::Control {
                 lab.now
             } else {
                 let busy = self.busy.entry(link).or_insert(lab.now);
                 *busy = (*busy).max(lab.now).after(Duration::from_nanos(bytes as u64 * 1_000_000_000 / RATE));
                 *busy
             };
-            self.in_flight.push((at.after(NEAR), mail));
+            self.in_flight.push((at.after(NEAR), messages));
         }
     }
 
@@ -52,17 +52,17 @@ impl Links {
             let (due, later) =
                 std::mem::take(&mut self.in_flight).into_iter().partition(|(at, _)| *at <= lab.now);
             self.in_flight = later;
-            for (_, mail) in due {
-                lab.input(mail.to.0, Input::Message(mail));
+            for (_, messages) in due {
+                lab.input(messages.to.0, Input::Message(messages));
             }
             lab.log.clear();
             self.take(lab);
-            lab.pass(Duration::from_millis(1));
+            lab.advance(Duration::from_millis(1));
         }
         lab.now.since(began)
     }
 
-    fn sent_in_all(&self) -> usize {
+    fn total_sent(&self) -> usize {
         self.sent.values().sum()
     }
 }
@@ -70,7 +70,7 @@ impl Links {
 /// 32 appends of 1 MB at once at a follower: each crosses three links, once. Before the bytes in flight were
 /// limited, 17 to 22 bytes were sent for each acknowledged one.
 #[test]
-fn appends_go_at_the_links_own_rate() {
+fn appends_saturate_a_slow_link() {
     let mut lab = Lab::with_leader(3);
     lab.log.clear();
     for request in 1..=32 {
@@ -80,12 +80,12 @@ fn appends_go_at_the_links_own_rate() {
     let mut links = Links::default();
     let answered = |lab: &mut Lab| {
         let replies =
-            lab.seat(2).other.iter().filter(|o| matches!(o, Output::CommandReply { outcome: Ok(_), .. }));
+            lab.member(2).outputs.iter().filter(|o| matches!(o, Output::CommandReply { outcome: Ok(_), .. }));
         replies.count() == 32
     };
     let took = links.run(&mut lab, Duration::from_secs(120), answered);
     let floor = 3 * 32 * MEGABYTE;
-    let sent = links.sent_in_all();
+    let sent = links.total_sent();
     assert!(sent <= floor + floor / 10, "{sent} bytes were sent where {floor} do: {:?}", links.sent);
     // The first crosses the link to the leader; then all of them go to a quorum, one after the other.
     assert!(took <= Duration::from_secs(40), "{took:?}");
@@ -95,7 +95,7 @@ fn appends_go_at_the_links_own_rate() {
 /// An election with 64 undecided rows of 1 MB: each voter's promise crosses its link once, no other member
 /// campaigns meanwhile, and then each row is proposed again once to each follower.
 #[test]
-fn a_candidate_leads_behind_a_long_backlog() {
+fn candidate_wins_despite_a_long_backlog() {
     let large = || {
         let Value::Batch { ballot, advance, fields, mut commands } = batch("x", 1, 3) else {
             unreachable!("it is one")
@@ -122,14 +122,14 @@ fn a_candidate_leads_behind_a_long_backlog() {
     assert_eq!(lab.status(1).promised, ballot(2, 1), "by its first candidacy");
     // Two promises, of which one is needed, and then an Accept for each of two followers.
     let floor = 4 * 64 * MEGABYTE;
-    let sent = links.sent_in_all();
+    let sent = links.total_sent();
     assert!(sent <= floor + floor / 10, "{sent} bytes were sent where {floor} do: {:?}", links.sent);
     assert!(took <= Duration::from_secs(160), "{took:?}");
 }
 
 /// A member that missed 40 MB learns them over such a link, each part once.
 #[test]
-fn a_member_catches_up_at_the_links_own_rate() {
+fn catch_up_saturates_a_slow_link() {
     let mut lab = Lab::new(3, |_, _| {});
     lab.chunk_rows = 1;
     lab.elect(1);
@@ -148,7 +148,7 @@ fn a_member_catches_up_at_the_links_own_rate() {
     let target = lab.status(1).applied;
     links.run(&mut lab, Duration::from_secs(120), |lab| lab.status(3).applied >= target);
     let floor = 40 * MEGABYTE;
-    let sent = links.sent_in_all();
+    let sent = links.total_sent();
     // The size of the first part is unknown until it arrives, so another member may be asked for it as well.
     assert!(sent <= floor + floor / 10, "{sent} bytes were sent where {floor} do: {:?}", links.sent);
 }

@@ -15,7 +15,7 @@ fn request(request: u64, append: Append) -> Input {
 fn run(lab: &mut Lab, working: &[u64]) {
     loop {
         working.iter().for_each(|n| lab.sync(*n));
-        if !lab.deliver(|_| true) && working.iter().all(|n| lab.seat(*n).writes.is_empty()) {
+        if !lab.deliver(|_| true) && working.iter().all(|n| lab.member(*n).writes.is_empty()) {
             break;
         }
     }
@@ -23,9 +23,9 @@ fn run(lab: &mut Lab, working: &[u64]) {
 }
 
 /// Lets all disks work, and checks that member 3 catches up.
-fn catches_up(lab: &mut Lab) {
+fn assert_catches_up(lab: &mut Lab) {
     lab.chunk_rows = 1_000;
-    lab.quiet(Duration::from_secs(5));
+    lab.run_for(Duration::from_secs(5));
     assert_eq!(lab.status(3).chain, lab.status(1).chain);
 }
 
@@ -38,9 +38,9 @@ fn hung_disk_bounds_the_number_of_small_writes() {
         lab.input(1, append(number, None, "0123456789"));
         run(&mut lab, &[1, 2]);
     }
-    let waiting = lab.seat(3).writes.len();
+    let waiting = lab.member(3).writes.len();
     assert!((most / 2..=most).contains(&waiting), "{waiting} writes wait");
-    catches_up(&mut lab);
+    assert_catches_up(&mut lab);
 }
 
 /// An applied entry stays in memory until its row is durable, and an empty one takes 64 bytes there.
@@ -50,7 +50,7 @@ fn hung_disk_bounds_the_number_of_empty_entries() {
     for number in 0..200 {
         lab.input(1, request(number, Append::plain(vec![Bytes::new(); limits::BATCH_ENTRIES])));
         run(&mut lab, &[1, 2]);
-        (1..=3).for_each(|n| lab.seat(n).applied.clear());
+        (1..=3).for_each(|n| lab.member(n).applied.clear());
     }
     let applied = lab.status(3).last_index.0 as usize;
     assert!(applied * 64 <= limits::ACCEPT_BACKLOG_BYTES, "{applied} entries are in memory");
@@ -67,23 +67,23 @@ fn hung_disk_bounds_the_snapshots_that_wait() {
     for number in 0..10_000_u64 {
         let identity = Identity::Key { key: format!("{number:064}").into(), minted_at: None };
         let keyed = Append { identity, ..Append::plain(vec![Bytes::new()]) };
-        lab.seat(1).node.handle(now, request(number, keyed));
+        lab.member(1).node.handle(now, request(number, keyed));
     }
-    lab.take(1);
+    lab.drain_outputs(1);
     lab.settle();
     for number in 10_000..10_100 {
         lab.input(1, append(number, None, "x"));
-        lab.pass(Duration::from_millis(100));
+        lab.advance(Duration::from_millis(100));
         run(&mut lab, &[1, 2]);
     }
     let size = |write: &Write| match write {
         Write::Snapshot { state, .. } | Write::System { state, .. } => state.len(),
         _ => 0,
     };
-    let one = lab.seat(3).node.system().unwrap().encode().len();
-    let waiting: usize = lab.seat(3).writes.iter().flat_map(|batch| batch.writes()).map(size).sum();
+    let one = lab.member(3).node.system().unwrap().encode().len();
+    let waiting: usize = lab.member(3).writes.iter().flat_map(|batch| batch.writes()).map(size).sum();
     assert!(one > 1 << 20 && waiting <= limits::ACCEPT_BACKLOG_BYTES + 4 * one, "{waiting} bytes wait");
-    catches_up(&mut lab);
+    assert_catches_up(&mut lab);
 }
 
 /// With both followers' disks hung, the leader retries its Accepts without end. Each response waits for the disk.
@@ -91,10 +91,10 @@ fn hung_disk_bounds_the_snapshots_that_wait() {
 fn hung_disk_bounds_the_responses_to_retries() {
     let mut lab = Lab::with_leader(3);
     lab.input(1, append(1, None, "x"));
-    let accept = lab.mail.iter().find(|incoming| incoming.to == m(3)).unwrap().clone();
+    let accept = lab.messages.iter().find(|incoming| incoming.to == m(3)).unwrap().clone();
     let most = limits::ACCEPT_BACKLOG_BYTES / 1_024;
     (0..2 * most).for_each(|_| lab.input(3, Input::Message(accept.clone())));
-    let waiting = lab.seat(3).writes.len();
+    let waiting = lab.member(3).writes.len();
     assert!((2..=most).contains(&waiting), "{waiting} writes wait");
 }
 
@@ -108,7 +108,7 @@ fn leaders_queue_bounds_requests_without_a_payload() {
     }
     let rejected =
         |o: &&Output| matches!(o, Output::CommandReply { outcome: Err(Rejection::Backpressure), .. });
-    let queued = 300 - lab.seat(1).other.iter().filter(rejected).count();
+    let queued = 300 - lab.member(1).outputs.iter().filter(rejected).count();
     assert!(queued > 200 && queued * limits::BATCH_ENTRIES * 64 <= 64 << 20, "{queued} are queued");
 }
 
@@ -117,6 +117,6 @@ fn leaders_queue_bounds_requests_without_a_payload() {
 fn forwarding_bounds_the_number_of_small_requests() {
     let mut lab = Lab::with_leader(3);
     (0..20_000).for_each(|number| lab.input(2, append(number, None, "x")));
-    let sent = lab.mail.len();
+    let sent = lab.messages.len();
     assert!(sent > 8_000 && sent * 512 <= limits::PIPELINE_BYTES, "{sent} are in flight");
 }

@@ -39,7 +39,7 @@ fn removing_a_forgotten_consumer_frees_the_log() {
 }
 
 /// Returns members without a retention, on volumes of `size` bytes.
-fn on_volumes_of(size: u64) -> Lab {
+fn with_volume_size(size: u64) -> Lab {
     let mut lab = Lab::with_leader(3);
     lab.input(1, Input::Volume(Volume { level: SpaceLevel::Plenty, free: size, size }));
     lab
@@ -47,10 +47,10 @@ fn on_volumes_of(size: u64) -> Lab {
 
 #[test]
 fn small_volume_has_snapshot_points() {
-    let mut lab = on_volumes_of(128 << 10);
+    let mut lab = with_volume_size(128 << 10);
     let large = Bytes::from(vec![7; 2 << 10]);
     (0..40).for_each(|n| submit(&mut lab, n, Operation::Append(Append::plain(vec![large.clone()]))));
-    let snapshot_points = &lab.seat(1).node.system().unwrap().trimming.points;
+    let snapshot_points = &lab.member(1).node.system().unwrap().trimming.points;
     assert!(
         snapshot_points.len() < 10 && snapshot_points.last().unwrap().index >= Index(26),
         "{snapshot_points:?}"
@@ -60,7 +60,7 @@ fn small_volume_has_snapshot_points() {
 /// Consumers and sessions fill the log, too. A retention by age deletes their slots once it has a point to trim to.
 #[test]
 fn slots_without_entries_get_snapshot_points() {
-    let mut lab = on_volumes_of(64 << 10);
+    let mut lab = with_volume_size(64 << 10);
     (0..100).for_each(|n| {
         submit(
             &mut lab,

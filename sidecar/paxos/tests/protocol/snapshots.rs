@@ -1,7 +1,7 @@
 //! docs: protocol.md, "Snapshots, checkpoints, trim".
 
 use super::append;
-use crate::common::lab::{CLUSTER, Lab, accepted, ballot, m, tell};
+use crate::common::lab::{CLUSTER, Lab, accepted, ballot, inject, m};
 use std::time::Duration;
 use synod_paxos::configuration::{Change, ConfigurationEntry};
 use synod_paxos::messages::{Accept, SnapshotChunk, SnapshotRequest};
@@ -18,7 +18,7 @@ pub(crate) fn trimming() -> Lab {
 }
 
 pub(crate) fn beat(lab: &mut Lab, without: Option<u64>) {
-    lab.pass(BEAT);
+    lab.advance(BEAT);
     match without {
         Some(n) => lab.settle_without(n),
         None => lab.settle(),
@@ -40,7 +40,7 @@ pub(crate) fn fill(lab: &mut Lab, requests: std::ops::Range<u64>, without: Optio
 /// Retention through the log: all members delete the same rows, and each only those that its own durable
 /// snapshot covers.
 #[test]
-fn the_log_is_trimmed_to_marks_that_a_quorum_has_on_disk() {
+fn trim_needs_a_snapshot_on_a_quorum_of_disks() {
     let mut lab = trimming();
     fill(&mut lab, 1..40, None);
     (0..3).for_each(|_| beat(&mut lab, None));
@@ -48,19 +48,19 @@ fn the_log_is_trimmed_to_marks_that_a_quorum_has_on_disk() {
         let status = lab.status(n);
         assert!(status.trim_through > Slot(0), "{n} has trimmed");
         assert!(status.last_index.0 - status.first_index.0 + 1 >= 4, "four entries stay at least");
-        let disk = &lab.seat(n).disk;
+        let disk = &lab.member(n).disk;
         assert!(disk.snapshots.contains_key(&disk.trim_through));
         assert!(disk.rows.keys().all(|slot| *slot > disk.trim_through));
     }
-    let trims: Vec<Slot> = (1..=3).map(|n| lab.seat(n).disk.trim_through).collect();
+    let trims: Vec<Slot> = (1..=3).map(|n| lab.member(n).disk.trim_through).collect();
     assert!(trims.iter().all(|trim| *trim == trims[0]), "{trims:?}");
-    let snapshots: Vec<_> = (1..=3).map(|n| lab.seat(n).disk.snapshots[&trims[0]].clone()).collect();
+    let snapshots: Vec<_> = (1..=3).map(|n| lab.member(n).disk.snapshots[&trims[0]].clone()).collect();
     assert!(snapshots.iter().all(|snapshot| *snapshot == snapshots[0]), "the same bytes on every member");
 }
 
 /// "past only what ... the slowest registered consumer ... allow".
 #[test]
-fn a_consumer_holds_the_trim_back() {
+fn consumer_blocks_a_trim() {
     let mut lab = trimming();
     fill(&mut lab, 1..6, None);
     let consumer =
@@ -76,7 +76,7 @@ fn a_consumer_holds_the_trim_back() {
     fill(&mut lab, 140..150, None);
     assert!(lab.status(1).first_index > standing.plus(20));
     // A trim past the consumer has no effect, even if a leader proposes it.
-    let system = lab.seat(1).node.system().unwrap().clone();
+    let system = lab.member(1).node.system().unwrap().clone();
     let mut state = system.clone();
     state.consumers.positions.insert("slow".into(), Index(0));
     let through = state.trimming.points.last().map(|point| point.slot).unwrap();
@@ -88,7 +88,7 @@ fn a_consumer_holds_the_trim_back() {
 /// docs: storage.md, "A full disk": a log without a retention also has snapshot points, so that a lower retention can
 /// free space at once.
 #[test]
-fn a_log_without_a_retention_has_marks_to_trim_to() {
+fn log_without_retention_has_snapshot_points() {
     let mut lab = Lab::with_leader(3);
     let payload = bytes::Bytes::from(vec![7; 1 << 20]);
     let entries = |lab: &mut Lab, requests: std::ops::Range<u64>| {
@@ -100,34 +100,41 @@ fn a_log_without_a_retention_has_marks_to_trim_to() {
         }
     };
     entries(&mut lab, 0..60);
-    assert!(lab.seat(1).node.system().unwrap().trimming.points.is_empty(), "little is not marked");
+    assert!(
+        lab.member(1).node.system().unwrap().trimming.points.is_empty(),
+        "a small log gets no snapshot point"
+    );
     entries(&mut lab, 60..72);
     let snapshot_points: Vec<u64> =
-        lab.seat(1).node.system().unwrap().trimming.points.iter().map(|point| point.index.0).collect();
+        lab.member(1).node.system().unwrap().trimming.points.iter().map(|point| point.index.0).collect();
     assert_eq!(snapshot_points.len(), 1, "{snapshot_points:?}");
-    assert_eq!(lab.status(1).trim_through, Slot(0), "a mark alone trims nothing");
-    let mut settings = lab.seat(1).node.system().unwrap().settings;
+    assert_eq!(lab.status(1).trim_through, Slot(0), "a snapshot point alone trims nothing");
+    let mut settings = lab.member(1).node.system().unwrap().settings;
     settings.retention.bytes = Some(5 << 20);
     let operation = Operation::ChangeSettings { expected_version: settings.version, settings };
     lab.submit(1, 900, operation);
     lab.settle();
     (0..4).for_each(|_| beat(&mut lab, None));
     for n in 1..=3 {
-        assert_eq!(lab.status(n).first_index.0, snapshot_points[0] + 1, "{n} has trimmed to the mark");
+        assert_eq!(
+            lab.status(n).first_index.0,
+            snapshot_points[0] + 1,
+            "{n} has trimmed to the snapshot point"
+        );
     }
 }
 
 /// docs: socket.md, "Consumers": a late advance does not restore a removed consumer, which would prevent
 /// trims forever, since no owner would move it.
 #[test]
-fn a_consumer_that_was_removed_is_not_moved_on() {
+fn removed_consumer_cannot_be_advanced() {
     let mut lab = trimming();
     fill(&mut lab, 1..4, None);
     let name = || "reader".to_owned();
     let mut command = |request, operation| {
         lab.submit(1, request, operation);
         lab.settle();
-        lab.seat(1).other.iter().rev().find_map(|output| match output {
+        lab.member(1).outputs.iter().rev().find_map(|output| match output {
             Output::CommandReply { request: of, outcome } if *of == RequestId(request) => {
                 Some(outcome.clone())
             }
@@ -145,13 +152,13 @@ fn a_consumer_that_was_removed_is_not_moved_on() {
     let late = command(93, Operation::Consumer(ConsumerOperation::Advance { name: name(), index: Index(3) }));
     let unknown = synod_paxos::state_machine::ApplyError::NoSuchConsumer { name: name() };
     assert_eq!(late, Some(Err(Rejection::Consumer(unknown))));
-    assert!(lab.seat(1).node.system().unwrap().consumers.positions.is_empty());
+    assert!(lab.member(1).node.system().unwrap().consumers.positions.is_empty());
 }
 
 /// "The application may save a checkpoint ... for an index it has applied; above that it is refused". The log
 /// is not trimmed past the checkpoint, so that a late application finds the entries after it.
 #[test]
-fn a_checkpoint_is_for_what_is_applied_and_holds_the_trim_back() {
+fn checkpoint_needs_an_applied_index_and_blocks_a_trim() {
     let mut lab = trimming();
     fill(&mut lab, 1..6, None);
     let save = |lab: &mut Lab, request: u64, index: u64| {
@@ -159,11 +166,11 @@ fn a_checkpoint_is_for_what_is_applied_and_holds_the_trim_back() {
         let operation = Operation::SaveCheckpoint(checkpoint);
         lab.submit(1, request, operation);
         lab.settle();
-        let answer = lab.seat(1).other.iter().find_map(|output| match output {
+        let response = lab.member(1).outputs.iter().find_map(|output| match output {
             Output::CommandReply { request: of, outcome } if of.0 == request => Some(outcome.clone()),
             _ => None,
         });
-        answer.unwrap()
+        response.unwrap()
     };
     assert!(save(&mut lab, 90, 99).is_err());
     let standing = lab.status(1).last_index;
@@ -176,10 +183,10 @@ fn a_checkpoint_is_for_what_is_applied_and_holds_the_trim_back() {
     assert!(lab.status(1).first_index > standing.plus(10));
 }
 
-/// A member that was away for longer than the log is retained takes a snapshot, then the rest of the log. Its
+/// A member that was away for longer than the log is retained installs a snapshot, then fetches the rest of the log. Its
 /// state is then the same as that of the others.
 #[test]
-fn a_member_behind_the_trim_takes_a_snapshot() {
+fn member_behind_the_trim_installs_a_snapshot() {
     let mut lab = trimming();
     fill(&mut lab, 1..4, None);
     lab.disconnect(3);
@@ -191,7 +198,7 @@ fn a_member_behind_the_trim_takes_a_snapshot() {
     for _ in 0..8 {
         beat(&mut lab, None);
     }
-    let installed = lab.seat(3).other.iter().any(|o| matches!(o, Output::Installed { .. }));
+    let installed = lab.member(3).outputs.iter().any(|o| matches!(o, Output::Installed { .. }));
     assert!(installed);
     let (leader, joined) = (lab.status(1), lab.status(3));
     assert_eq!((joined.applied, joined.chain), (leader.applied, leader.chain));
@@ -206,68 +213,68 @@ fn a_member_behind_the_trim_takes_a_snapshot() {
 /// "Resumable by (digest, offset)": after a restart, the receiver does not fetch parts again that are on its
 /// disk.
 #[test]
-fn a_fetch_goes_on_where_a_restart_left_it() {
+fn snapshot_fetch_resumes_after_a_restart() {
     let mut lab = trimming();
     fill(&mut lab, 1..4, None);
     lab.disconnect(3);
     fill(&mut lab, 4..60, Some(3));
-    let slot = lab.seat(1).disk.trim_through;
-    let state = lab.seat(1).disk.snapshots[&slot].clone();
+    let slot = lab.member(1).disk.trim_through;
+    let state = lab.member(1).disk.snapshots[&slot].clone();
     let (total, digest) = (state.len() as u64, xxhash_rust::xxh3::xxh3_128(&state));
     let (first, second) = (0..state.len() / 4, state.len() / 4..state.len() / 2);
     for part in [first.clone(), first, second.clone()] {
         let (offset, bytes) = (part.start as u64, state.slice(part));
         let message = SnapshotChunk { slot, total, digest, offset, bytes };
-        tell(&mut lab, 1, 3, message);
+        inject(&mut lab, 1, 3, message);
         lab.settle_without(3);
     }
-    assert_eq!(lab.seat(3).disk.fetched.len(), 2, "what came twice is there once");
+    assert_eq!(lab.member(3).disk.fetched.len(), 2, "what came twice is there once");
     lab.crash(3);
     lab.log.clear();
     lab.restart(3);
     lab.settle();
     (0..8).for_each(|_| beat(&mut lab, None));
-    let asked: Vec<&String> = lab.log.iter().filter(|line| line.contains("from byte")).collect();
+    let requests: Vec<&String> = lab.log.iter().filter(|line| line.contains("from byte")).collect();
     assert!(
-        asked.iter().all(|line| line.contains(&format!("{slot:?} from byte {}", second.end))),
-        "{asked:?}"
+        requests.iter().all(|line| line.contains(&format!("{slot:?} from byte {}", second.end))),
+        "{requests:?}"
     );
-    assert!(!asked.is_empty());
+    assert!(!requests.is_empty());
     assert_eq!(lab.status(3).applied, lab.status(1).applied);
-    assert!(lab.seat(3).disk.fetched.is_empty(), "what is installed is not kept twice");
+    assert!(lab.member(3).disk.fetched.is_empty(), "what is installed is not stored twice");
 }
 
 /// A partly fetched snapshot that no member has any more is abandoned for an available one, even if that is
 /// older.
 #[test]
-fn a_fetch_that_nobody_can_go_on_with_is_given_up() {
+fn snapshot_fetch_without_a_source_is_abandoned() {
     let mut lab = trimming();
     fill(&mut lab, 1..4, None);
     lab.disconnect(3);
     fill(&mut lab, 4..60, Some(3));
-    let slot = lab.seat(1).disk.trim_through.plus(100);
+    let slot = lab.member(1).disk.trim_through.plus(100);
     let message = SnapshotChunk { slot, total: 9, digest: 9, offset: 0, bytes: "begun".into() };
-    tell(&mut lab, 1, 3, message);
+    inject(&mut lab, 1, 3, message);
     lab.settle_without(3);
     lab.crash(3);
     lab.restart(3);
-    assert_eq!(lab.seat(3).disk.fetched.len(), 1);
+    assert_eq!(lab.member(3).disk.fetched.len(), 1);
     for _ in 0..40 {
-        lab.pass(BEAT);
+        lab.advance(BEAT);
         lab.settle();
     }
     assert_eq!(lab.status(3).applied, lab.status(1).applied);
-    assert!(lab.seat(3).disk.fetched.is_empty());
+    assert!(lab.member(3).disk.fetched.is_empty());
 }
 
 /// "Install: `promised`, accepted above s, identity and incarnation are never replaced or lowered. s <= applied:
 /// ignored."
 #[test]
-fn an_install_keeps_what_was_promised_and_accepted_above() {
+fn install_preserves_the_promise_and_later_votes() {
     let mut lab = trimming();
     fill(&mut lab, 1..20, None);
-    let slot = lab.seat(1).disk.trim_through;
-    let state = lab.seat(1).disk.snapshots[&slot].clone();
+    let slot = lab.member(1).disk.trim_through;
+    let state = lab.member(1).disk.snapshots[&slot].clone();
     let above = slot.plus(3);
     // A member that is behind the trim, has promised 7.2, and has accepted a value above the snapshot's slot.
     let mut late = Lab::new(3, |member, disk| {
@@ -282,27 +289,27 @@ fn an_install_keeps_what_was_promised_and_accepted_above() {
     });
     let (total, digest) = (state.len() as u64, xxhash_rust::xxh3::xxh3_128(&state));
     let chunk = SnapshotChunk { slot, total, digest, offset: 0, bytes: state.clone() };
-    tell(&mut late, 1, 3, chunk.clone());
+    inject(&mut late, 1, 3, chunk.clone());
     late.settle();
-    let disk = late.seat(3).disk.clone();
+    let disk = late.member(3).disk.clone();
     assert_eq!((disk.applied, disk.chosen_through, disk.trim_through), (slot, slot, slot));
     assert_eq!(disk.system, state);
     assert_eq!(disk.promised, ballot(7, 2));
     assert_eq!(disk.rows.keys().copied().collect::<Vec<_>>(), [above]);
     assert_eq!(late.status(3).applied, slot);
-    assert_eq!(late.seat(3).node.vote(above), Some(ballot(7, 2)), "its own candidacy would report it");
+    assert_eq!(late.member(3).node.vote(above), Some(ballot(7, 2)), "its own candidacy would report it");
     // A second snapshot, and a damaged one, change nothing.
     let written = disk.written;
-    tell(&mut late, 1, 3, chunk);
+    inject(&mut late, 1, 3, chunk);
     late.settle();
-    assert_eq!(late.seat(3).disk.written, written);
+    assert_eq!(late.member(3).disk.written, written);
 }
 
 /// "A snapshot at s: slot, index, every configuration governing s+1 ... s+alpha, sessions, log time, consumers,
 /// trim point, chain(s), format level": the installed state is exactly the original one (reliability.md,
 /// fault 34).
 #[test]
-fn an_installed_state_is_the_whole_state() {
+fn installed_state_is_complete() {
     let mut lab = trimming();
     let command = |lab: &mut Lab, request, operation| {
         lab.submit(1, request, operation);
@@ -320,7 +327,7 @@ fn an_installed_state_is_the_whole_state() {
         90,
         Operation::Consumer(ConsumerOperation::Set { name: "reader".into(), index: Index(2) }),
     );
-    let mut state = lab.seat(1).node.system().unwrap().clone();
+    let mut state = lab.member(1).node.system().unwrap().clone();
     // Chosen, but not in force for another alpha slots.
     let change = Change::AddLearner { member: m(9), name: "log-9".into() };
     let entry = ConfigurationEntry { expected_version: 1, operation: [9; 16], change };
@@ -333,8 +340,8 @@ fn an_installed_state_is_the_whole_state() {
     let (total, digest) = (bytes.len() as u64, xxhash_rust::xxh3::xxh3_128(&bytes));
     let mut late = trimming();
     let chunk = SnapshotChunk { slot, total, digest, offset: 0, bytes };
-    tell(&mut late, 1, 3, chunk);
-    assert_eq!(late.seat(3).node.system(), Some(&state));
+    inject(&mut late, 1, 3, chunk);
+    assert_eq!(late.member(3).node.system(), Some(&state));
 }
 
 /// reliability.md, fault 5: a damaged snapshot is rejected.
@@ -342,8 +349,8 @@ fn an_installed_state_is_the_whole_state() {
 fn a_damaged_snapshot_is_rejected() {
     let mut lab = trimming();
     fill(&mut lab, 1..20, None);
-    let slot = lab.seat(1).disk.trim_through;
-    let state = lab.seat(1).disk.snapshots[&slot].clone();
+    let slot = lab.member(1).disk.trim_through;
+    let state = lab.member(1).disk.snapshots[&slot].clone();
     let digest = xxhash_rust::xxh3::xxh3_128(&state);
     let mut late = Lab::new(3, |_, _| {});
     for at in 0..state.len() {
@@ -351,7 +358,7 @@ fn a_damaged_snapshot_is_rejected() {
         bytes[at] ^= 1;
         let total = bytes.len() as u64;
         let chunk = SnapshotChunk { slot, total, digest, offset: 0, bytes: bytes.into() };
-        tell(&mut late, 1, 3, chunk);
+        inject(&mut late, 1, 3, chunk);
     }
     late.settle();
     assert_eq!(late.status(3).applied, Slot(0));
@@ -359,17 +366,17 @@ fn a_damaged_snapshot_is_rejected() {
 
 /// "Transfer: it pins entries above its slot until the receiver joins the live stream".
 #[test]
-fn a_connected_member_that_lags_holds_the_trim_back_within_bounds() {
+fn lagging_member_delays_a_trim_within_bounds() {
     let mut lab = trimming();
     fill(&mut lab, 1..12, None);
     // It is connected and responds, but receives nothing of the log.
     let lag = |lab: &mut Lab, request: u64| {
         lab.input(1, append(request, None, "entry"));
         for _ in 0..3 {
-            lab.pass(BEAT);
+            lab.advance(BEAT);
             loop {
                 (1..=3).for_each(|n| lab.sync(n));
-                lab.mail.retain(|i| {
+                lab.messages.retain(|i| {
                     i.to != m(3)
                         || !matches!(
                             i.message,
@@ -403,9 +410,9 @@ fn settle_two(lab: &mut Lab) -> usize {
     let mut trims = 0;
     loop {
         lab.running().into_iter().for_each(|n| lab.sync(n));
-        lab.mail
+        lab.messages
             .retain(|i| ![i.from, i.to].contains(&m(3)) && !matches!(i.message, Message::LeaderTransfer(_)));
-        trims += lab.mail_of(|message| match message {
+        trims += lab.count_messages(|message| match message {
             Message::Accept(Accept { value, .. }) => {
                 matches!(Value::decode(value.clone()), Ok(Value::Trim { .. }))
             }
@@ -420,7 +427,7 @@ fn settle_two(lab: &mut Lab) -> usize {
 /// "Transfer: it pins entries above its slot": this also applies if the trim was decided before the lagging
 /// member returned and had to wait, here for a leadership transfer that no member takes (found by the simulator).
 #[test]
-fn a_trim_that_waited_is_judged_again() {
+fn delayed_trim_is_checked_again() {
     let trims_after = |appends: u64, comes_back: bool| -> usize {
         let mut lab = trimming();
         lab.disconnect(3);
@@ -428,20 +435,20 @@ fn a_trim_that_waited_is_judged_again() {
         lab.input(1, append(appends, None, "entry"));
         let _ = settle_two(&mut lab);
         lab.admin(1, synod_paxos::AdminCommand::TransferLeader { cluster: CLUSTER, to: Some(m(2)) });
-        lab.pass(BEAT);
-        assert_eq!(settle_two(&mut lab), 0, "nothing is proposed during a hand-over");
+        lab.advance(BEAT);
+        assert_eq!(settle_two(&mut lab), 0, "nothing is proposed during a leadership transfer");
         if comes_back {
             lab.input(1, Input::PeerConnected(m(3)));
         }
         // Longer than the leader waits for the leadership transfer.
         let beats = (0..15).map(|_| {
-            lab.pass(BEAT);
+            lab.advance(BEAT);
             settle_two(&mut lab)
         });
         beats.sum()
     };
     let due: Vec<u64> = (1..20).filter(|appends| trims_after(*appends, false) > 0).collect();
-    assert!(!due.is_empty(), "a trim waited for the end of a hand-over");
+    assert!(!due.is_empty(), "a trim waited for the end of a leadership transfer");
     for appends in due {
         let trims = trims_after(appends, true);
         // The trim does not wait for it once the log holds twice its retention.
@@ -463,23 +470,25 @@ fn snapshots_are_on_the_disk_and_not_in_memory() {
     lab.settle();
     fill(&mut lab, 100..200, None);
     for n in 1..=3 {
-        assert!(lab.seat(n).disk.snapshots.len() >= 20, "{n}: {}", lab.seat(n).disk.snapshots.len());
-        assert_eq!(lab.seat(n).node.snapshot_bytes(), 0, "{n}");
+        assert!(lab.member(n).disk.snapshots.len() >= 20, "{n}: {}", lab.member(n).disk.snapshots.len());
+        assert_eq!(lab.member(n).node.snapshot_bytes(), 0, "{n}");
     }
     lab.crash(2);
     lab.restart(2);
     lab.settle();
-    assert_eq!(lab.seat(2).node.snapshot_bytes(), 0);
+    assert_eq!(lab.member(2).node.snapshot_bytes(), 0);
     // A snapshot is in memory while it is served.
     let trim = lab.status(1).trim_through;
-    let largest = lab.seat(1).disk.snapshots.values().map(bytes::Bytes::len).max().unwrap();
-    tell(&mut lab, 3, 1, SnapshotRequest { slot: Slot(0), offset: 0 });
+    let largest = lab.member(1).disk.snapshots.values().map(bytes::Bytes::len).max().unwrap();
+    inject(&mut lab, 3, 1, SnapshotRequest { slot: Slot(0), offset: 0 });
     assert_eq!(
-        lab.mail_of(|m| matches!(m, Message::SnapshotChunk(SnapshotChunk { slot, .. }) if *slot == trim)),
+        lab.count_messages(
+            |m| matches!(m, Message::SnapshotChunk(SnapshotChunk { slot, .. }) if *slot == trim)
+        ),
         1
     );
-    assert!((1..=largest).contains(&lab.seat(1).node.snapshot_bytes()));
+    assert!((1..=largest).contains(&lab.member(1).node.snapshot_bytes()));
     lab.settle();
     (0..30).for_each(|_| beat(&mut lab, None));
-    assert_eq!(lab.seat(1).node.snapshot_bytes(), 0);
+    assert_eq!(lab.member(1).node.snapshot_bytes(), 0);
 }

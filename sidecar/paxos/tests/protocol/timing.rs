@@ -28,7 +28,7 @@ fn genesis(election: ElectionSettings) -> Genesis {
 }
 
 #[test]
-fn election_timing_has_bounds_that_a_slow_disk_survives() {
+fn election_timing_is_bounded() {
     for (heartbeat, timeout, good) in [
         (19, 1_000, false),
         (20, 200, true),
@@ -62,14 +62,14 @@ fn election_bounds_are_checked_at_apply() {
 /// A log whose own timing lets no member lead can have a leader with an override, and then its settings are
 /// changed.
 #[test]
-fn a_log_that_is_stuck_is_led_under_an_override() {
+fn election_override_unblocks_a_stuck_log() {
     let stuck = timing(100, 3_600_000);
     let mut lab = Lab::new(3, |_, disk| disk.genesis = Some(genesis(stuck)));
     lab.elect(1);
     assert_ne!(lab.status(1).role, Role::Leader);
     for n in 1..=3 {
         let now = lab.now;
-        lab.seat(n).node.override_election(now, ElectionSettings::default());
+        lab.member(n).node.override_election(now, ElectionSettings::default());
     }
     lab.elect(1);
     assert_eq!(lab.status(1).role, Role::Leader);
@@ -82,33 +82,33 @@ fn a_log_that_is_stuck_is_led_under_an_override() {
 
 /// An idle log is still trimmed by age, also across a change of the leader.
 #[test]
-fn a_quiet_log_is_trimmed_by_age() {
+fn idle_log_is_trimmed_by_age() {
     let age = Duration::from_secs(16);
     let mut lab = Lab::with_settings(3, |settings| settings.retention.age = Some(age));
     for request in 1..=5 {
         lab.input(1, append(request, None, "x"));
         lab.settle();
     }
-    lab.quiet(age / 2);
+    lab.run_for(age / 2);
     lab.admin(1, AdminCommand::TransferLeader { cluster: CLUSTER, to: Some(m(2)) });
     lab.settle();
     assert_eq!(lab.status(2).role, Role::Leader);
     // Nothing younger than the retention is trimmed; after three eighths more, everything is.
-    lab.quiet(age / 2 - Duration::from_millis(200));
+    lab.run_for(age / 2 - Duration::from_millis(200));
     assert_eq!(lab.status(2).first_index, Index(1));
-    lab.quiet(age * 3 / 8 + Duration::from_secs(1));
+    lab.run_for(age * 3 / 8 + Duration::from_secs(1));
     for n in 1..=3 {
         assert_eq!(lab.status(n).first_index, Index(6), "member {n}");
     }
     // Then the log stays idle.
     let slot = lab.status(2).chosen_through;
-    lab.quiet(age);
+    lab.run_for(age);
     assert_eq!(lab.status(2).chosen_through, slot);
 }
 
 /// An inactive consumer expires although nothing is appended; then the log stays idle.
 #[test]
-fn a_consumer_expires_in_a_quiet_log() {
+fn consumer_expires_in_an_idle_log() {
     let expiry = Duration::from_secs(16);
     let mut lab = Lab::with_leader(3);
     let operation =
@@ -116,17 +116,17 @@ fn a_consumer_expires_in_a_quiet_log() {
     lab.submit(2, 1, operation);
     lab.settle();
     let stands = |lab: &mut Lab, n: u64| {
-        let system = lab.seat(n).node.system().expect("it belongs to a cluster");
+        let system = lab.member(n).node.system().expect("it belongs to a cluster");
         system.consumers.positions.contains_key("reader")
     };
-    lab.quiet(expiry - Duration::from_millis(200));
+    lab.run_for(expiry - Duration::from_millis(200));
     assert!(stands(&mut lab, 1));
-    lab.quiet(expiry / 4);
+    lab.run_for(expiry / 4);
     for n in 1..=3 {
         assert!(!stands(&mut lab, n), "member {n}");
     }
     let slot = lab.status(1).chosen_through;
-    lab.quiet(expiry);
+    lab.run_for(expiry);
     assert_eq!(lab.status(1).chosen_through, slot);
 }
 
@@ -139,19 +139,19 @@ fn a_consumer_outlives_an_outage() {
         Operation::Consumer(ConsumerOperation::Lease { name: "reader".into(), index: Index(0), expiry });
     lab.submit(1, 1, operation);
     lab.settle();
-    lab.quiet(Duration::from_secs(1));
+    lab.run_for(Duration::from_secs(1));
     for n in [2, 3] {
         lab.crash(n);
     }
-    lab.quiet(10 * expiry);
+    lab.run_for(10 * expiry);
     for n in [2, 3] {
         lab.restart(n);
     }
     let slot = lab.status(1).chosen_through;
-    lab.quiet(expiry / 4);
-    assert!(lab.status(1).chosen_through > slot, "the log goes on");
+    lab.run_for(expiry / 4);
+    assert!(lab.status(1).chosen_through > slot, "the log continues");
     for n in 1..=3 {
-        let system = lab.seat(n).node.system().expect("it belongs to a cluster");
+        let system = lab.member(n).node.system().expect("it belongs to a cluster");
         assert!(system.consumers.positions.contains_key("reader"), "member {n}");
     }
 }

@@ -11,8 +11,8 @@ const LONG: Duration = Duration::from_secs(10);
 /// Ends member `n`, whose disk is then as `earlier`, with the rest of its WAL unreadable.
 fn lose_tail(lab: &mut Lab, n: u64, earlier: DurableState) {
     lab.crash(n);
-    let written = lab.seat(n).disk.written;
-    lab.seat(n).disk = DurableState { undecided: true, written, ..earlier };
+    let written = lab.member(n).disk.written;
+    lab.member(n).disk = DurableState { undecided: true, written, ..earlier };
 }
 
 /// Members 1 and 2 acknowledge an append while 3 is down. Then both end, and 2 forgets its vote.
@@ -20,7 +20,7 @@ fn with_forgotten_vote() -> Lab {
     let mut lab = Lab::with_leader(3);
     lab.beats(10);
     lab.crash(3);
-    let earlier = lab.seat(2).disk.clone();
+    let earlier = lab.member(2).disk.clone();
     lab.input(1, append(1, None, "acknowledged"));
     lab.settle();
     assert_eq!(texts(&mut lab, 1), ["acknowledged"]);
@@ -37,19 +37,19 @@ fn has_leader(lab: &mut Lab) -> bool {
 fn the_log_waits_for_the_voter_that_may_hold_a_forgotten_vote() {
     let mut lab = with_forgotten_vote();
     [2, 3].into_iter().for_each(|n| lab.restart(n));
-    lab.quiet(LONG);
+    lab.run_for(LONG);
     // Another restart must not end the wait.
     lab.crash(2);
     lab.restart(2);
-    lab.quiet(LONG);
+    lab.run_for(LONG);
     assert!(!has_leader(&mut lab));
     assert_eq!(lab.status(2).undecided, Some(vec![(m(1), "log-1".to_owned())]));
     lab.restart(1);
-    lab.quiet(LONG);
+    lab.run_for(LONG);
     for n in 1..=3 {
         assert_eq!(texts(&mut lab, n), ["acknowledged"], "member {n}");
     }
-    assert_eq!((lab.status(2).undecided, lab.seat(2).disk.undecided), (None, false));
+    assert_eq!((lab.status(2).undecided, lab.member(2).disk.undecided), (None, false));
 }
 
 #[test]
@@ -59,10 +59,10 @@ fn a_voter_that_only_answers_the_handshake_does_not_settle_the_vote() {
     lab.settle();
     assert_eq!(lab.status(2).state, MemberState::Active);
     lab.crash(1);
-    lab.quiet(LONG);
+    lab.run_for(LONG);
     assert!(!has_leader(&mut lab));
     lab.restart(1);
-    lab.quiet(LONG);
+    lab.run_for(LONG);
     assert_eq!(texts(&mut lab, 3), ["acknowledged"]);
 }
 
@@ -70,18 +70,18 @@ fn a_voter_that_only_answers_the_handshake_does_not_settle_the_vote() {
 fn a_forgotten_promise_is_adopted_before_any_vote() {
     let mut lab = Lab::with_leader(3);
     lab.beats(10);
-    let earlier = lab.seat(2).disk.clone();
+    let earlier = lab.member(2).disk.clone();
     lab.campaign(3);
     lab.settle_without(1);
     let promised = lab.status(3).promised;
     assert_eq!((promised.member, lab.status(2).promised), (m(3), promised));
     lose_tail(&mut lab, 2, earlier);
     lab.restart(2);
-    while lab.deliver(|mail| matches!(mail.message, Message::Hello(_) | Message::Welcome(_))) {}
+    while lab.deliver(|messages| matches!(messages.message, Message::Hello(_) | Message::Welcome(_))) {}
     for _ in 0..10 {
         let status = lab.status(2);
         assert!(status.state != MemberState::Active || status.promised >= promised, "{status:?}");
-        lab.quiet(Duration::from_millis(100));
+        lab.run_for(Duration::from_millis(100));
     }
     assert_eq!(lab.status(2).state, MemberState::Active);
 }
@@ -94,17 +94,17 @@ fn members_that_are_all_undecided_recover_once_all_are_back() {
         lab.beats(10);
         lab.input(1, append(1, None, "unacknowledged"));
         lab.sync(1);
-        lab.mail.clear();
+        lab.messages.clear();
         for n in 1..=members {
-            let disk = lab.seat(n).disk.clone();
+            let disk = lab.member(n).disk.clone();
             lose_tail(&mut lab, n, disk);
         }
         (1..=members).for_each(|n| lab.restart(n));
-        lab.quiet(LONG);
+        lab.run_for(LONG);
         assert!(has_leader(&mut lab), "{members} members");
         for n in 1..=members {
             assert_eq!(texts(&mut lab, n), ["unacknowledged"]);
-            assert!(!lab.seat(n).disk.undecided, "member {n} of {members}");
+            assert!(!lab.member(n).disk.undecided, "member {n} of {members}");
         }
     }
 }
@@ -113,12 +113,12 @@ fn members_that_are_all_undecided_recover_once_all_are_back() {
 fn a_follower_heals_under_its_leader_without_an_election() {
     let mut lab = Lab::with_leader(3);
     lab.beats(10);
-    let (earlier, leader) = (lab.seat(2).disk.clone(), lab.status(1).leader);
+    let (earlier, leader) = (lab.member(2).disk.clone(), lab.status(1).leader);
     lab.input(1, append(1, None, "acknowledged"));
     lab.settle();
     lose_tail(&mut lab, 2, earlier);
     lab.restart(2);
-    lab.quiet(LONG);
+    lab.run_for(LONG);
     assert_eq!((lab.status(2).leader, lab.status(2).undecided), (leader, None));
     assert_eq!(texts(&mut lab, 2), ["acknowledged"]);
 }

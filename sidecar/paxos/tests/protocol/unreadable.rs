@@ -1,7 +1,7 @@
 //! Every proposed value can be read back and applied by every member (docs: decisions/0012).
 
 use super::{append, texts};
-use crate::common::lab::{CLUSTER, Lab, ballot, m, tell};
+use crate::common::lab::{CLUSTER, Lab, ballot, inject, m};
 use bytes::Bytes;
 use std::time::Duration;
 use synod_paxos::configuration::{Change, ChangeRejected};
@@ -19,15 +19,15 @@ fn unreadable(slot: u64, ballot: Ballot) -> Row {
 }
 
 fn notices(lab: &mut Lab, n: u64) -> Vec<Notice> {
-    let notices = lab.seat(n).other.iter();
+    let notices = lab.member(n).outputs.iter();
     notices.filter_map(|o| if let Output::Notice(notice) = o { Some(notice.clone()) } else { None }).collect()
 }
 
 /// Checks that an append through member 1 reaches all three members.
-fn goes_on(lab: &mut Lab) {
+fn assert_progress(lab: &mut Lab) {
     lab.input(1, append(1, None, "after"));
     lab.settle();
-    lab.pass(Duration::from_millis(200));
+    lab.advance(Duration::from_millis(200));
     lab.settle();
     for n in 1..=3 {
         assert_eq!((lab.status(n).state, texts(lab, n)), (MemberState::Active, vec!["after".into()]));
@@ -38,7 +38,7 @@ fn add_learner(lab: &mut Lab, member: u64, name: &str) -> Result<(), Rejection> 
     let operation = *b"an operation's id".first_chunk().expect("it has 16 bytes");
     let change = Change::AddLearner { member: m(member), name: name.into() };
     let expected_version = 1;
-    lab.seat(1).other.clear();
+    lab.member(1).outputs.clear();
     lab.admin(1, AdminCommand::Change { cluster: CLUSTER, expected_version, operation, change });
     lab.settle();
     lab.admin_response(1)
@@ -46,7 +46,7 @@ fn add_learner(lab: &mut Lab, member: u64, name: &str) -> Result<(), Rejection> 
 
 /// A rejected name has no other effect: every member continues, and the leader stays.
 #[test]
-fn a_learners_name_that_no_member_could_read_is_rejected() {
+fn invalid_learner_name_is_rejected() {
     let mut lab = Lab::with_leader(3);
     let before = lab.status(1).chosen_through;
     let long = "x".repeat(254);
@@ -59,18 +59,18 @@ fn a_learners_name_that_no_member_could_read_is_rejected() {
     }
     assert_eq!(lab.status(1).chosen_through, before);
     assert_eq!(add_learner(&mut lab, 0xaa, &"x".repeat(253)), Ok(()));
-    goes_on(&mut lab);
+    assert_progress(&mut lab);
 }
 
 /// The same rule applies to a consumer's name; a registered one keeps its name.
 #[test]
-fn a_consumers_name_is_under_the_same_rule() {
+fn invalid_consumer_name_is_rejected() {
     let mut lab = Lab::with_leader(1);
     let mut set = |request: u64, name: &str| {
         let operation = Operation::Consumer(ConsumerOperation::Set { name: name.into(), index: Index(0) });
         lab.submit(1, request, operation);
         lab.settle();
-        let mut outputs = lab.seat(1).other.iter();
+        let mut outputs = lab.member(1).outputs.iter();
         outputs.find_map(|output| match output {
             Output::CommandReply { request: of, outcome } if of.0 == request => Some(outcome.clone()),
             _ => None,
@@ -85,7 +85,7 @@ fn a_consumers_name_is_under_the_same_rule() {
 
 /// An acceptor does not vote for a value that it could not apply, and reports it once.
 #[test]
-fn what_cannot_be_read_gets_no_vote() {
+fn undecodable_value_gets_no_vote() {
     let mut lab = Lab::new(3, |_, _| {});
     let Row { slot, ballot, value, checksum, .. } = unreadable(1, ballot(5, 2));
     let accept = || {
@@ -98,11 +98,11 @@ fn what_cannot_be_read_gets_no_vote() {
             has_quorum: true,
         })
     };
-    tell(&mut lab, 2, 1, accept());
-    tell(&mut lab, 2, 1, accept());
+    inject(&mut lab, 2, 1, accept());
+    inject(&mut lab, 2, 1, accept());
     lab.sync(1);
-    assert_eq!(lab.mail_of(|m| matches!(m, Message::Accepted(_))), 0);
-    assert!(lab.seat(1).disk.rows.is_empty());
+    assert_eq!(lab.count_messages(|m| matches!(m, Message::Accepted(_))), 0);
+    assert!(lab.member(1).disk.rows.is_empty());
     let said = notices(&mut lab, 1);
     let unreadable = |again| Notice::Unreadable { slot, from: m(2), again };
     assert_eq!(said, [unreadable(false), unreadable(true)]);
@@ -112,7 +112,7 @@ fn what_cannot_be_read_gets_no_vote() {
 /// A leader of an older version had proposed the value, and only that leader voted for it. Once the others
 /// have promised, it is certain that the value was not chosen, and the slot can be used.
 #[test]
-fn a_slot_is_free_once_it_is_known_that_nothing_unreadable_was_chosen_there() {
+fn undecodable_value_is_replaced_once_known_not_chosen() {
     let old = ballot(1, 3);
     let mut lab = Lab::new(3, |member, disk| {
         disk.promised = old;
@@ -128,15 +128,15 @@ fn a_slot_is_free_once_it_is_known_that_nothing_unreadable_was_chosen_there() {
     assert_eq!((lab.status(1).chosen_through, lab.status(1).role), (Slot(0), Role::Candidate));
     lab.restart(2);
     lab.settle();
-    lab.pass(Duration::from_millis(200));
+    lab.advance(Duration::from_millis(200));
     lab.settle();
     assert_eq!(lab.status(1).role, Role::Leader);
-    goes_on(&mut lab);
+    assert_progress(&mut lab);
 }
 
 /// A quorum may have chosen the value, so nothing else is ever proposed in that slot.
 #[test]
-fn what_may_be_chosen_is_never_replaced() {
+fn possibly_chosen_value_is_never_replaced() {
     let old = ballot(1, 3);
     let mut lab = Lab::new(3, |member, disk| {
         disk.promised = old;
@@ -153,12 +153,12 @@ fn what_may_be_chosen_is_never_replaced() {
         |notice: &Notice| matches!(notice, Notice::SteppedDown { why: said, .. } if *said == why);
     let mut said = Vec::new();
     for _ in 0..30 {
-        lab.pass(Duration::from_millis(100));
+        lab.advance(Duration::from_millis(100));
         lab.settle();
         said.extend(notices(&mut lab, 1));
     }
     assert!(said.iter().any(stepped_down), "{said:?}");
     for n in 2..=3 {
-        assert_eq!(lab.seat(n).disk.rows[&Slot(1)].value, unreadable(1, old).value);
+        assert_eq!(lab.member(n).disk.rows[&Slot(1)].value, unreadable(1, old).value);
     }
 }

@@ -16,9 +16,9 @@
 //! | `refuse N PEER..` | N finds that the connections of dead peers are refused now |
 //! | `keep N`, `restore N` | remembers N's disk; puts that copy back, of a member that is down |
 //! | `damage N SLOT` | flips a bit in a stored row of a member that is down |
-//! | `append N TEXT.. [expect=I]`, `read N`, `cancel N REQUEST` | a client's calls |
+//! | `append N TEXT.. [expect=I]`, `read N`, `cancel N REQUEST` | a client's commands |
 //! | `add-learner AT N`, `promote AT N`, `remove AT N` | membership; `again` repeats the last operation |
-//! | `transfer AT [TO]`, `stop AT`, `join N` | an administrator's calls |
+//! | `transfer AT [TO]`, `stop AT`, `join N` | an administrator's commands |
 //! | `state N..`, `log N..` | prints their state; what they applied |
 //!
 //! `quiet` before a command hides what it prints.
@@ -38,12 +38,12 @@ struct Engine {
     lab: Lab,
     request: u64,
     operation: u8,
-    kept: BTreeMap<u64, DurableState>,
+    retained: BTreeMap<u64, DurableState>,
 }
 
 /// Runs the script and returns it with new traces.
 pub(crate) fn run(script: &str) -> String {
-    let mut engine = Engine { lab: Lab::empty(), request: 0, operation: 0, kept: BTreeMap::new() };
+    let mut engine = Engine { lab: Lab::empty(), request: 0, operation: 0, retained: BTreeMap::new() };
     let mut text = String::new();
     let mut lines = script.lines().peekable();
     while let Some(line) = lines.next() {
@@ -128,7 +128,7 @@ impl Engine {
                 None => self.lab.settle(),
             },
             "deliver" | "drop" | "copy" | "mail" => self.network(verb, rest),
-            "refuse" => rest[1..].iter().for_each(|peer| self.reject(number(rest[0]), number(peer))),
+            "refuse" => rest[1..].iter().for_each(|peer| self.report_gone(number(rest[0]), number(peer))),
             "crash" | "restart" | "keep" | "restore" | "damage" | "new" => self.process(verb, rest),
             "add-learner" | "promote" | "remove" | "again" | "transfer" | "stop" | "join" => {
                 self.admin(verb, rest);
@@ -168,7 +168,7 @@ impl Engine {
 
     fn beats(&mut self, count: u64, without: Option<u64>) {
         for _ in 0..count {
-            self.lab.pass(Duration::from_millis(100));
+            self.lab.advance(Duration::from_millis(100));
             match without {
                 Some(n) => self.lab.settle_without(n),
                 None => self.lab.settle(),
@@ -186,21 +186,21 @@ impl Engine {
     fn network(&mut self, verb: &str, rest: &[&str]) {
         if verb == "mail" {
             let waiting: Vec<String> =
-                self.lab.mail.iter().map(|i| format!("  {}", show::incoming(i))).collect();
+                self.lab.messages.iter().map(|i| format!("  {}", show::incoming(i))).collect();
             return self.lab.log.extend(waiting);
         }
         let picks = filter(rest);
-        let count = self.lab.mail.iter().filter(|incoming| picks(incoming)).count();
+        let count = self.lab.messages.iter().filter(|incoming| picks(incoming)).count();
         let count = if rest.contains(&"once") { count.min(1) } else { count };
         match verb {
             "deliver" => (0..count).for_each(|_| assert!(self.lab.deliver(&picks))),
             "drop" => {
-                self.lab.mail.retain(|incoming| !picks(incoming));
+                self.lab.messages.retain(|incoming| !picks(incoming));
                 self.lab.log.push(format!("{count} lost"));
             }
             _ => {
-                let copies: Vec<Incoming> = self.lab.mail.iter().filter(|i| picks(i)).cloned().collect();
-                self.lab.mail.extend(copies);
+                let copies: Vec<Incoming> = self.lab.messages.iter().filter(|i| picks(i)).cloned().collect();
+                self.lab.messages.extend(copies);
             }
         }
     }
@@ -210,22 +210,22 @@ impl Engine {
         match verb {
             "crash" => self.lab.crash(n),
             "restart" => self.lab.restart(n),
-            "keep" => drop(self.kept.insert(n, self.lab.seat(n).disk.clone())),
-            "restore" => self.lab.seat(n).disk = self.kept[&n].clone(),
+            "keep" => drop(self.retained.insert(n, self.lab.member(n).disk.clone())),
+            "restore" => self.lab.member(n).disk = self.retained[&n].clone(),
             "new" => {
-                self.lab.place(DurableState::empty(m(n)));
+                self.lab.start(DurableState::empty(m(n)));
                 self.lab.connect(n);
             }
             _ => {
                 let slot = Slot(number(rest[1]));
-                let row = self.lab.seat(n).disk.rows.get_mut(&slot).expect("a row to damage");
+                let row = self.lab.member(n).disk.rows.get_mut(&slot).expect("a row to damage");
                 row.checksum ^= 1;
             }
         }
     }
 
-    fn reject(&mut self, n: u64, peer: u64) {
-        let incarnation = self.lab.seat(peer).disk.incarnation;
+    fn report_gone(&mut self, n: u64, peer: u64) {
+        let incarnation = self.lab.member(peer).disk.incarnation;
         self.lab.input(n, Input::PeerGone { member: m(peer), incarnation });
     }
 
@@ -236,7 +236,7 @@ impl Engine {
             "stop" => AdminCommand::PrepareStop,
             "join" => {
                 let digest =
-                    self.lab.seats.values().find_map(|s| s.disk.genesis.as_ref()).map(|g| g.digest());
+                    self.lab.members.values().find_map(|s| s.disk.genesis.as_ref()).map(|g| g.digest());
                 AdminCommand::Join { cluster: CLUSTER, digest: digest.expect("a founder") }
             }
             _ => {
@@ -247,7 +247,7 @@ impl Engine {
                     "promote" => Change::Promote { member },
                     _ => Change::Remove { member },
                 };
-                let system = self.lab.seat(at).node.system().expect("a member of a cluster");
+                let system = self.lab.member(at).node.system().expect("a member of a cluster");
                 let expected_version = system.configurations.latest().version;
                 let operation = [self.operation; 16];
                 AdminCommand::Change { cluster: CLUSTER, expected_version, operation, change }
@@ -260,7 +260,7 @@ impl Engine {
     fn pass(&mut self, rest: &[&str]) {
         let span = Duration::from_millis(number(rest[0]));
         if rest.len() == 1 {
-            return self.lab.pass(span);
+            return self.lab.advance(span);
         }
         self.lab.now = self.lab.now.after(span);
         for n in &rest[1..] {
@@ -282,7 +282,7 @@ impl Engine {
     }
 
     fn applied(&mut self, n: u64) {
-        let entries = self.lab.seat(n).applied.iter().flat_map(|a| a.entries.clone());
+        let entries = self.lab.member(n).applied.iter().flat_map(|a| a.entries.clone());
         let texts: Vec<String> = entries.map(|e| show::text(&e.payload)).collect();
         self.lab.log.push(format!("{n}: {}", texts.join(" ")));
     }
@@ -321,7 +321,7 @@ fn batch(text: &str, under: Ballot) -> Value {
 }
 
 #[test]
-fn a_filter_picks_by_side_and_kind() {
+fn filter_selects_by_sender_receiver_and_kind() {
     let incoming = Incoming {
         cluster: CLUSTER,
         from: m(1),

@@ -23,7 +23,7 @@ fn check(name: &str) {
     }
     if let Some(difference) = difference(&expected, &actual) {
         panic!(
-            "{name}.txt does not tell what happens any more.\n{difference}\n\
+            "{name}.txt differs from the actual trace.\n{difference}\n\
              If the new trace is right: UPDATE=1 cargo test -p synod-paxos --test paxos scripts::"
         );
     }

@@ -1,4 +1,4 @@
-//! Consumers, which hold back a trim.
+//! Consumers, which block a trim.
 
 use super::{append, apply, command, state};
 use std::time::Duration;
@@ -10,7 +10,7 @@ use synod_paxos::{Index, Slot, SystemState};
 /// docs: socket.md, "Consumers": a consumer that was inactive for its expiry is removed, and no longer
 /// prevents a trim.
 #[test]
-fn a_consumer_expires_unless_its_owner_is_heard_of() {
+fn inactive_consumer_expires() {
     let mut state = state(Limits::default());
     for text in ["a", "b", "c"] {
         command(&mut state, append(Identity::None, None, text)).0.unwrap();
@@ -64,7 +64,7 @@ fn a_consumer_expires_unless_its_owner_is_heard_of() {
 
 /// docs: socket.md, "Consumers": only `Seek` moves a position back, and only within the log.
 #[test]
-fn a_consumer_is_put_anywhere_in_the_log() {
+fn seek_moves_a_consumer_within_the_log() {
     let mut state = state(Limits::default());
     for text in ["a", "b", "c"] {
         command(&mut state, append(Identity::None, None, text)).0.unwrap();

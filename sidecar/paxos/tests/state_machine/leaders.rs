@@ -2,10 +2,10 @@
 
 use super::*;
 
-/// A batch after a higher LeaderStart is void, so a session's call that was answered with "not appended" may
+/// A batch after a higher LeaderStart is void, so a session's command that was answered with "not appended" may
 /// be sent again.
 #[test]
-fn a_void_batch_leaves_no_row_behind() {
+fn void_batch_is_not_cached() {
     let mut state = state(Limits::default());
     let session = open(&mut state);
     let leader = Ballot { round: 2, member: MemberId(1) };
@@ -48,7 +48,7 @@ fn a_lower_leader_start_revives_no_batch_from_level_6() {
 /// A fenced append is rejected once a later leadership has started. A retry of one that was appended gets its
 /// first response.
 #[test]
-fn a_fence_holds_back_who_leads_no_more() {
+fn fence_rejects_a_deposed_leader() {
     let mut state = state(Limits::default());
     let start = |state: &mut SystemState, round: u64| {
         let ballot = Ballot { round, member: MemberId(1) };
@@ -63,7 +63,7 @@ fn a_fence_holds_back_who_leads_no_more() {
         other => panic!("{other:?}"),
     };
     assert_eq!(command(&mut state, fenced(first, "1", "a")), (at(1, false), 1));
-    // A fence of a leadership that a recovery has removed, or an invented one, admits no call.
+    // A fence of a leadership that a recovery has removed, or an invented one, admits no command.
     let later = Slot(first.0 + 1_000);
     assert_eq!(command(&mut state, fenced(later, "3", "z")), (Err(ApplyError::Fenced { epoch: first }), 0));
     let second = start(&mut state, 0);
@@ -73,7 +73,7 @@ fn a_fence_holds_back_who_leads_no_more() {
     assert_eq!(
         command(&mut state, fenced(second, "2", "b")),
         (at(2, false), 1),
-        "the refusal used nothing up"
+        "the rejection did not consume the key"
     );
     assert_eq!(command(&mut state, append(Identity::None, None, "c")).0, at(3, false), "no fence, no bound");
 }

@@ -26,14 +26,14 @@ fn state(limits: Limits) -> SystemState {
 }
 
 fn state_at(level: u32, limits: Limits) -> SystemState {
-    crate::common::mutants::plant();
+    crate::common::mutants::enable();
     let mut genesis = Genesis::new(ClusterId([1; 16]), [(MemberId(1), "log-0".to_owned())].into());
     genesis.settings.limits = limits;
     genesis.settings.format_level = level;
     SystemState::new(&genesis)
 }
 
-/// Applies a batch with one call. Returns the response and the entries that it added.
+/// Applies a batch with one command. Returns the response and the entries that it added.
 fn apply(
     state: &mut SystemState,
     advance: Duration,

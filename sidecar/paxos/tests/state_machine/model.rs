@@ -12,15 +12,15 @@ use synod_paxos::{Index, SessionId, SystemState};
 
 /// The next action of a simulated client.
 #[derive(Clone, Debug)]
-enum Act {
+enum Step {
     Open,
-    /// The next call of a session, or a retry of an earlier one, `back` calls ago.
+    /// The next command of a session, or a retry of an earlier one, `back` commands ago.
     Command {
         client: usize,
         back: u64,
         acknowledge: bool,
     },
-    /// A call with one of a few keys, which remembers the log's length when it was minted.
+    /// A command with one of a few keys, which remembers the log's length when it was minted.
     Key {
         key: u8,
         fresh: bool,
@@ -32,44 +32,44 @@ enum Act {
     Snapshot,
 }
 
-fn act() -> impl Strategy<Value = Act> {
+fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
-        1 => Just(Act::Open),
+        1 => Just(Step::Open),
         6 => (0..4_usize, 0..4_u64, any::<bool>())
-            .prop_map(|(client, back, acknowledge)| Act::Command { client, back, acknowledge }),
-        4 => (0..40_u8, any::<bool>()).prop_map(|(key, fresh)| Act::Key { key, fresh }),
-        1 => (0..8_u64).prop_map(|seconds| Act::Pass { seconds }),
-        1 => Just(Act::Snapshot),
+            .prop_map(|(client, back, acknowledge)| Step::Command { client, back, acknowledge }),
+        4 => (0..40_u8, any::<bool>()).prop_map(|(key, fresh)| Step::Key { key, fresh }),
+        1 => (0..8_u64).prop_map(|seconds| Step::Pass { seconds }),
+        1 => Just(Step::Snapshot),
     ]
 }
 
 proptest! {
-    /// Property: a call with an identity adds its entries at most once; every later response to it is the first
+    /// Property: a command with an identity adds its entries at most once; every later response to it is the first
     /// one or an explicit rejection; the table stays within its bounds. Source: docs: protocol.md, "Sessions".
     #[test]
-    fn a_call_with_an_identity_is_appended_at_most_once(acts in prop::collection::vec(act(), 1..300)) {
+    fn append_with_an_identity_takes_effect_at_most_once(acts in prop::collection::vec(step(), 1..300)) {
         let mut state = state(Limits { session_rows: 16, session_idle: Duration::from_secs(9), ..Limits::default() });
         let mut sessions: Vec<(SessionId, u64)> = Vec::new();
         let mut minted: BTreeMap<u8, Index> = BTreeMap::new();
         let mut first: BTreeMap<String, Index> = BTreeMap::new();
         let mut advance = Duration::ZERO;
-        for act in acts {
-            let (identity, text) = match act {
-                Act::Open => {
+        for step in acts {
+            let (identity, text) = match step {
+                Step::Open => {
                     if let (Ok(Reply::SessionOpened(id)), _) = apply(&mut state, advance, Operation::Session(SessionOperation::Open)) {
                         sessions.push((id, 0));
                     }
                     continue;
                 }
-                Act::Pass { seconds } => {
+                Step::Pass { seconds } => {
                     advance = Duration::from_secs(seconds);
                     continue;
                 }
-                Act::Snapshot => {
+                Step::Snapshot => {
                     state = SystemState::decode(state.encode()).unwrap();
                     continue;
                 }
-                Act::Command { client, back, acknowledge } => {
+                Step::Command { client, back, acknowledge } => {
                     let Some((session, last)) = sessions.iter_mut().rev().nth(client) else { continue };
                     let sequence = (*last + 1).saturating_sub(back).max(1);
                     *last = (*last).max(sequence);
@@ -77,7 +77,7 @@ proptest! {
                     let text = format!("{session:?}/{sequence}");
                     (Identity::Session { session: *session, sequence, acknowledged }, text)
                 }
-                Act::Key { key, fresh } => {
+                Step::Key { key, fresh } => {
                     if fresh {
                         // Each key is minted once, with the last index seen then.
                         minted.entry(key).or_insert(state.last_index);

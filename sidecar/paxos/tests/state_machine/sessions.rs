@@ -4,7 +4,7 @@ use super::*;
 
 /// reliability.md, fault 39: a retry gets the same index, and adds no second entry.
 #[test]
-fn a_repeat_is_answered_with_what_happened() {
+fn duplicate_gets_the_first_response() {
     let mut state = state(Limits::default());
     let session = open(&mut state);
     assert_eq!(command(&mut state, append(numbered(session, 1), None, "a")), (at(1, false), 1));
@@ -17,7 +17,7 @@ fn a_repeat_is_answered_with_what_happened() {
 
 /// "Lookup comes before `expected_index`"; "rows keep ... the outcome, refusals included".
 #[test]
-fn a_repeat_is_found_before_its_condition_is_judged() {
+fn duplicate_is_detected_before_its_condition_is_checked() {
     let mut state = state(Limits::default());
     let session = open(&mut state);
     assert_eq!(command(&mut state, append(numbered(session, 1), Some(0), "a")), (at(1, false), 1));
@@ -30,7 +30,7 @@ fn a_repeat_is_found_before_its_condition_is_judged() {
 
 /// "a sequence above last + 1 is refused"; "an unknown session is expired"; "rows keep the payload's digest".
 #[test]
-fn what_cannot_be_told_is_rejected() {
+fn gaps_unknown_sessions_and_reused_ids_are_rejected() {
     let mut state = state(Limits::default());
     let session = open(&mut state);
     let gap = rejected(IdentityRejected::SequenceGap { expected: 1 });
@@ -50,9 +50,9 @@ fn what_cannot_be_told_is_rejected() {
     assert_eq!(command(&mut state, append(numbered(session, 1), None, "a")), (expired, 0));
 }
 
-/// The client confirms which responses it has. The other calls are remembered, in any order.
+/// The client confirms which responses it has. The other commands are remembered, in any order.
 #[test]
-fn pipelined_calls_are_remembered_until_they_are_acknowledged() {
+fn pipelined_outcomes_are_cached_until_acknowledged() {
     let mut state = state(Limits::default());
     let session = open(&mut state);
     for sequence in 1..=5 {
@@ -66,7 +66,7 @@ fn pipelined_calls_are_remembered_until_they_are_acknowledged() {
     assert_eq!(command(&mut state, append(numbered(session, 5), None, "x")).0, at(5, true));
 }
 
-/// Expiry uses log time, which only batches advance; a call keeps its session alive.
+/// Expiry uses log time, which only batches advance; a command keeps its session alive.
 #[test]
 fn idle_sessions_expire_by_log_time() {
     let limits = Limits { session_idle: Duration::from_secs(10), ..Limits::default() };
@@ -83,7 +83,7 @@ fn idle_sessions_expire_by_log_time() {
 /// A key is evicted only by age. A full table rejects new keys and sessions before
 /// anything is appended for them.
 #[test]
-fn a_key_is_never_forgotten_within_its_horizon() {
+fn key_is_never_evicted_within_its_horizon() {
     let limits = Limits { session_rows: 16, session_idle: Duration::from_secs(10), ..Limits::default() };
     let mut state = state(limits);
     assert_eq!(command(&mut state, append(keyed("first", None), None, "a")).0, at(1, false));
@@ -181,7 +181,7 @@ fn a_snapshot_with_a_session_twice_is_rejected() {
 
 /// A session's id is drawn at random by its member, so it cannot be guessed from another one.
 #[test]
-fn a_session_has_the_number_that_was_drawn_for_it() {
+fn session_opens_under_its_random_id() {
     let mut state = state(Limits::default());
     let drawn = SessionId(0xfeed_f00d_dead_beef);
     let operation = || Operation::Session(SessionOperation::OpenAs { session: drawn });
@@ -199,7 +199,7 @@ fn a_session_has_the_number_that_was_drawn_for_it() {
 /// "A free idempotency key is remembered within the table's limits; if it carries the index seen when it was
 /// minted, a retry below the eviction horizon answers `key expired`" (reliability.md, fault 40).
 #[test]
-fn an_evicted_key_is_rejected_where_it_was_minted_before() {
+fn key_minted_before_the_eviction_horizon_is_rejected() {
     let mut state =
         state(Limits { session_rows: 16, session_idle: Duration::from_secs(1), ..Limits::default() });
     assert_eq!(command(&mut state, append(keyed("first", Some(0)), None, "a")).0, at(1, false));
@@ -216,7 +216,7 @@ fn an_evicted_key_is_rejected_where_it_was_minted_before() {
 
 /// The same key with other headers is other content.
 #[test]
-fn headers_tell_another_append_from_a_repeat() {
+fn other_headers_are_other_content() {
     let mut state = state(Limits::default());
     let with = |header: Option<&str>| {
         let headers = header.iter().map(|value| ("a".to_owned(), (*value).to_owned())).collect();
@@ -234,7 +234,7 @@ fn headers_tell_another_append_from_a_repeat() {
 
 /// docs: tracing.md: a retried append has another span, and is still a duplicate.
 #[test]
-fn a_trace_tells_no_append_from_another() {
+fn trace_header_is_ignored_in_duplicate_detection() {
     let mut state = state(Limits::default());
     let with = |key: &str, headers: &[(&str, &str)]| {
         let headers = headers.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();

@@ -53,7 +53,7 @@ pub(crate) fn length(options: &Options) -> u64 {
 
 /// Returns a random key, so that bytes written by a client cannot be mistaken for a record.
 fn random_key() -> Result<u64, StorageError> {
-    if mutant!(OldRecordsTaken) {
+    if mutant!(OldRecordsReplayed) {
         return Ok(1);
     }
     crate::random::random_u64()

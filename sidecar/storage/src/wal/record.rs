@@ -168,7 +168,7 @@ fn decode_ballot(r: &mut Reader) -> Result<Ballot, DecodeError> {
 }
 
 fn checksum(covered: &[u8]) -> u128 {
-    xxh3_128(if mutant!(HeadAloneChecked) { &covered[..HEAD - COVERED] } else { covered })
+    xxh3_128(if mutant!(HeaderAloneChecked) { &covered[..HEAD - COVERED] } else { covered })
 }
 
 /// Encodes a record into `buffer`, padded to a multiple of `block` bytes. Earlier contents are replaced.
@@ -215,7 +215,7 @@ pub(super) fn read(bytes: &Bytes, key: u64) -> Option<RawRecord> {
     let (sequence, length) = read_head(bytes, key)?;
     let covered = bytes.get(COVERED..length)?;
     let is_intact = u128::from_le_bytes(*bytes[MAGIC.len()..].first_chunk()?) == checksum(covered);
-    if !is_intact && !mutant!(TornRecordTaken) {
+    if !is_intact && !mutant!(TornRecordReplayed) {
         return None;
     }
     Some(RawRecord { sequence, content: bytes.slice(HEAD..length), length })

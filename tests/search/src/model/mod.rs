@@ -36,7 +36,7 @@ pub struct Model {
 pub struct State {
     /// The members' states, in the order of their ids from 1.
     pub seats: [Arc<MemberState>; MEMBERS],
-    /// Messages in transit, ordered by number, without repeats.
+    /// Messages in transit, ordered by number, without duplicates.
     pub(crate) mail: Vec<Mail>,
     pub(crate) timeouts: [u8; MEMBERS],
     pub(crate) crashes: u8,
@@ -207,7 +207,7 @@ impl Model {
         }
         let number = |depth| self.cache.number(member.print(depth));
         let Reductions { traces, quiet, .. } = self.bounds.reductions;
-        // Its own votes under its current ballot: it votes for everything that it proposes.
+        // Its own votes under its current ballot: it votes foreverything that it proposes.
         let own = facts.votes.iter().filter(|((_, under), _)| Some(*under) == facts.proposes);
         let spent = own.clone().any(|((slot, _), _)| slot.0 >= self.bounds.slots);
         let starts = |value: &Bytes| match Value::decode(value.clone()) {
@@ -363,9 +363,7 @@ impl stateright::Model for Model {
             Property::always("a chosen value stays", |_, s: &State| s.verdict.chosen_stays),
             Property::always("only chosen values are applied", |_, s: &State| s.verdict.applied_is_chosen),
             Property::always("validity", |_, s: &State| s.verdict.validity),
-            Property::always("no assertion fails, no promise is taken back", |_, s: &State| {
-                s.verdict.unbroken
-            }),
+            Property::always("no assertion fails, no promise decreases", |_, s: &State| s.verdict.unbroken),
             Property::sometimes("a leader serves", |_, s: &State| s.seats.iter().any(|m| m.facts.serves)),
             Property::sometimes("the last slot is chosen", |_, s: &State| s.verdict.last_slot_chosen),
         ]

@@ -22,7 +22,7 @@ use synod_sim::mutant_table::Detector;
 const LIST: &str = include_str!("../../../../sidecar/paxos/src/mutants.rs");
 const WIDTH: u16 = 80;
 
-/// Plant each bug in the consensus core and see which test catches it.
+/// Enable each mutant in the consensus core and see which test catches it.
 #[derive(Debug, Parser)]
 #[command(max_term_width = 80)]
 struct Options {
@@ -179,7 +179,7 @@ fn main() -> anyhow::Result<()> {
     }
     match lines.iter().filter(|line| !line.caught).count() {
         0 => Ok(()),
-        missed => bail!("{missed} mutants were seen by no test"),
+        missed => bail!("{missed} mutants survived"),
     }
 }
 
@@ -196,8 +196,8 @@ mod tests {
         );
         assert!(super::chosen(&["no-such-bug".to_owned()]).is_err());
         assert!(
-            names.iter().all(|name| super::detector::detector(name).is_some()),
-            "`make mutants` finds what shows them"
+            names.iter().all(|name| super::mutant_table::detector(name).is_some()),
+            "`make mutants` searches for seeds that kill them"
         );
     }
 }

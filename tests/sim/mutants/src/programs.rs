@@ -132,7 +132,7 @@ impl Programs {
                 let sound = run_test(program, None, &only)?.is_none();
                 Ok(run_test(program, Some(bug), &only)?.filter(|_| sound))
             }
-            None => bail!("tests/sim/mutants.txt does not say what shows {bug}: `make mutants` finds it"),
+            None => bail!("tests/sim/mutants.txt lists no seed or test for {bug}: `make mutants` finds one"),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Plants every bug in the core, one at a time, and checks that each is still detected.
+//! Enables every mutant in the core, one at a time, and checks that each is still detected.
 
 use std::process::Command;
 

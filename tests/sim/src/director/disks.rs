@@ -170,7 +170,7 @@ impl Director {
         if let Some(member) = self.world.members.get_mut(&victim) {
             member.disk.lose_syncs();
         }
-        self.note(victim, || "disk: syncs are not kept from now on".into());
+        self.note(victim, || "disk: syncs are lost from now on".into());
         let boot = self.world.members.get(&victim).map_or(0, |m| m.boot);
         let soon = self.random.between(self.swarm.timeout / 10, self.swarm.timeout * 3);
         self.schedule(soon, Event::Crash(victim, boot, false));

@@ -50,7 +50,7 @@ impl Director {
         let timeout = self.swarm.timeout;
         let others: Vec<MemberId> = self.world.running().into_iter().filter(|m| *m != leader).collect();
         let Some(&witness) = self.random.pick(&others) else { return };
-        self.note(leader, || "cut off while others take over, and not told of them".into());
+        self.note(leader, || "isolated while another leader is elected".into());
         let links = self.cut_off(leader);
         let back = self.random.between(timeout / 8, timeout / 3);
         self.schedule(back, Event::HealLinks(links));
@@ -65,7 +65,7 @@ impl Director {
         let later = self.random.between(timeout / 8, timeout / 2);
         self.schedule(later, Event::Admin(leader, change.clone()));
         if self.duels.contested.is_none() {
-            self.note(leader, || "cut off with a change".into());
+            self.note(leader, || "isolated with a pending change".into());
             let links = self.cut_off(leader);
             self.schedule(timeout, Event::RivalChange);
             // If there is no next leader by then, this ends like any cut.

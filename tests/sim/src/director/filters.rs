@@ -148,7 +148,7 @@ impl Director {
         if self.settling || !self.world.is_running(member) {
             return;
         }
-        self.note(member, || "is taken for dead".into());
+        self.note(member, || "is suspected to be dead".into());
         let links = self.cut_off(member);
         let back = self.random.between(self.swarm.heartbeat / 4, self.swarm.heartbeat * 2);
         self.schedule(back, Event::HealLinks(links));

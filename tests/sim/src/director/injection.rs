@@ -143,7 +143,7 @@ impl Director {
         self.world.members.get(&id).is_none_or(|m| m.destroyed || m.disk.state().fenced.is_some())
     }
 
-    /// Whether it may be unable to take part in a quorum for longer than a restart takes.
+    /// Whether it may be unable to participate in a quorum for longer than a restart takes.
     pub(crate) fn is_impaired(&self, id: MemberId) -> bool {
         let Some(member) = self.world.members.get(&id) else { return true };
         self.is_lost(id)
@@ -312,7 +312,7 @@ impl Director {
                 member.disk.keep_syncs();
             }
         }
-        self.note(MemberId::NONE, || "everything is mended".into());
+        self.note(MemberId::NONE, || "all faults are healed".into());
         for id in &members {
             self.schedule(Duration::ZERO, Event::Restart(*id));
             if self.world.is_running(*id) {

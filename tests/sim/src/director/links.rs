@@ -100,7 +100,7 @@ impl Director {
                 self.schedule(delay, Event::Connection { at: b, peer: a, is_up: true });
             }
         }
-        self.note(MemberId::NONE, || format!("{} links are mended", links.len()));
+        self.note(MemberId::NONE, || format!("{} links are healed", links.len()));
     }
 
     pub(super) fn degrade_network(&mut self) {
@@ -112,7 +112,7 @@ impl Director {
         self.network.fault_rates = fault_rates;
         self.note(MemberId::NONE, || {
             let FaultRates { drop, duplicate, delay } = fault_rates;
-            format!("weather: of 1000 messages {drop} lost, {duplicate} doubled, {delay} late")
+            format!("network: of 1000 messages {drop} lost, {duplicate} duplicated, {delay} delayed")
         });
         let lasting = self.random.between(self.swarm.timeout / 2, self.swarm.lasting);
         self.schedule(lasting, Event::ClearFaultRates);

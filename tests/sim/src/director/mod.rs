@@ -304,7 +304,7 @@ impl Director {
             }
             Event::ClearFaultRates => {
                 self.network.fault_rates = network::FaultRates::default();
-                self.note(MemberId::NONE, || "the weather clears".into());
+                self.note(MemberId::NONE, || "the network recovers".into());
                 Ok(())
             }
             Event::DiskRecovered(member) => {

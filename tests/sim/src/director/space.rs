@@ -119,7 +119,7 @@ impl Director {
         self.require_progress_without_a_voter()?;
         self.remove_causes()?;
         self.pass(self.swarm.timeout * 3)?;
-        self.require("every member carries out a trim", |director| {
+        self.require("every member applies a trim", |director| {
             let Some(trim) = director.leader_state().map(|system| system.trimming.base.slot) else {
                 return Ok(false);
             };
@@ -137,7 +137,7 @@ impl Director {
         members.into_iter().try_for_each(|id| self.space_action(id, action.clone()))
     }
 
-    /// Whether there is a leader, and `holds` for every active member of its configuration.
+    /// Whether there is a leader, and `holds` forevery active member of its configuration.
     fn all_members(&self, holds: impl Fn(MemberId) -> bool) -> bool {
         let is_active =
             |id: &MemberId| self.world.node(*id).is_some_and(|n| *n.member_state() == MemberState::Active);

@@ -88,8 +88,8 @@ impl Chosen {
     fn check_row(&self, member: MemberId, row: &Row) -> Result<(), Violation> {
         match self.value(row.slot) {
             Some(value) if row.chosen && value != xxh3_64(&row.value) => violation(
-                "told chosen is chosen",
-                format!("{member:?} has {row:?} as chosen, another value is"),
+                "a value reported as chosen is chosen",
+                format!("{member:?} has {row:?} as chosen, but another value is"),
             ),
             _ => Ok(()),
         }

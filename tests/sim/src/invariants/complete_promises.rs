@@ -38,7 +38,7 @@ impl CompletePromises {
             votes.filter(|row| !row.chosen && row.ballot < *ballot && !reported.contains(&row.slot));
         match left_out.next() {
             Some(row) => violation(
-                "promises are whole",
+                "promises are complete",
                 format!("{member:?} promised {ballot:?} and left out {row:?}"),
             ),
             None => Ok(()),

@@ -36,12 +36,12 @@ pub fn check_batch(
         return Ok(());
     };
     if !applied.entries.is_empty() {
-        let evidence = format!("{:?} of {taken:?} adds entries behind {newest:?} at {epoch:?}", applied.slot);
-        return violation("a batch behind a higher LeaderStart adds nothing", evidence);
+        let evidence = format!("{:?} of {taken:?} adds entries after {newest:?} at {epoch:?}", applied.slot);
+        return violation("a batch after a higher LeaderStart adds nothing", evidence);
     }
     match newest == under {
         true => violation(
-            "behind its LeaderStart a leader proposes only its own",
+            "after its LeaderStart a leader proposes only its own batches",
             format!("{:?} of {taken:?} under {under:?}, which began at {epoch:?}", applied.slot),
         ),
         false => Ok(()),

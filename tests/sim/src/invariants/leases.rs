@@ -16,7 +16,7 @@ pub fn check(members: &BTreeMap<MemberId, Member>, now: u64, ballot: Ballot) -> 
         let status = node.status(member.clock.local(now));
         if status.lease && status.leader.is_some_and(|under| under < ballot) {
             let evidence = format!("{:?} holds one under {:?}, {ballot:?} leads", member.id, status.leader);
-            return violation("a lease is over before another leads", evidence);
+            return violation("a lease ends before another member leads", evidence);
         }
     }
     Ok(())

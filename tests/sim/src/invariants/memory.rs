@@ -33,7 +33,7 @@ pub fn check(
     match held <= accepted + proposed {
         true => Ok(()),
         false => violation(
-            "what waits for a disk is bounded",
+            "the write backlog is bounded",
             format!("{id:?} holds {held} bytes, {accepted} of others and {proposed} of its own are allowed"),
         ),
     }

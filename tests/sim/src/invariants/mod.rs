@@ -12,7 +12,7 @@
 //! | a promise reports every vote under a lower ballot | `complete_promises` | *Paxos Made Simple*, 2.2, P2c |
 //! | one value per ballot and slot; a watermark covers only what was proposed or learnt | `proposals` | *Paxos Made Simple*, 2.2; docs: protocol.md, "Leader", 6 |
 //! | recovery proposes the highest-ballot value that was reported | `recovery` | *Paxos Made Simple*, 2.2; docs: protocol.md, "Leader", 3 |
-//! | what waits for a disk is bounded | `memory` | docs: reliability.md, "Bounds" |
+//! | the write backlog is bounded | `memory` | docs: reliability.md, "Bounds" |
 //! | no lease is valid once another member leads | `leases` | docs: protocol.md, "Leases and reads"; reliability.md, faults 21 to 24 |
 //! | a member that hears from a leader grants no pre-vote | `stickiness` | docs: protocol.md, "Leader", 1, "Evidence of a dead leader" |
 //! | what is reported as chosen is chosen | `chosen` | docs: protocol.md, "Leader", 6 |

@@ -24,8 +24,8 @@ pub fn check(
             if promised < *ballot =>
         {
             violation(
-                "durable before it leaves",
-                format!("{message:?} leaves a disk that promised {promised:?}"),
+                "state is durable before it is sent",
+                format!("{message:?} is sent while the disk has promised {promised:?}"),
             )
         }
         Message::Accepted(Accepted { ballot, slots }) => {
@@ -43,7 +43,7 @@ pub fn check(
             let missing = slots.iter().find(|slot| **slot > trimmed && less(slot));
             match missing {
                 Some(slot) => violation(
-                    "durable before it leaves",
+                    "state is durable before it is sent",
                     format!("accepted {slot:?} under {ballot:?}, the disk has {:?}", disk.rows().get(slot)),
                 ),
                 None => Ok(()),
@@ -70,7 +70,7 @@ pub fn check_blocked(member: &Member, message: &Message) -> Result<(), Violation
     }
     match member.damaged_at_start.intersection(disk.damaged()).next() {
         Some(slot) => {
-            violation("a lost row bars promises", format!("{id:?} lost {slot:?} and sends {message:?}"))
+            violation("a lost row prevents promises", format!("{id:?} lost {slot:?} and sends {message:?}"))
         }
         None => Ok(()),
     }
@@ -85,7 +85,7 @@ pub fn check_rolled_back(member: MemberId, message: &Message) -> Result<(), Viol
     let participates = message.is_gated()
         || matches!(message, Message::Accept(_) | Message::Heartbeat(_) | Message::HeartbeatReply(_));
     match participates {
-        true => violation("a disk that forgot never votes", format!("{member:?} sends {message:?}")),
+        true => violation("a rolled-back disk never votes", format!("{member:?} sends {message:?}")),
         false => Ok(()),
     }
 }

@@ -35,7 +35,7 @@ impl Proposals {
                 let first = *self.proposed.entry((*slot, *ballot)).or_insert(hash);
                 if first != hash || ballot.member != member {
                     let evidence = format!("{member:?} proposes in {slot:?} under {ballot:?} another value");
-                    return violation("one value a ballot", evidence);
+                    return violation("one value per ballot", evidence);
                 }
                 (*ballot, *chosen_through)
             }

@@ -43,8 +43,8 @@ impl RequestIds {
         used.newest = used.newest.max(name);
         match used.earlier {
             Some(earlier) if name <= earlier => violation(
-                "no name of an earlier life",
-                format!("{member:?} asks {message:?}; its last life had got to {earlier}"),
+                "request ids are not reused",
+                format!("{member:?} sends {message:?}; its last incarnation had reached {earlier}"),
             ),
             _ => Ok(()),
         }

@@ -29,7 +29,7 @@ impl Retirement {
             // Either the removal is older than the history, or it never happened.
             return match history.removed_in(member) {
                 Some(_) => Ok(()),
-                None => violation("only the removed retire", format!("{member:?} was never removed")),
+                None => violation("only removed members retire", format!("{member:?} was never removed")),
             };
         };
         let needed = without.effective_from.previous();
@@ -39,7 +39,7 @@ impl Retirement {
         match later.any(|c| c.has_quorum(&holding)) {
             true => Ok(()),
             false => violation(
-                "the removed answer until a quorum holds their prefix",
+                "removed members respond until a quorum holds their prefix",
                 format!("{member:?} stops; only {holding:?} have {needed:?} on disk"),
             ),
         }

@@ -77,7 +77,7 @@ impl LeaderStickiness {
                     self.heard.get(&from).filter(|heard| !heard.gone && now.since(heard.at) < timeout);
                 if let Some(heard) = heard {
                     let evidence = format!("{from:?} would promise to another, and has just heard {heard:?}");
-                    return violation("who hears a leader gives no other its word", evidence);
+                    return violation("a member that hears a leader grants no pre-vote", evidence);
                 }
             }
             _ => {}

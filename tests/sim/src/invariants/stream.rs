@@ -16,8 +16,8 @@ pub fn check(member: &mut Member, applied: &Applied) -> Result<(), Violation> {
     let last = applied.first.plus(applied.entries.len() as u64 - 1);
     if applied.first > member.streamed.next() {
         return violation(
-            "streams are whole",
-            format!("{:?} applies {:?} behind {:?}", member.id, applied.first, member.streamed),
+            "streams have no gaps",
+            format!("{:?} applies {:?} after {:?}", member.id, applied.first, member.streamed),
         );
     }
     member.streamed = member.streamed.max(last);

@@ -99,7 +99,7 @@ impl Trims {
         };
         match newest.members.keys().find(lags) {
             Some(behind) => violation(
-                "trims wait for who catches up",
+                "trims wait for lagging members",
                 format!(
                     "{leader:?} trims to {through:?} under {ballot:?}, {behind:?} is behind and connected"
                 ),

@@ -23,7 +23,7 @@ impl World {
             Ok(None) => return Ok(false),
             // The process ends, and its next start finds what is on the disk.
             Err(DiskError::Damaged(_)) if member.disk.has_bit_rot() => return self.crash(id, 0, false),
-            Err(why) => return violation("a disk in order takes every write", format!("{why:?}")),
+            Err(why) => return violation("a healthy disk accepts every write", format!("{why:?}")),
         };
         let disk = &member.disk;
         // A row that is written again is intact, even if it is damaged later.
@@ -178,7 +178,7 @@ impl World {
             self.diverged.insert(id);
             self.coverage.fault(Fault::SilentDivergence);
             self.trace.step(self.now, 11, id.0, 0);
-            self.trace.line(self.now, || format!("{id:?} has another state from now on"));
+            self.trace.line(self.now, || format!("{id:?} diverges from now on"));
         }
         done
     }

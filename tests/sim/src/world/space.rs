@@ -30,7 +30,7 @@ struct Disk {
 
 /// The volumes of all members.
 #[derive(Debug, Default)]
-pub struct Volumes {
+pub(crate) struct Volumes {
     /// Size of each volume in bytes; `None` if they never fill.
     size: Option<u64>,
     disks: BTreeMap<MemberId, Disk>,
@@ -120,7 +120,7 @@ impl World {
                 (request, Operation::ChangeSettings { expected_version: settings.version, settings })
             }
         };
-        self.trace.line(self.now, || format!("{id:?} is told {action:?}"));
+        self.trace.line(self.now, || format!("{id:?} gets {action:?}"));
         self.input(id, Input::Command { request: RequestId(request), operation })?;
         Ok(self.is_running(id))
     }
@@ -141,8 +141,9 @@ impl World {
         }
         disk.reported = current;
         self.trace.step(self.now, 40, id.0, level as u64);
-        self.trace
-            .line(self.now, || format!("{id:?} disk: {level:?}, {free} bytes free; full are {full_peers:?}"));
+        self.trace.line(self.now, || {
+            format!("{id:?} disk: {level:?}, {free} bytes free; full peers {full_peers:?}")
+        });
         self.input(id, Input::Volume(Volume { level, free, size }))?;
         self.input(id, Input::FullDisks(full_peers))?;
         Ok(true)

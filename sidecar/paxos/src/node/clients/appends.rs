@@ -31,10 +31,10 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
 
-/// Maximum size of the forwarded calls that their clients cancelled and that are still resent, in bytes.
+/// Maximum size of the forwarded commands that their clients cancelled and that are still resent, in bytes.
 const ABANDONED_BYTES: usize = 64 << 20;
 
-/// Progress of a call that this member took from a client.
+/// Progress of a command that this member took from a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     /// Waits for a leader.
@@ -53,7 +53,7 @@ struct OwnCommand {
     stage: Stage,
 }
 
-/// A forwarded call that may still be in transit.
+/// A forwarded command that may still be in transit.
 #[derive(Clone, Copy, Debug)]
 struct InFlight {
     sequence: u64,
@@ -61,21 +61,21 @@ struct InFlight {
     sent: Instant,
 }
 
-/// All unanswered calls of this member's clients.
+/// All unanswered commands of this member's clients.
 #[derive(Debug, Default)]
 pub(crate) struct Appends {
     commands: BTreeMap<RequestId, OwnCommand>,
     /// Requests in stage Queued, oldest first. Cancelled ones are skipped when they reach the front.
     queued: VecDeque<RequestId>,
-    /// The ballot under which calls are forwarded, and how many were.
+    /// The ballot under which commands are forwarded, and how many were.
     forwarded: Option<(Ballot, u64)>,
-    /// Calls forwarded under that ballot that their clients cancelled, by sequence number. They are resent until the
+    /// Commands forwarded under that ballot that their clients cancelled, by sequence number. They are resent until the
     /// leader is known to have taken them, since it takes none after a gap.
     abandoned: BTreeMap<u64, (RequestId, Bytes)>,
     /// Their sequence numbers.
     abandoned_sequences: BTreeMap<RequestId, u64>,
     abandoned_bytes: usize,
-    /// Calls forwarded under that ballot that the leader is not known to have taken, oldest first.
+    /// Commands forwarded under that ballot that the leader is not known to have taken, oldest first.
     in_flight: VecDeque<InFlight>,
     in_flight_bytes: usize,
 }
@@ -91,12 +91,12 @@ impl Appends {
         }
     }
 
-    /// Records that a client cancelled a forwarded call, which is still resent if later calls may depend on
+    /// Records that a client cancelled a forwarded command, which is still resent if later commands may depend on
     /// it.
     fn abandon(&mut self, request: RequestId, own: &OwnCommand) {
         if let Stage::Forwarded { ballot, sequence } = own.stage
             && self.forwarded.is_some_and(|(under, _)| under == ballot)
-            && !mutant!(GivenUpBlocks)
+            && !mutant!(CancelledForwardBlocks)
         {
             let command = own.command.encode();
             self.abandoned_bytes += command.len();
@@ -105,7 +105,7 @@ impl Appends {
         }
     }
 
-    /// Records that the leader has taken the call with this sequence number, and so all earlier ones.
+    /// Records that the leader has taken the command with this sequence number, and so all earlier ones.
     fn note_taken(&mut self, sequence: u64) {
         while let Some(taken) = self.in_flight.pop_front_if(|command| command.sequence <= sequence) {
             self.in_flight_bytes -= taken.bytes;
@@ -134,7 +134,7 @@ impl Appends {
         }
     }
 
-    /// Whether the link to the leader has room for another call now.
+    /// Whether the link to the leader has capacity for another command now.
     fn has_capacity(&self, request: RequestId, leader: Ballot, bounds: &Bounds) -> bool {
         if self.forwarded.is_none_or(|(ballot, _)| ballot != leader) {
             return true;
@@ -144,7 +144,7 @@ impl Appends {
         self.in_flight.is_empty() || self.in_flight_bytes + overhead + bytes <= bounds.pipeline
     }
 
-    /// Answers forwarded and proposed calls with `rejection`, because a snapshot replaced the slots that may
+    /// Answers forwarded and proposed commands with `rejection`, because a snapshot replaced the slots that may
     /// contain them.
     pub(crate) fn reject_in_flight(&mut self, shared: &mut Shared, rejection: &Rejection) {
         let in_flight = |own: &OwnCommand| matches!(own.stage, Stage::Forwarded { .. } | Stage::Proposed(_));
@@ -158,7 +158,7 @@ impl Appends {
         }
     }
 
-    /// Settles the calls that were proposed or forwarded under a ballot below `ballot`, whose LeaderStart is
+    /// Settles the commands that were proposed or forwarded under a ballot below `ballot`, whose LeaderStart is
     /// applied. Those that are not applied by now never will be. They are answered as not appended, and Synod
     /// does not send them again.
     pub(crate) fn settle_before(&mut self, shared: &mut Shared, ballot: Ballot) {
@@ -174,7 +174,7 @@ impl Appends {
         }
     }
 
-    /// Answers all calls, because this member is no longer active.
+    /// Answers all commands, because this member is no longer active.
     pub(crate) fn reject_all(&mut self, shared: &mut Shared, lifecycle: &MemberState) {
         self.queued.clear();
         for (request, own) in core::mem::take(&mut self.commands) {
@@ -186,7 +186,7 @@ impl Appends {
         }
     }
 
-    /// Puts a call that was never proposed back into the queue, for the next leader.
+    /// Puts a command that was never proposed back into the queue, for the next leader.
     fn requeue(&mut self, request: RequestId) {
         if let Some(own) = self.commands.get_mut(&request) {
             own.stage = Stage::Queued;
@@ -201,14 +201,14 @@ impl Appends {
         }
     }
 
-    /// Answers a call, if it is not answered yet.
+    /// Answers a command, if it is not answered yet.
     fn complete(&mut self, shared: &mut Shared, request: RequestId, outcome: Result<Reply, Rejection>) {
         if self.commands.remove(&request).is_some() {
             reply(shared, request, outcome);
         }
     }
 
-    /// Only for a mutant: sends a call that may have been proposed to another leader.
+    /// Only for a mutant: sends a command that may have been proposed to another leader.
     #[cfg_attr(not(feature = "mutants"), allow(dead_code))]
     fn requeue_forwarded(&mut self, leader: Ballot) {
         for (request, own) in &mut self.commands {
@@ -235,7 +235,7 @@ impl Node {
         if let Err(error) = within {
             return reply(&mut self.shared, request, Err(Rejection::Invalid(error)));
         }
-        // While it joins or recovers, calls wait for their deadline.
+        // While it joins or recovers, commands wait for their deadline.
         if !matches!(self.lifecycle, MemberState::Joining | MemberState::Recovering | MemberState::Active) {
             return reply(&mut self.shared, request, Err(Rejection::NotActive(self.lifecycle.clone())));
         }
@@ -286,8 +286,8 @@ impl Node {
         progress.is_some_and(|p| p.format_level >= level && p.silent_for(now).is_some_and(is_recent))
     }
 
-    /// Passes queued calls to the leader, on whatever member it is. They are held while no leader is known or
-    /// reachable, because a call that was sent once is never sent to another leader.
+    /// Passes queued commands to the leader, on whatever member it is. They are held while no leader is known or
+    /// reachable, because a command that was sent once is never sent to another leader.
     pub(crate) fn dispatch_queued(&mut self, now: Instant) {
         let Some(leader) = self.election.leader else { return };
         if leader.member != self.shared.me && !self.is_leader_reachable(now, leader) {
@@ -319,12 +319,12 @@ impl Node {
         }
     }
 
-    /// Adds a call to the leader's queue. Returns false if the queue is full or this member does not lead.
+    /// Adds a command to the leader's queue. Returns false if the queue is full or this member does not lead.
     pub(crate) fn enqueue(&mut self, queued: QueuedCommand) -> bool {
         self.proposer.as_mut().filter(|p| p.is_leading()).is_some_and(|p| p.queue.add(queued))
     }
 
-    /// Rejects calls that could not be read back unchanged from a batch, so that none of them reaches the
+    /// Rejects commands that could not be read back unchanged from a batch, so that none of them reaches the
     /// log.
     pub(crate) fn reject_unreadable(&mut self, slot: Slot, commands: Vec<Command>) {
         for Command { origin, .. } in commands {
@@ -333,7 +333,7 @@ impl Node {
         }
     }
 
-    /// Rejects a queued call that may no longer be proposed.
+    /// Rejects a queued command that may no longer be proposed.
     pub(crate) fn reject_queued(&mut self, origin: Origin, rejection: Rejection) {
         if origin.member != self.shared.me {
             let ballot = self.proposer.as_ref().map_or(Ballot::ZERO, |proposer| proposer.ballot);
@@ -343,7 +343,7 @@ impl Node {
         }
     }
 
-    /// Answers an applied call. The member that took it from its client does so. The leader also tells a
+    /// Answers an applied command. The member that took it from its client does so. The leader also tells a
     /// forwarding follower at once, before that one applies the slot.
     pub(crate) fn complete_command(&mut self, outcome: CommandOutcome) {
         let CommandOutcome { origin, result } = outcome;
@@ -357,7 +357,7 @@ impl Node {
                 }
                 Ok(Reply::SessionOpened(session)) => ForwardOutcome::SessionOpened(session),
                 Err(ApplyError::UnexpectedIndex { tail }) => ForwardOutcome::UnexpectedIndex { tail },
-                // The member that took the call answers it when it applies the slot.
+                // The member that took the command answers it when it applies the slot.
                 Ok(_) | Err(_) => return,
             };
             let Origin { member, incarnation, request } = origin;
@@ -380,7 +380,7 @@ impl Node {
         }
     }
 
-    /// Drops a call that its client cancelled. It is certainly not appended if it was not proposed yet;
+    /// Drops a command that its client cancelled. It is certainly not appended if it was not proposed yet;
     /// otherwise the outcome is unknown.
     pub(crate) fn handle_cancel(&mut self, request: RequestId) {
         self.reads.cancel(&mut self.shared, request, self.election.leader);

@@ -37,7 +37,10 @@ pub(crate) struct Reads {
 impl Reads {
     /// Request ids include the incarnation, so that a late response to an earlier one matches no request.
     pub(crate) fn new(incarnation: Incarnation) -> Reads {
-        Reads { last_request: if mutant!(NamesReused) { 0 } else { incarnation.0 << 40 }, ..Reads::default() }
+        Reads {
+            last_request: if mutant!(RequestIdsReused) { 0 } else { incarnation.0 << 40 },
+            ..Reads::default()
+        }
     }
 
     fn add(&mut self, shared: &mut Shared, now: Instant, request: RequestId, consistency: Consistency) {

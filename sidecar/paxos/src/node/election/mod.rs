@@ -52,7 +52,7 @@ const STOP_BAN_DURATION: Duration = Duration::from_secs(120);
 /// An announced stop no longer prevents campaigns after this many election timeouts without a leader: any
 /// other member that could lead would have started an election.
 const STOP_BAN_TIMEOUTS: u32 = 4;
-/// Number of silent heartbeat intervals after which calls are held instead of being sent to the leader.
+/// Number of silent heartbeat intervals after which commands are held instead of being sent to the leader.
 const SILENT_HEARTBEATS: u32 = 3;
 
 /// This member's pre-vote, and who is willing to promise.
@@ -162,17 +162,17 @@ impl Node {
         let Some(CampaignBan { since, until }) = self.election.campaign_ban else { return false };
         let heard = self.election.heard.max(since);
         let is_over = now >= until || now.since(heard) >= self.shared.settings().timeout * STOP_BAN_TIMEOUTS;
-        !is_over || mutant!(StopBarsForEver)
+        !is_over || mutant!(StopBlocksForever)
     }
 
-    /// Whether the leader appears able to take calls. A call that is sent to a dead leader is settled only by
-    /// the next LeaderStart, whereas a held call can go to the next leader.
+    /// Whether the leader appears able to take commands. A command that is sent to a dead leader is settled only by
+    /// the next LeaderStart, whereas a held command can go to the next leader.
     pub(crate) fn is_leader_reachable(&self, now: Instant, leader: Ballot) -> bool {
         let silence = self.shared.settings().heartbeat * SILENT_HEARTBEATS;
         let is_silent = now.since(self.election.last_contact) >= silence;
         // A superseded leader may still send heartbeats, but its batches are void.
         let is_able = self.shared.connected.contains(&leader.member) && !self.is_superseded(leader);
-        (is_able && !is_silent) || mutant!(ForwardedToTheDead)
+        (is_able && !is_silent) || mutant!(ForwardedToDeadLeader)
     }
 
     /// Whether this member may campaign: it granted no lease to another that is still valid, it is a voter of

@@ -430,7 +430,7 @@ impl Node {
         self.catch_up.note_installed();
         self.shared.notice(Notice::Installed { slot, from });
         self.shared.output(Output::Installed { slot, index });
-        // The outcomes of calls in the skipped slots cannot be determined here.
+        // The outcomes of commands in the skipped slots cannot be determined here.
         self.appends.reject_in_flight(&mut self.shared, &Rejection::OutcomeUnknown);
         self.reads.complete_ready(&mut self.shared);
         self.advance();

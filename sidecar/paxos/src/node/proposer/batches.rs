@@ -1,4 +1,4 @@
-//! Calls that wait at the leader, and the batches that it forms of them.
+//! Commands that wait at the leader, and the batches that it forms of them.
 
 use crate::io::Rejection;
 use crate::limits;
@@ -10,10 +10,10 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use core::time::Duration;
 
-/// Maximum size of the calls in a leader's queue, in bytes as [`memory`] counts them.
+/// Maximum size of the commands in a leader's queue, in bytes as [`memory`] counts them.
 const QUEUE_BYTES: usize = 64 << 20;
 
-/// A call that waits to be proposed.
+/// A command that waits to be proposed.
 #[derive(Debug)]
 pub(crate) struct QueuedCommand {
     pub(crate) command: Command,
@@ -21,14 +21,14 @@ pub(crate) struct QueuedCommand {
     pub(crate) forwarded: bool,
 }
 
-/// Approximate memory of a waiting call, in bytes. A call without a payload counts, too.
+/// Approximate memory of a waiting command, in bytes. A command without a payload counts, too.
 fn memory(command: &Command) -> usize {
     command.payload_bytes() + (limits::REQUEST_ITEMS + command.entry_count()) * limits::ITEM_BYTES
 }
 
-/// The calls that wait to be proposed, oldest first.
+/// The commands that wait to be proposed, oldest first.
 ///
-/// Cancelled calls are deleted lazily, since many may time out together and a search for each would be quadratic.
+/// Cancelled commands are deleted lazily, since many may time out together and a search for each would be quadratic.
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
     commands: VecDeque<QueuedCommand>,
@@ -44,7 +44,7 @@ impl Queue {
         self.commands.is_empty()
     }
 
-    /// Adds a call. Returns false if the queue is full.
+    /// Adds a command. Returns false if the queue is full.
     pub(crate) fn add(&mut self, queued: QueuedCommand) -> bool {
         let bytes = memory(&queued.command);
         if self.bytes + bytes > QUEUE_BYTES {
@@ -55,7 +55,7 @@ impl Queue {
         true
     }
 
-    /// Cancels a call of this member's own client, which must be in the queue.
+    /// Cancels a command of this member's own client, which must be in the queue.
     pub(crate) fn cancel(&mut self, command: &Command) {
         self.cancelled.insert(command.origin.request);
         self.bytes -= memory(command);
@@ -72,7 +72,7 @@ impl Queue {
         self.cancelled_bytes = 0;
     }
 
-    /// Removes the calls that fit into one slot.
+    /// Removes the commands that fit into one slot.
     fn take_batch(&mut self) -> Vec<Command> {
         let (mut commands, mut bytes, mut entries) = (Vec::new(), 0, 0);
         while let Some(queued) = self.commands.front() {
@@ -104,12 +104,12 @@ impl Queue {
 }
 
 impl Node {
-    /// Forms a batch of waiting calls, within the bounds of a slot. Returns `None` if none of them may be
+    /// Forms a batch of waiting commands, within the bounds of a slot. Returns `None` if none of them may be
     /// proposed.
     pub(crate) fn form_batch(&mut self, now: Instant, slot: Slot) -> Option<Bytes> {
         let (ballot, advance, mut commands) = self.take_commands(now)?;
         let fields = Fields::timed(self.next_entry_time());
-        // Calls may have waited since they were checked: a member may have been added, the level may have
+        // Commands may have waited since they were checked: a member may have been added, the level may have
         // changed, or disks may have filled.
         for (origin, rejection) in self.remove_rejected(now, &mut commands) {
             self.reject_queued(origin, rejection);
@@ -119,7 +119,7 @@ impl Node {
         if encoded.is_none()
             && let Value::Batch { commands, .. } = &mut batch
         {
-            // The check on arrival should have rejected one of the calls. Reject only that one.
+            // The check on arrival should have rejected one of the commands. Reject only that one.
             let (good, bad) = core::mem::take(commands).into_iter().partition(Command::is_readable);
             *commands = good;
             self.reject_unreadable(slot, bad);
@@ -149,7 +149,7 @@ impl Node {
         Some(bytes)
     }
 
-    /// Removes the calls that may not be proposed: those above the log's format level, and appends that no quorum has
+    /// Removes the commands that may not be proposed: those above the log's format level, and appends that no quorum has
     /// space for.
     fn remove_rejected(&self, now: Instant, commands: &mut Vec<Command>) -> Vec<(Origin, Rejection)> {
         let mut rejected = Vec::new();
@@ -182,7 +182,7 @@ impl Node {
         Some(time)
     }
 
-    /// Takes the calls of the next batch, and the time by which it advances log time.
+    /// Takes the commands of the next batch, and the time by which it advances log time.
     fn take_commands(&mut self, now: Instant) -> Option<(Ballot, Duration, Vec<Command>)> {
         let proposer = self.proposer.as_mut()?;
         let mut commands = proposer.queue.take_batch();

@@ -10,21 +10,21 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use bytes::Bytes;
 
-/// Maximum number of a peer's forwarded calls that are kept until earlier ones arrive, and maximum size of
+/// Maximum number of a peer's forwarded commands that are kept until earlier ones arrive, and maximum size of
 /// each.
 const MAX_OUT_OF_ORDER: usize = 64;
 const MAX_OUT_OF_ORDER_BYTES: usize = 64 << 10;
 
-/// A peer's forwarded calls at the leader, which are taken in order, each once.
+/// A peer's forwarded commands at the leader, which are taken in order, each once.
 #[derive(Debug, Default)]
 pub(crate) struct ReceivedForwards {
     through: u64,
-    /// Calls that arrived before an earlier one. Only few and small ones are kept; the others are sent again.
+    /// Commands that arrived before an earlier one. Only few and small ones are kept; the others are sent again.
     out_of_order: BTreeMap<u64, (RequestId, Bytes)>,
 }
 
 impl Node {
-    /// Sequence number of the last forwarded call that this leader took from a peer, with the peer's
+    /// Sequence number of the last forwarded command that this leader took from a peer, with the peer's
     /// incarnation.
     pub(crate) fn forwards_taken(&self, peer: MemberId) -> Option<(Incarnation, u64)> {
         let incarnation = self.peers.of(peer).incarnation;
@@ -32,8 +32,8 @@ impl Node {
         Some((incarnation, taken.through))
     }
 
-    /// Handles a call that a peer forwarded. A call is taken once, under the ballot that it was meant for.
-    /// Duplicates, calls after a gap and calls that arrive after the leadership ended are not taken. They are
+    /// Handles a command that a peer forwarded. A command is taken once, under the ballot that it was meant for.
+    /// Duplicates, commands after a gap and commands that arrive after the leadership ended are not taken. They are
     /// not answered either, because an earlier copy may have been proposed.
     pub(crate) fn handle_forward(&mut self, from: MemberId, forward: Forward) {
         let Forward { request, ballot, sequence, command } = forward;
@@ -68,7 +68,7 @@ impl Node {
         }
     }
 
-    /// Rejects a forwarded call that was taken and not proposed, so that nothing was appended.
+    /// Rejects a forwarded command that was taken and not proposed, so that nothing was appended.
     pub(crate) fn reject_forward(&mut self, origin: Origin, ballot: Ballot, why: &str) {
         let Origin { member, incarnation, request } = origin;
         let outcome = ForwardOutcome::Rejected(String::from(why));

@@ -81,7 +81,7 @@ pub(crate) struct Proposer {
     pub(crate) in_flight_bytes: usize,
     pub(crate) pipelines: BTreeMap<MemberId, Pipeline>,
     pub(crate) queue: Queue,
-    /// The forwarded calls that were taken from each peer's incarnation.
+    /// The forwarded commands that were taken from each peer's incarnation.
     pub(crate) taken: BTreeMap<(MemberId, crate::types::Incarnation), ReceivedForwards>,
     pub(crate) progress: BTreeMap<MemberId, PeerProgress>,
     pub(crate) sequence: u64,
@@ -208,7 +208,7 @@ impl Node {
     }
 
     /// Steps down if the applied log has the LeaderStart of a higher ballot, as after a Nack. That entry made this
-    /// ballot's calls void and their clients may know it, so a LeaderStart of this ballot must never follow it.
+    /// ballot's commands void and their clients may know it, so a LeaderStart of this ballot must never follow it.
     fn step_down_if_superseded(&mut self, now: Instant) {
         if self.proposer.as_ref().is_some_and(|proposer| self.is_superseded(proposer.ballot)) {
             self.step_down("a leader with a higher ballot has started");
@@ -296,7 +296,7 @@ impl Node {
         match proposer.phase {
             Phase::Preparing | Phase::Proposed(_) => false,
             Phase::Recovering => {
-                // LeaderStart settles the calls of every earlier ballot. So everything that recovery proposed
+                // LeaderStart settles the commands of every earlier ballot. So everything that recovery proposed
                 // must be applied first, and every known configuration must have promised.
                 let chosen_through = self.shared.chosen_through;
                 let covered =
@@ -351,7 +351,7 @@ impl Node {
             if let Some(value) = self.form_batch(now, slot) {
                 self.propose(now, value);
             }
-            // One batch per write of this member's own disk: the next batch collects calls meanwhile.
+            // One batch per write of this member's own disk: the next batch collects commands meanwhile.
             return false;
         }
         if filling && (proposer.queue.is_empty() || transferring) {

@@ -46,7 +46,7 @@ impl Pipeline {
 }
 
 impl Node {
-    /// Sends `member` its waiting Accepts, as far as its pipeline has room.
+    /// Sends `member` its waiting Accepts, as far as its pipeline has capacity.
     pub(crate) fn fill_pipeline(&mut self, now: Instant, member: MemberId) {
         let limit = self.shared.bounds.pipeline;
         while let Some(proposer) = self.proposer.as_mut() {
@@ -70,7 +70,7 @@ impl Node {
         }
     }
 
-    /// Records that `member` answered the Accepts of `slots`, which makes room for others.
+    /// Records that `member` answered the Accepts of `slots`, which frees capacity for others.
     pub(crate) fn note_accepts_answered(&mut self, now: Instant, member: MemberId, slots: &[Slot]) {
         let Some(proposer) = self.proposer.as_mut() else { return };
         if let Some(pipeline) = proposer.pipelines.get_mut(&member) {

@@ -133,7 +133,8 @@ fn exceeds_retention(system: &SystemState, point: &SnapshotPoint, times: u64) ->
 /// larger than its volume (docs: decisions/0108).
 fn is_snapshot_point_due(system: &SystemState, volume: u64) -> bool {
     let many = system.trimming.points.len() >= crate::limits::SNAPSHOT_POINTS / 2;
-    if system.trimming.points.len() >= crate::limits::SNAPSHOT_POINTS || many && mutant!(MarksUsedUp) {
+    if system.trimming.points.len() >= crate::limits::SNAPSHOT_POINTS || many && mutant!(SnapshotPointsUsedUp)
+    {
         return false;
     }
     let last = system.trimming.points.last().copied().unwrap_or(system.trimming.base);

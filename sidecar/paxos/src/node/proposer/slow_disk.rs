@@ -10,7 +10,7 @@ use core::time::Duration;
 /// Number of election timeouts after which the time lost is evaluated.
 const WINDOW: u32 = 10;
 
-/// Measures how long calls waited only for this leader's own disk. The next batch is formed once
+/// Measures how long commands waited only for this leader's own disk. The next batch is formed once
 /// that disk is idle, although the other voters may have been able to choose it long before.
 #[derive(Debug)]
 pub(crate) struct DiskMonitor {
@@ -41,7 +41,7 @@ impl DiskMonitor {
         self.blocked_since.get_or_insert((now, votes));
     }
 
-    /// Records that the disk is idle. The time counts only if calls waited for it.
+    /// Records that the disk is idle. The time counts only if commands waited for it.
     fn note_idle(&mut self, now: Instant, commands_wait: bool) {
         let Some((since, votes)) = self.blocked_since.take() else { return };
         if commands_wait {
@@ -50,7 +50,7 @@ impl DiskMonitor {
         }
     }
 
-    /// Whether calls waited for this disk alone for three quarters of the time, so that other voters are at
+    /// Whether commands waited for this disk alone for three quarters of the time, so that other voters are at
     /// least four times as fast. `None` until the measurement window has ended.
     fn check(&mut self, now: Instant, timeout: Duration) -> Option<bool> {
         let span = now.since(self.window_start);

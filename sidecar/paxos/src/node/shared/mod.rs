@@ -147,7 +147,7 @@ impl Shared {
         self.outputs.pop_front()
     }
 
-    /// Bytes of values that were sent since the last call, without forwarded calls.
+    /// Bytes of values that were sent since the last command, without forwarded commands.
     pub(crate) fn take_sent(&mut self) -> u64 {
         core::mem::take(&mut self.sent)
     }

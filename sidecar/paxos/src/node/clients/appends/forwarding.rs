@@ -13,10 +13,10 @@ use bytes::Bytes;
 use core::time::Duration;
 
 impl Appends {
-    /// Sends a call to the leader.
+    /// Sends a command to the leader.
     pub(crate) fn forward(&mut self, shared: &mut Shared, now: Instant, request: RequestId, leader: Ballot) {
         if self.forwarded.is_none_or(|(ballot, _)| ballot != leader) {
-            // Calls that were forwarded under another ballot are settled by its successor's LeaderStart.
+            // Commands that were forwarded under another ballot are settled by its successor's LeaderStart.
             (self.abandoned, self.abandoned_bytes) = (BTreeMap::new(), 0);
             self.abandoned_sequences.clear();
             (self.in_flight, self.in_flight_bytes) = (VecDeque::new(), 0);
@@ -37,18 +37,18 @@ impl Appends {
         shared.send(leader.member, Forward { request, ballot: leader, sequence, command });
     }
 
-    /// Resends calls on a timer, once the slowest link would have delivered them.
+    /// Resends commands on a timer, once the slowest link would have delivered them.
     pub(crate) fn resend_late(&mut self, shared: &mut Shared, now: Instant, leader: Option<Ballot>) {
         let timeout = shared.settings().heartbeat * 4 + shared.bounds.transit(self.in_flight_bytes);
         self.resend(shared, now, leader, timeout);
     }
 
-    /// Resends all calls on a new connection to the leader, which has nothing in flight.
+    /// Resends all commands on a new connection to the leader, which has nothing in flight.
     pub(crate) fn resend_all(&mut self, shared: &mut Shared, now: Instant, leader: Option<Ballot>) {
         self.resend(shared, now, leader, Duration::ZERO);
     }
 
-    /// Resends, in order, the calls that were forwarded under the leader's ballot at least `timeout` ago and
+    /// Resends, in order, the commands that were forwarded under the leader's ballot at least `timeout` ago and
     /// that it is not known to have taken. Their sequence numbers ensure that the leader takes each only
     /// once.
     fn resend(&mut self, shared: &mut Shared, now: Instant, leader: Option<Ballot>, timeout: Duration) {
@@ -81,7 +81,7 @@ impl Appends {
         }
     }
 
-    /// Records how many of this member's forwarded calls the leader under `ballot` has taken.
+    /// Records how many of this member's forwarded commands the leader under `ballot` has taken.
     pub(crate) fn note_forwards_taken(
         &mut self,
         shared: &Shared,
@@ -96,7 +96,7 @@ impl Appends {
         }
     }
 
-    /// Handles the leader's response to a forwarded call.
+    /// Handles the leader's response to a forwarded command.
     pub(crate) fn handle_forward_reply(
         &mut self,
         shared: &mut Shared,
@@ -123,9 +123,9 @@ impl Appends {
             ForwardOutcome::Rejected(_) if leader == Some(ballot) && shared.space.quorum_full => {
                 Err(Rejection::QuorumFull)
             }
-            // The leader's queue is full: the call was not proposed.
+            // The leader's queue is full: the command was not proposed.
             ForwardOutcome::Rejected(_) if leader == Some(ballot) => Err(Rejection::Backpressure),
-            // The call was not proposed, so it waits for the next leader.
+            // The command was not proposed, so it waits for the next leader.
             ForwardOutcome::Rejected(_) => return self.requeue(request),
         };
         self.complete(shared, request, outcome);
