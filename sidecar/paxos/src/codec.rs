@@ -11,13 +11,13 @@ use bytes::{Buf, Bytes};
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// The bytes end before the value does.
-    #[error("cut short: {missing} more bytes were expected")]
+    #[error("truncated: {missing} more bytes were expected")]
     Short {
         /// The minimum number of missing bytes.
         missing: usize,
     },
     /// Bytes are left over after the value.
-    #[error("{extra} bytes are left over behind the value")]
+    #[error("{extra} trailing bytes after the value")]
     TrailingBytes {
         /// Their number.
         extra: usize,

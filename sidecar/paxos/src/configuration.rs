@@ -123,13 +123,13 @@ impl ConfigurationEntry {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeRejected {
     /// The change is not based on the latest configuration.
-    #[error("the configuration is at version {actual} now: look at it again and repeat the call")]
+    #[error("the configuration is at version {actual} now: read it again and retry")]
     VersionMoved {
         /// The latest version.
         actual: u64,
     },
     /// An earlier change is not in force yet.
-    #[error("version {version} is chosen but not in force yet: ask again when it is")]
+    #[error("version {version} is chosen but not in force yet: retry when it is")]
     Pending {
         /// The pending version.
         version: u64,
@@ -138,7 +138,7 @@ pub enum ChangeRejected {
     #[error("{0} is not a member of this cluster: `members` lists them")]
     UnknownMember(MemberId),
     /// The id is or was in use; every id is used only once.
-    #[error("{0} is or was a member already; an id is used once: renew its disk")]
+    #[error("{0} is or was a member already; ids are never reused: give it an empty volume")]
     UsedMember(MemberId),
     /// The member to promote is a voter already.
     #[error("{0} is a voter already")]
@@ -147,7 +147,7 @@ pub enum ChangeRejected {
     #[error("{0} is the last voter: a cluster keeps at least one")]
     LastVoter(MemberId),
     /// The new member's name breaks the rule for names.
-    #[error("the member's name is refused: {0}")]
+    #[error("the member's name is invalid: {0}")]
     Name(#[from] NameError),
     /// The cluster has the maximum number of members.
     #[error("a cluster has at most {} members", limits::MEMBERS)]

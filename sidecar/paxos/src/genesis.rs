@@ -31,13 +31,13 @@ pub enum GenesisError {
     #[error("a cluster needs between 1 and {} members, each with an id other than 0", limits::MEMBERS)]
     Members,
     /// Alpha is out of range.
-    #[error("alpha must lie between {} and {}", limits::ALPHA.start(), limits::ALPHA.end())]
+    #[error("alpha must be between {} and {}", limits::ALPHA.start(), limits::ALPHA.end())]
     Alpha,
     /// The settings are out of bounds.
     #[error(transparent)]
     Settings(#[from] SettingsError),
     /// A member's name that breaks the rule for names.
-    #[error("a member's name is refused: {0}")]
+    #[error("a member's name is invalid: {0}")]
     Name(#[from] NameError),
 }
 

@@ -111,21 +111,21 @@ pub enum Rejection {
     #[error("no leader right now: try again shortly")]
     NoLeader,
     /// A read was cancelled before the leader confirmed how far the log reaches.
-    #[error(
-        "the deadline passed before the leader had confirmed how far the log reaches: give the read more time"
-    )]
+    #[error("the deadline passed before the leader confirmed the read index: retry with a longer timeout")]
     NotConfirmed,
     /// The command was proposed, and this member can no longer learn whether it is chosen.
-    #[error("whether it was carried out is not known: it may be, now or a little later")]
+    #[error("the outcome is unknown: the request may have been applied, or may still be")]
     OutcomeUnknown,
     /// Not appended: the last index differs from the expected one.
-    #[error("the last index is {tail}, not the expected one: read on and decide again")]
+    #[error("the last index is {tail}, not the expected one: read the new entries and retry")]
     UnexpectedIndex {
         /// The actual last index.
         tail: Index,
     },
     /// Not appended: the newest leadership is not the one that the command is fenced to.
-    #[error("another leadership is the newest, with the fencing epoch {epoch}: whoever leads now may append")]
+    #[error(
+        "the fence is outdated, the current fencing epoch is {epoch}: only the current leader may append"
+    )]
     Fenced {
         /// The fencing epoch of the newest leadership.
         epoch: Slot,
@@ -158,7 +158,7 @@ pub enum Rejection {
     #[error(transparent)]
     Change(#[from] ChangeRejected),
     /// The learner to promote has not caught up.
-    #[error("{member} has not caught up yet ({behind} slots behind): ask again")]
+    #[error("{member} has not caught up yet ({behind} slots behind): retry later")]
     NotCaughtUp {
         /// The learner.
         member: MemberId,
@@ -166,7 +166,7 @@ pub enum Rejection {
         behind: u64,
     },
     /// Only a leader can do this, and another member leads.
-    #[error("{leader} leads: ask it")]
+    #[error("{leader} is the leader: send the request there")]
     NotLeader {
         /// The current leader.
         leader: MemberId,
@@ -199,8 +199,8 @@ pub enum Rejection {
     },
     /// The format level cannot rise: a member might be unable to read the log afterwards.
     #[error(
-        "{member} has not said lately that it reads format level {level}: run this version on every member, learners \
-         included, wait until all are connected, and ask again"
+        "{member} has not recently reported that it reads format level {level}: run this version on every member, learners \
+         included, wait until all are connected, and retry"
     )]
     NotEveryMember {
         /// A member that did not report that it reads the level.
@@ -209,12 +209,10 @@ pub enum Rejection {
         level: u32,
     },
     /// Not appended: no member could read the entry back unchanged.
-    #[error(
-        "no member could read this back from the log, so nothing was appended: this is a fault of Synod's"
-    )]
+    #[error("the entry could not be decoded after encoding, so nothing was appended: this is a bug in Synod")]
     Unreadable,
     /// No other member took over leadership in time.
-    #[error("nobody took leadership over in time: this member may lead on")]
+    #[error("the leadership transfer timed out: this member may still be the leader")]
     NotTransferred,
 }
 

@@ -37,8 +37,8 @@ pub enum RecoveryError {
     },
     /// A disk is fenced: it is behind what it once had, or differs from the others.
     #[error(
-        "the disk of {0} is fenced, for it was restored from an older copy, has a corrupt WAL, or differs from the others: leave it out; \
-         only where nothing better is left, take it with --fenced"
+        "the disk of {0} is fenced, because it was restored from an older copy, has a corrupt WAL, or differs from the \
+         others: leave it out, or include it with --fenced if no better disk is left"
     )]
     Fenced(MemberId),
     /// The snapshot that the log begins with cannot be read on any disk.
@@ -61,7 +61,7 @@ pub enum RecoveryError {
     )]
     NotSkipped(Slot),
     /// The name of a new member breaks the rule for names.
-    #[error("the new member's name is refused: {0}")]
+    #[error("the new member's name is invalid: {0}")]
     Name(#[from] NameError),
     /// There are no new members, too many, or some with old ids.
     #[error("the new cluster needs 1 to {} members with new ids", limits::MEMBERS)]

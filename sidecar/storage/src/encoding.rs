@@ -133,7 +133,7 @@ fn seal_checksum(name: &str, value: &[u8]) -> u64 {
 pub(crate) fn unseal<'a>(name: &str, sealed: &'a [u8]) -> Result<&'a [u8], StorageError> {
     match sealed.split_first_chunk() {
         Some((checksum, value)) if u64::from_le_bytes(*checksum) == seal_checksum(name, value) => Ok(value),
-        _ => Err(StorageError::damaged("what the member is", format!("`{name}` fails its checksum"))),
+        _ => Err(StorageError::damaged("the member's metadata", format!("`{name}` fails its checksum"))),
     }
 }
 
@@ -298,7 +298,10 @@ pub(crate) fn read_extent(
 ) -> Result<Vec<u32>, StorageError> {
     let skipped = skipped.unwrap_or_default();
     if checksum != extent_checksum(first, slot, count, skipped) {
-        return Err(StorageError::damaged("a mark", format!("that of index {first} fails its checksum")));
+        return Err(StorageError::damaged(
+            "an index extent",
+            format!("that of index {first} fails its checksum"),
+        ));
     }
     Ok(skipped.as_chunks().0.iter().map(|position| u32::from_le_bytes(*position)).collect())
 }
@@ -350,7 +353,7 @@ pub(crate) fn counters(
     (incarnation, written, checksum): (u64, u64, u64),
 ) -> Result<Counters, StorageError> {
     if checksum != peer_checksum(member, incarnation, written) {
-        return Err(StorageError::damaged("what the member is", "a peer's counters fail their checksum"));
+        return Err(StorageError::damaged("the member's metadata", "a peer's counters fail their checksum"));
     }
     Ok(Counters { incarnation: Incarnation(incarnation), written: WriteCounter(written) })
 }

@@ -105,7 +105,7 @@ pub enum StorageError {
     },
     /// The last process was killed, and an offline reader must not repair the files.
     #[error(
-        "{} was not closed cleanly: start and stop the member once, or look at a copy with --copy-to", dir.display()
+        "{} was not closed cleanly: start and stop the member once, or inspect a copy with --copy-to", dir.display()
     )]
     Unclean {
         /// The data directory.
@@ -150,7 +150,7 @@ pub enum StorageError {
     },
     /// A file of the log cannot be read.
     #[error(
-        "{} cannot be read: {why}; `synod-sidecar verify {} --copy-to EMPTY_DIR` tells what else is damaged; remove \
+        "{} cannot be read: {why}; `synod-sidecar verify {} --copy-to EMPTY_DIR` lists what else is damaged; remove \
          this member and give it an empty volume if the others are a quorum, or else run `synod-sidecar recover` on that copy", file.display(), dir.display()
     )]
     File {
@@ -182,7 +182,7 @@ pub enum StorageError {
         why: String,
     },
     /// One row cannot be read or is missing. A peer's row has the same value.
-    #[error("the row of slot {slot} is damaged on this disk: peers are asked for it")]
+    #[error("the row of slot {slot} is damaged on this disk: it is being fetched from peers")]
     DamagedRow {
         /// The row's slot.
         slot: synod_paxos::Slot,
@@ -234,7 +234,7 @@ fn advice(error: &std::io::Error) -> &'static str {
         std::io::ErrorKind::ReadOnlyFilesystem => "; mount its volume for writing",
         std::io::ErrorKind::NotADirectory => "; name a directory",
         _ if files::is_shortage(error) => {
-            "; nothing is said of what is on the disk: raise what the process may have (`ulimit -n`, memory)"
+            "; the data is not affected: raise the limits of the process (`ulimit -n`, memory)"
         }
         _ => "",
     }

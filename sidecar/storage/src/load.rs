@@ -58,7 +58,7 @@ pub(crate) fn load(layout: &Layout, which: Rows) -> Result<Loaded, StorageError>
 pub(crate) fn load_newest(layout: &Layout, lists_only: bool) -> Result<Loaded, StorageError> {
     let transaction = layout.current.1.begin_read()?;
     let SegmentState::Active(meta) = segment_state(&*layout.files, layout.current.0, &transaction)? else {
-        return Err(StorageError::damaged("what the member is", "it is missing"));
+        return Err(StorageError::damaged("the member's metadata", "it is missing"));
     };
     let number = |name: &'static str| -> Result<u64, StorageError> {
         Ok(meta.get(name).map(|bytes| encoding::read_number(name, bytes)).transpose()?.unwrap_or(0))

@@ -203,11 +203,15 @@ fn roll_past_damage(
 ) -> Result<Segment, StorageError> {
     let files = &**shared;
     let file = file_name(number);
-    tracing::error!(file, blocks = blocks.len(), "damaged on the disk: the log goes on in the next segment");
+    tracing::error!(
+        file,
+        blocks = blocks.len(),
+        "damaged on the disk: the log continues in the next segment"
+    );
     let db = open_read_only(files, &file, Unchecksummed::KeepInMemory)?;
     let before = in_file(files, number, db.begin_read().map_err(StorageError::from))?;
     let SegmentState::Active(meta) = in_file(files, number, segment_state(files, number, &before))? else {
-        return Err(StorageError::file(files, &file, "it is damaged, and says nothing of a member"));
+        return Err(StorageError::file(files, &file, "it is damaged, and has no member metadata"));
     };
     let level = meta.get(name::GENESIS).and_then(|genesis| Genesis::decode(genesis.clone().into()).ok());
     let level = level.map_or(0, |genesis| genesis.settings.format_level);
@@ -296,7 +300,11 @@ fn assemble(
     let transaction = segment.database.begin_read()?;
     let SegmentState::Active(meta) = in_file(&*files, number, segment_state(&*files, number, &transaction))?
     else {
-        return Err(StorageError::file(&*files, &file_name(number), "it is of no member after its start"));
+        return Err(StorageError::file(
+            &*files,
+            &file_name(number),
+            "it has no member metadata after the start",
+        ));
     };
     let (closed, older, snapshots) = in_file(&*files, number, lists(&meta))?;
     let format = in_file(&*files, number, transaction.open_table(META).map_err(Into::into))?;

@@ -202,7 +202,7 @@ pub(crate) fn copy_member_state(
     meta.remove(name::PREPARED)?;
     let found = values(&before.open_table(META)?)?;
     if let Some(missing) = name::REQUIRED.iter().find(|name| !found.contains_key(**name)) {
-        return Err(StorageError::damaged("what the member is", format!("`{missing}` is missing")));
+        return Err(StorageError::damaged("the member's metadata", format!("`{missing}` is missing")));
     }
     for (name, value) in &found {
         meta.insert(name.as_str(), value.as_slice())?;
@@ -219,7 +219,7 @@ pub(crate) fn copy_member_state(
     }
     if carried != stored.len()? || found.len() as u64 != before.open_table(META)?.len()? {
         // A page is lost, so the promise that is left may be older than the last one given.
-        return Err(StorageError::damaged("what the member is", "some of it is missing"));
+        return Err(StorageError::damaged("the member's metadata", "some of it is missing"));
     }
     snapshot_parts::carry(before, transaction)
 }

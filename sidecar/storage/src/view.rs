@@ -179,7 +179,7 @@ impl View {
                 let number = older.summary.number;
                 open.push(match in_file(files, number, self.source(older, from)) {
                     Err(error) if error.is_damage() => {
-                        tracing::error!(%error, "its rows are asked of peers");
+                        tracing::error!(%error, "its rows are fetched from peers");
                         Source::lost(&older.summary, from)
                     }
                     source => source?,

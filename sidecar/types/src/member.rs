@@ -48,9 +48,9 @@ impl MemberState {
                 "this member belongs to no cluster yet: initialize it, or add it to one"
             }
             MemberState::Joining | MemberState::Recovering => {
-                "this member takes no part in its cluster yet: try again in a moment"
+                "this member is not active in its cluster yet: try again in a moment"
             }
-            MemberState::Active => "this member takes no part in its cluster now: try again in a moment",
+            MemberState::Active => "this member is not active in its cluster now: try again in a moment",
             MemberState::Fenced(why) | MemberState::Halted(why) => why,
             MemberState::Removed => "this member was removed from its cluster: use another one",
         }

@@ -129,8 +129,8 @@ pub enum SettingsError {
     /// Election timing that is too short for a slow disk or link, or that leaves the log without a leader for
     /// too long.
     #[error(
-        "a heartbeat must be at least 20 ms, and the election timeout between ten heartbeats and 60 s: with less a slow \
-         disk or link costs the leader, again and again; with more nobody leads for minutes after a failure"
+        "a heartbeat must be at least 20 ms, and the election timeout between ten heartbeats and 60 s: with less, a slow \
+         disk or link causes repeated elections; with more, there is no leader for minutes after a failure"
     )]
     Election,
     /// The size limit of an entry is out of range.
@@ -146,18 +146,16 @@ pub enum SettingsError {
     #[error("the idle time of a session must be between 1 s and 100 years")]
     SessionIdle,
     /// A retention whose value is reserved for "no bound", or too long.
-    #[error(
-        "a retention keeps fewer than 2^64 - 1 entries and bytes, and what is younger than 100 years at most"
-    )]
+    #[error("a retention must be below 2^64 - 1 entries or bytes, and at most 100 years")]
     Retention,
     /// A clock drift that is too large for leases.
-    #[error("clocks may differ by 0 to 20 hundredths of their rates")]
+    #[error("the clock drift must be between 0 and 20 percent")]
     ClockDrift,
     /// An interval of the chain comparison out of range.
-    #[error("chains are compared every 1 to 1,048,576 slots")]
+    #[error("the chain interval must be between 1 and 1,048,576 slots")]
     ChainInterval,
     /// The change is based on another version than the one in force.
-    #[error("the settings are at version {actual} now: look at them again and repeat the call")]
+    #[error("the settings are at version {actual} now: read them again and retry")]
     VersionMoved {
         /// The version in force.
         actual: u64,

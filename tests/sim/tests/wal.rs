@@ -43,7 +43,7 @@ fn member(disk: &Disk) -> (Opened, DurableState) {
 }
 
 fn member_at(disk: &Disk, level: u32) -> (Opened, DurableState) {
-    mutants::enable_mutant();
+    mutants::enable();
     let mut opened = open_on(disk.files(), None, SMALL).unwrap();
     let mut state = opened.state.clone();
     commit(&mut opened, &mut state, &[genesis(level)]);
@@ -285,7 +285,7 @@ fn a_lost_commit_of_the_database_is_detected() {
     // A later record has a higher write counter, and must not hide the hole.
     commit(&mut opened, &mut state, &[row(3, 1, 700)]);
     let error = corruption(with_older_database());
-    assert!(error.contains("record 2 is missing in front of 3"), "{error}");
+    assert!(error.contains("record 2 is missing before 3"), "{error}");
 }
 
 #[test]

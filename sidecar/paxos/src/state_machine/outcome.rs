@@ -62,13 +62,15 @@ pub enum Reply {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ApplyError {
     /// The last index differs from the expected one.
-    #[error("the last index is {tail}, not the expected one: read on and decide again")]
+    #[error("the last index is {tail}, not the expected one: read the new entries and retry")]
     UnexpectedIndex {
         /// The actual last index.
         tail: Index,
     },
     /// The newest leadership is not the one that the command is fenced to.
-    #[error("another leadership is the newest, with the fencing epoch {epoch}: whoever leads now may append")]
+    #[error(
+        "the fence is outdated, the current fencing epoch is {epoch}: only the current leader may append"
+    )]
     Fenced {
         /// The fencing epoch of the newest leadership.
         epoch: Slot,
@@ -83,13 +85,13 @@ pub enum ApplyError {
     #[error(transparent)]
     Settings(#[from] SettingsError),
     /// The index of a consumer or checkpoint is already trimmed.
-    #[error("the log begins at index {first} now: what lies before it is gone")]
+    #[error("the log begins at index {first} now: earlier entries were trimmed")]
     Compacted {
         /// The first index in the log.
         first: Index,
     },
     /// The index of a consumer or checkpoint, or a key's `minted_at`, is after the end of the log.
-    #[error("the log ends at index {tail}: nothing can stand behind it")]
+    #[error("the log ends at index {tail}: give an index at or before it")]
     BeyondTail {
         /// The last index.
         tail: Index,
@@ -109,16 +111,18 @@ pub enum ApplyError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum IdentityRejected {
     /// The session expired, was closed, or never existed.
-    #[error("the session is not known (any more): what it had in flight may or may not have been appended")]
+    #[error(
+        "the session is unknown or has expired: its requests in flight may or may not have been appended"
+    )]
     SessionExpired,
     /// An earlier command of the session is missing.
-    #[error("the session's next call has number {expected}: send that one first")]
+    #[error("the session's next request has sequence number {expected}: send that one first")]
     SequenceGap {
         /// The next expected number.
         expected: u64,
     },
     /// The outcome was forgotten: the client had confirmed that it has it, or the session had too many.
-    #[error("the outcome of this call is not remembered any more")]
+    #[error("the outcome of this request is no longer cached")]
     SequenceForgotten,
     /// The same key or number was used with other content.
     #[error("this key or sequence number was used with other content: choose a new one")]
@@ -143,11 +147,11 @@ pub enum IdentityRejected {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CommandError {
     /// The command has no entries.
-    #[error("a call needs at least one entry (an empty entry is fine)")]
+    #[error("an append needs at least one entry (an empty entry is fine)")]
     Empty,
     /// An entry is too large.
     #[error(
-        "an entry of {bytes} bytes is over the limit of {limit}: keep large data elsewhere and log where it is"
+        "an entry of {bytes} bytes is over the limit of {limit}: store large data elsewhere and append a reference to it"
     )]
     EntryTooLarge {
         /// Its size in bytes.
@@ -157,7 +161,8 @@ pub enum CommandError {
     },
     /// The command is too large.
     #[error(
-        "the call is over its limits, {} entries and {limit} bytes, with {entries} and {bytes}: split it into several requests",
+        "the request is over its limits, {} entries and {limit} bytes, with {entries} and {bytes}: split it into several \
+         requests",
         limits::BATCH_ENTRIES
     )]
     TooLarge {
@@ -175,13 +180,13 @@ pub enum CommandError {
         bytes: usize,
     },
     /// The sequence number is 0; a session's commands are numbered from 1.
-    #[error("the calls of a session are numbered from 1")]
+    #[error("the requests of a session are numbered from 1")]
     Sequence,
     /// The headers exceed a limit.
     #[error(transparent)]
     Header(#[from] HeaderError),
     /// The expiry of a consumer is out of bounds.
-    #[error("a consumer expires after 10 s to 100 years in which nothing is heard of it")]
+    #[error("a consumer's expiry must be between 10 s and 100 years")]
     Expiry,
     /// The settings are out of bounds.
     #[error(transparent)]

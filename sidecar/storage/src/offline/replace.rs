@@ -100,7 +100,7 @@ fn replace(dir: &Path, next: &Path, member: MemberId) -> Result<(), StorageError
         sync(dir)
     };
     rename().map_err(|error| explain_io(dir, error))?;
-    tracing::warn!(%member, "a recovered log has taken the place of this member's, which is kept beside it");
+    tracing::warn!(%member, "a recovered log has replaced this member's log, which is retained next to it");
     discard_draft(dir)
 }
 

@@ -78,7 +78,8 @@ pub(crate) fn summarize_damaged(
     let meta = transaction.open_table(META)?;
     let get = |name: &'static str| -> Result<u64, StorageError> {
         let sealed = meta.get(name)?;
-        let sealed = sealed.ok_or_else(|| StorageError::damaged("what the member is", "it lacks a value"))?;
+        let sealed =
+            sealed.ok_or_else(|| StorageError::damaged("the member's metadata", "it lacks a value"))?;
         encoding::read_number(name, encoding::unseal(name, sealed.value())?)
     };
     let chosen = get(name::CHOSEN_THROUGH)?;

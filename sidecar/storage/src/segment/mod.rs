@@ -181,7 +181,7 @@ pub(crate) fn open_read_only(
     let (database, file_state) = match opened {
         // A file with checksums was closed cleanly, so only damage makes it appear unclean.
         Err(StorageError::Unclean { .. }) if known => {
-            return Err(StorageError::file(files, name, "what says how it was closed is damaged"));
+            return Err(StorageError::file(files, name, "its header is damaged"));
         }
         opened => opened?,
     };
@@ -362,16 +362,19 @@ pub(crate) fn segment_state(
     if let Some(prepared) = found.get(name::PREPARED) {
         let own = encoding::read_number(name::PREPARED, encoding::unseal(name::PREPARED, prepared)?)?;
         if own != number || found.len() != 2 {
-            return Err(StorageError::damaged("the mark of a new segment", "it does not fit"));
+            return Err(StorageError::damaged("the flag of a prepared segment", "it does not fit"));
         }
         return Ok(SegmentState::Prepared);
     }
     if let Some(missing) = name::REQUIRED.iter().find(|name| !found.contains_key(**name)) {
-        return Err(StorageError::damaged("what the member is", format!("`{missing}` is missing")));
+        return Err(StorageError::damaged("the member's metadata", format!("`{missing}` is missing")));
     }
     for (name, value) in &mut found {
         if !name::REQUIRED.contains(&name.as_str()) && !name::OPTIONAL.contains(&name.as_str()) {
-            return Err(StorageError::damaged("what the member is", format!("`{name}` is no known name")));
+            return Err(StorageError::damaged(
+                "the member's metadata",
+                format!("`{name}` is not a known name"),
+            ));
         }
         if name != name::FORMAT {
             *value = encoding::unseal(name, value)?.to_vec();

@@ -205,9 +205,7 @@ impl JobRunner {
                 Ok(next) => self.state.lock().next = Some(next),
                 Err(StorageError::Full { .. }) => {
                     remove_unfinished(&*self.files, number);
-                    tracing::warn!(
-                        "no space for the next segment of the log: the one that is written grows on"
-                    );
+                    tracing::warn!("no space for the next segment of the log: the current one keeps growing");
                     self.state.lock().requested = false;
                 }
                 Err(error) => return Err(error),

@@ -485,7 +485,7 @@ impl Drop for LogStorage {
         if !self.shared.queue().has_failed
             && let Err(error) = close()
         {
-            tracing::warn!(%error, "the log was not closed: the next start goes on from its WAL");
+            tracing::warn!(%error, "the log was not closed: the next start replays its WAL");
         }
     }
 }

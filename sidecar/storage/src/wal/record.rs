@@ -90,7 +90,7 @@ impl Entry {
         let mut r = Reader::new(bytes);
         let (written, known_through) = (WriteCounter(r.u64()?), Slot(r.u64()?));
         let mut extents = Vec::new();
-        for _ in 0..r.length("marks", bound, 24)? {
+        for _ in 0..r.length("extents", bound, 24)? {
             let (first, slot, count) = (Index(r.u64()?), Slot(r.u64()?), r.u32()?);
             let skipped = r.length("skipped calls", bound, 4)?;
             let skipped = (0..skipped).map(|_| r.u32()).collect::<Result<_, _>>()?;

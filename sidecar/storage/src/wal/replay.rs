@@ -109,7 +109,7 @@ fn scan(files: &dyn Files, position: WalPosition) -> Result<Scan, StorageError> 
     }
     for (&sequence, located) in found.range(moved + 1..) {
         if sequence != last + 1 && !mutant!(RecordGapIgnored) {
-            scan.corrupt(located.file, format!("record {} is missing in front of {sequence}", last + 1));
+            scan.corrupt(located.file, format!("record {} is missing before {sequence}", last + 1));
             break;
         }
         match located.record.entry() {

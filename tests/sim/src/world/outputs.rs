@@ -336,7 +336,7 @@ impl World {
             Notice::Campaigning(_) => Rule::Campaigned,
             Notice::Leading { .. } => Rule::LeaderStarted,
             Notice::SteppedDown { why, .. } => match *why {
-                "no answers from a quorum" => Rule::SteppedDownSilent,
+                "no responses from a quorum" => Rule::SteppedDownSilent,
                 "a peer has promised a higher ballot" => Rule::SteppedDownNacked,
                 "promised a higher ballot" => Rule::SteppedDownPromised,
                 "another member leads under a higher ballot" => Rule::SteppedDownHeard,

@@ -45,7 +45,7 @@ impl Node {
                 self.step_down("an undecodable value was chosen");
                 self.halted = true;
                 self.lifecycle = MemberState::Halted(
-                    "it met a chosen entry that it cannot read: run the version that wrote it, or a newer one".into(),
+                    "it cannot decode a chosen entry: run the version that wrote it, or a newer one".into(),
                 );
                 return self.shared.notice(Notice::Undecodable { slot });
             }

@@ -400,7 +400,7 @@ impl Node {
     fn install(&mut self, from: MemberId, mut system: SystemState, state: Bytes) {
         let slot = system.applied;
         // A leader must not continue if a snapshot goes past what it knows to be chosen.
-        self.step_down("a snapshot shows that the log went on without this leader");
+        self.step_down("a snapshot shows that the log advanced without this leader");
         if mutant!(SnapshotWithoutSessions) {
             system.sessions = crate::state_machine::sessions::Sessions::default();
         }

@@ -161,7 +161,7 @@ impl Node {
     fn halt_as_diverged(&mut self, at: ChainPoint) {
         self.shared.notice(Notice::Diverged { slot: at.slot });
         self.lifecycle = MemberState::Halted(format!(
-            "the members' states differ at slot {} and no quorum agrees: nobody serves; keep all volumes and \
+            "the members' states differ at slot {} and no quorum agrees: no member serves requests; keep all volumes and \
              compare the members' exports",
             at.slot
         ));

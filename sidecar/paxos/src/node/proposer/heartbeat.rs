@@ -78,15 +78,15 @@ impl Node {
             let timeout = self.shared.settings().timeout;
             let is_stuck = self.is_recovery_stuck(now);
             let why = if !self.quorum_responded_within(now, timeout) {
-                Some("no answers from a quorum")
+                Some("no responses from a quorum")
             } else if self.shared.disk.is_stalled(now, timeout) {
-                Some("its disk does not answer")
+                Some("its disk does not respond")
             } else if is_stuck {
                 Some("it cannot read what others accepted")
             } else {
                 self.row_repair
                     .should_step_down(&self.shared, now)
-                    .then_some("a row of its own is damaged, and nobody could give it")
+                    .then_some("one of its rows is damaged, and no peer could supply it")
             };
             if let Some(why) = why {
                 self.step_down(why);

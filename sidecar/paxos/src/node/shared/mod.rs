@@ -84,7 +84,7 @@ impl Shared {
 
     /// The replicated state of a member that has a genesis; callers run only then.
     pub(crate) fn state(&self) -> &SystemState {
-        self.system.as_ref().expect("rooms behind the envelope check are reached with a genesis only")
+        self.system.as_ref().expect("a message passes the envelope check only with a genesis")
     }
 
     /// Records the chain of the replicated state, after each change of its applied slot.
@@ -147,7 +147,7 @@ impl Shared {
         self.outputs.pop_front()
     }
 
-    /// Bytes of values that were sent since the last command, without forwarded commands.
+    /// Bytes of values that were sent since the last call, without forwarded commands.
     pub(crate) fn take_sent(&mut self) -> u64 {
         core::mem::take(&mut self.sent)
     }
