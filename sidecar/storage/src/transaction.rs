@@ -34,6 +34,22 @@ struct LatestValues<'a> {
     system: Option<(Slot, &'a Bytes)>,
 }
 
+impl LatestValues<'_> {
+    fn store(self, meta: &mut Meta<'_>) -> Result<(), StorageError> {
+        if let Some(ballot) = self.promised {
+            put(meta, name::PROMISED, &encoding::pair(ballot.round, ballot.member.0))?;
+        }
+        if let Some(slot) = self.chosen_through {
+            put(meta, name::CHOSEN_THROUGH, &encoding::number(slot.0))?;
+        }
+        if let Some((applied, state)) = self.system {
+            put(meta, name::APPLIED, &encoding::number(applied.0))?;
+            put(meta, name::SYSTEM, state)?;
+        }
+        Ok(())
+    }
+}
+
 pub(crate) type Meta<'t> = Table<'t, &'static str, &'static [u8]>;
 
 /// Stores a value with its checksum.
@@ -113,16 +129,7 @@ impl Manifest {
                 Write::Fenced(why) => put(&mut meta, name::FENCED, why.as_bytes())?,
             }
         }
-        if let Some(ballot) = last.promised {
-            put(&mut meta, name::PROMISED, &encoding::pair(ballot.round, ballot.member.0))?;
-        }
-        if let Some(slot) = last.chosen_through {
-            put(&mut meta, name::CHOSEN_THROUGH, &encoding::number(slot.0))?;
-        }
-        if let Some((applied, state)) = last.system {
-            put(&mut meta, name::APPLIED, &encoding::number(applied.0))?;
-            put(&mut meta, name::SYSTEM, state)?;
-        }
+        last.store(&mut meta)?;
         put(&mut meta, name::WRITTEN, &encoding::number(written.0))
     }
 
