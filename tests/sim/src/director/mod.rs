@@ -303,8 +303,7 @@ impl Director {
                 Ok(())
             }
             Event::ClearFaultRates => {
-                self.network.fault_rates = network::FaultRates::default();
-                self.note(MemberId::NONE, || "the network recovers".into());
+                self.clear_fault_rates();
                 Ok(())
             }
             Event::DiskRecovered(member) => {
@@ -314,7 +313,7 @@ impl Director {
             }
             Event::Space(event) => self.space_event(&event),
             Event::Operate => self.operate_and_reschedule(),
-            Event::InjectFault(victim, trouble) => self.inject_at(victim, trouble),
+            Event::InjectFault(victim, fault) => self.inject_at(victim, fault),
             Event::Release(links) => {
                 self.release(|link| links.contains(&link));
                 Ok(())
@@ -336,6 +335,11 @@ impl Director {
             }
             Event::RestartHalted(member) => self.restart_halted(member),
         }
+    }
+
+    fn clear_fault_rates(&mut self) {
+        self.network.fault_rates = network::FaultRates::default();
+        self.note(MemberId::NONE, || "the network recovers".into());
     }
 
     fn is_same_process(&self, member: MemberId, boot: u64) -> bool {

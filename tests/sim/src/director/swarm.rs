@@ -153,26 +153,24 @@ const fn ms(n: u64) -> Duration {
     Duration::from_millis(n)
 }
 
+/// Returns how often each kind of fault is injected.
+fn draw_weights(random: &mut Random) -> [u64; InjectedFault::ALL.len()] {
+    let mut weights = [0; InjectedFault::ALL.len()];
+    for weight in &mut weights {
+        *weight = if random.chance(550) { 1 + random.below(6) } else { 0 };
+    }
+    // Without these faults, a run would show nothing.
+    weights[InjectedFault::Crash as usize] += 1;
+    weights[InjectedFault::LossyNetwork as usize] += 1;
+    weights
+}
+
 impl Swarm {
     /// Returns random parameters.
     pub fn draw(random: &mut Random) -> Swarm {
-        let (heartbeat, timeout) = one_of(
-            random,
-            &[
-                (ms(100), ms(1_000)),
-                (ms(100), ms(1_000)),
-                (ms(100), ms(1_000)),
-                (ms(20), ms(200)),
-                (ms(50), ms(500)),
-            ],
-        );
-        let mut weights = [0; InjectedFault::ALL.len()];
-        for weight in &mut weights {
-            *weight = if random.chance(550) { 1 + random.below(6) } else { 0 };
-        }
-        // Without these faults, a run would show nothing.
-        weights[InjectedFault::Crash as usize] += 1;
-        weights[InjectedFault::LossyNetwork as usize] += 1;
+        let heartbeat = ms(one_of(random, &[100, 100, 100, 20, 50]));
+        let timeout = heartbeat * 10;
+        let mut weights = draw_weights(random);
         let leases = random.chance(600);
         let retention = one_of(random, &[None, None, Some(8), Some(40)]);
         let chain_interval = one_of(random, &[4, 16, 1_024]);

@@ -11,7 +11,9 @@ use synod_paxos::messages::{Learned, Message, Promise, SnapshotRequest, Welcome}
 use synod_paxos::space::SpaceEvent;
 use synod_paxos::status::MemberState;
 use synod_paxos::value::Value;
-use synod_paxos::{Applied, MemberId, Node, Notice, Output, Rejection, Reply, Slot, Write};
+use synod_paxos::{
+    Applied, Index, MemberId, Node, Notice, Output, Rejection, Reply, Slot, Write, WriteBatch,
+};
 
 impl World {
     /// Processes a member's outputs, then checks the invariants.
@@ -74,28 +76,7 @@ impl World {
                 self.check_outgoing(id, outgoing.message())?;
                 self.effects.push(Effect::Sent(Box::new(outgoing.to_incoming())));
             }
-            Output::Persist(batch) => {
-                let diverged = self.diverged.contains(&id);
-                for write in batch.writes().iter().filter(|_| !diverged) {
-                    self.snapshots.written(id, write)?;
-                    if let Write::Row(row) = write {
-                        self.trims.proposed(id, &self.members, &self.rolled_back, row)?;
-                    }
-                }
-                if !batch.writes().is_empty() {
-                    self.counters.writes(id);
-                }
-                if let Some(member) = self.members.get_mut(&id) {
-                    for write in batch.writes() {
-                        if let Write::Row(row) = write {
-                            self.largest_value = self.largest_value.max(row.value.len());
-                            self.recovery.proposed(id, &member.disk, row)?;
-                        }
-                    }
-                    member.disk.pending.push_back(batch);
-                }
-                self.start_sync(id);
-            }
+            Output::Persist(batch) => self.handle_persist(id, batch)?,
             Output::OpenView { view } => {
                 if let Some(member) = self.members.get_mut(&id) {
                     member.disk.open(view);
@@ -122,35 +103,8 @@ impl World {
                 }
             }
             Output::Applied(applied) => self.handle_applied(id, &applied)?,
-            Output::Installed { slot, index } => {
-                self.trace.line(self.now, || format!("{id:?} installs a snapshot at {slot:?}, {index:?}"));
-                self.coverage.rule(Rule::Installed);
-                if let Some(member) = self.members.get_mut(&id) {
-                    if let Some(node) = &member.node {
-                        self.snapshots.installed(id, slot, node)?;
-                        votes::check_retained(id, self.genesis.cluster, &member.disk, node)?;
-                    }
-                    // A subscriber that was behind is told that the log now begins later.
-                    member.streamed = member.streamed.max(index);
-                }
-            }
-            Output::Trimmed { slot, index } => {
-                self.trace.line(self.now, || format!("{id:?} trims to {slot:?}, {index:?}"));
-                self.coverage.rule(Rule::Trimmed);
-                let newest = self.node(id).and_then(|n| n.system()?.checkpoints.as_slice().last().copied());
-                if self.check_trim_source(id, slot)? && newest.is_some_and(|saved| saved.index < index) {
-                    let evidence = format!("trimmed to {index:?}, saved is {newest:?}");
-                    return violation("checkpoints hold back the trim", evidence);
-                }
-                let passed =
-                    self.clients.iter().filter_map(|c| c.consumer).find(|consumer| *consumer < index);
-                if let Some(consumer) = passed {
-                    return violation(
-                        "consumers hold back the trim",
-                        format!("{consumer:?}, trimmed to {index:?}"),
-                    );
-                }
-            }
+            Output::Installed { slot, index } => self.handle_installed(id, slot, index)?,
+            Output::Trimmed { slot, index } => self.handle_trimmed(id, slot, index)?,
             Output::CommandReply { request, outcome } => {
                 let outcome = match outcome {
                     Ok(Reply::Appended { first, last, .. }) => Outcome::Appended(first, last),
@@ -179,6 +133,59 @@ impl World {
                 self.check_notice(id, &notice)?;
                 self.handle_notice(id, &notice);
             }
+        }
+        Ok(())
+    }
+
+    fn handle_persist(&mut self, id: MemberId, batch: WriteBatch) -> Result<(), Violation> {
+        let diverged = self.diverged.contains(&id);
+        for write in batch.writes().iter().filter(|_| !diverged) {
+            self.snapshots.written(id, write)?;
+            if let Write::Row(row) = write {
+                self.trims.proposed(id, &self.members, &self.rolled_back, row)?;
+            }
+        }
+        if !batch.writes().is_empty() {
+            self.counters.writes(id);
+        }
+        if let Some(member) = self.members.get_mut(&id) {
+            for write in batch.writes() {
+                if let Write::Row(row) = write {
+                    self.largest_value = self.largest_value.max(row.value.len());
+                    self.recovery.proposed(id, &member.disk, row)?;
+                }
+            }
+            member.disk.pending.push_back(batch);
+        }
+        self.start_sync(id);
+        Ok(())
+    }
+
+    fn handle_installed(&mut self, id: MemberId, slot: Slot, index: Index) -> Result<(), Violation> {
+        self.trace.line(self.now, || format!("{id:?} installs a snapshot at {slot:?}, {index:?}"));
+        self.coverage.rule(Rule::Installed);
+        if let Some(member) = self.members.get_mut(&id) {
+            if let Some(node) = &member.node {
+                self.snapshots.installed(id, slot, node)?;
+                votes::check_retained(id, self.genesis.cluster, &member.disk, node)?;
+            }
+            // A subscriber that was behind is told that the log now begins later.
+            member.streamed = member.streamed.max(index);
+        }
+        Ok(())
+    }
+
+    fn handle_trimmed(&mut self, id: MemberId, slot: Slot, index: Index) -> Result<(), Violation> {
+        self.trace.line(self.now, || format!("{id:?} trims to {slot:?}, {index:?}"));
+        self.coverage.rule(Rule::Trimmed);
+        let newest = self.node(id).and_then(|n| n.system()?.checkpoints.as_slice().last().copied());
+        if self.check_trim_source(id, slot)? && newest.is_some_and(|saved| saved.index < index) {
+            let evidence = format!("trimmed to {index:?}, saved is {newest:?}");
+            return violation("checkpoints block the trim", evidence);
+        }
+        let passed = self.clients.iter().filter_map(|c| c.consumer).find(|consumer| *consumer < index);
+        if let Some(consumer) = passed {
+            return violation("consumers block the trim", format!("{consumer:?}, trimmed to {index:?}"));
         }
         Ok(())
     }
