@@ -18,7 +18,7 @@ const BALLOT: Ballot = Ballot { round: 3, member: MemberId(1) };
 const ROWS: u64 = 6;
 
 /// A member's disk in use, and the state that was acknowledged on it.
-struct Life {
+struct TestMember {
     disk: Disk,
     opened: Opened,
     acknowledged: DurableState,
@@ -28,7 +28,7 @@ fn open(disk: &Disk) -> Result<Opened, StorageError> {
     open_on(disk.files(), None, Options { background: false, ..Options::default() })
 }
 
-fn shown(opened: &Opened) -> DurableState {
+fn stored_state(opened: &Opened) -> DurableState {
     let (rows, _) = opened.reader.view().unwrap().read(Slot(0), usize::MAX).unwrap();
     DurableState { rows: rows.into_iter().map(|row| (row.slot, row)).collect(), ..opened.state.clone() }
 }
@@ -38,20 +38,22 @@ fn booted(mut state: DurableState) -> DurableState {
     state
 }
 
-fn is_whole(row: &Row) -> bool {
+fn is_intact(row: &Row) -> bool {
     row.checksum == row::checksum(CLUSTER, row.slot, row.ballot, &row.value)
 }
 
-impl Life {
+impl TestMember {
     /// Starts a member that has promised and accepted.
-    fn start() -> Life {
+    fn start() -> TestMember {
         let disk = Disk::default();
-        let opened = open(&disk).unwrap();
-        let acknowledged = shown(&opened);
-        let mut life = Life { disk, opened, acknowledged };
-        life.commit(vec![Write::Promised(BALLOT)]).unwrap();
-        (1..=ROWS).for_each(|slot| life.append(slot).unwrap());
-        life
+        let mut opened = open(&disk).unwrap();
+        let acknowledged = stored_state(&opened);
+        // Only the segments of a known level have block checksums.
+        opened.storage.note_level(Settings::MIN_FORMAT_LEVEL);
+        let mut member = TestMember { disk, opened, acknowledged };
+        member.commit(vec![Write::Promised(BALLOT)]).unwrap();
+        (1..=ROWS).for_each(|slot| member.append(slot).unwrap());
+        member
     }
 
     fn commit(&mut self, writes: Vec<Write>) -> Result<(), StorageError> {
@@ -94,30 +96,30 @@ impl Life {
 }
 
 /// The state that a start finds on an image.
-fn found(image: Image) -> Result<DurableState, StorageError> {
-    open(&Disk::with(image)).map(|opened| shown(&opened))
+fn reopen(image: Image) -> Result<DurableState, StorageError> {
+    open(&Disk::with(image)).map(|opened| stored_state(&opened))
 }
 
 /// Checks that a start finds what was acknowledged, with or without the complete commit that was in progress.
-fn keeps(image: Image, acknowledged: &DurableState, in_flight: &DurableState) {
-    let state = found(image).unwrap();
+fn assert_durable(image: Image, acknowledged: &DurableState, in_flight: &DurableState) {
+    let state = reopen(image).unwrap();
     assert!(
         state == booted(acknowledged.clone()) || state == booted(in_flight.clone()),
-        "neither what was acknowledged nor what was under way: {state:?}"
+        "neither what was acknowledged nor what was in flight: {state:?}"
     );
 }
 
 /// Checks that after every cut of this kind, the acknowledged state is there.
 fn cut(kind: &str) {
-    let mut life = Life::start();
-    let (acknowledged, cuts) = life.cuts();
+    let mut member = TestMember::start();
+    let (acknowledged, cuts) = member.cuts();
     let images: Vec<_> = cuts.into_iter().filter(|(name, _)| name.starts_with(kind)).collect();
     assert!(!images.is_empty(), "no cut is {kind}");
-    images.into_iter().for_each(|(_, image)| keeps(image, &acknowledged, &life.acknowledged));
+    images.into_iter().for_each(|(_, image)| assert_durable(image, &acknowledged, &member.acknowledged));
 }
 
 /// File and offset of a slot's value on the disk.
-fn place_of(image: &Image, slot: u64) -> (usize, usize) {
+fn locate(image: &Image, slot: u64) -> (usize, usize) {
     let wanted = vec![b'a' + slot as u8; 700];
     let place = |(file, bytes): (&usize, &std::sync::Arc<Vec<u8>>)| {
         bytes.windows(wanted.len()).position(|window| window == wanted).map(|offset| (*file, offset))
@@ -127,22 +129,22 @@ fn place_of(image: &Image, slot: u64) -> (usize, usize) {
 
 /// Damages a disk while its member is down: the row of slot 2 must never be returned as intact.
 fn damaged(damage: impl Fn(&mut Image)) {
-    let life = Life::start();
-    let disk = life.disk.clone();
-    let acknowledged = life.acknowledged.clone();
+    let member = TestMember::start();
+    let disk = member.disk.clone();
+    let acknowledged = member.acknowledged.clone();
     // After a clean close, the database itself no longer checks its files.
-    drop(life.opened);
+    drop(member.opened);
     let mut image = std::mem::take(&mut disk.medium().image);
     damage(&mut image);
-    match found(image) {
+    match reopen(image) {
         Ok(state) => {
             // Slots about which nothing is known may appear as damaged, too, since they may have had a row.
             let acknowledged = acknowledged.rows;
-            assert!(state.rows.get(&Slot(2)).is_some_and(|row| !is_whole(row)), "{state:?}");
-            for row in state.rows.values().filter(|row| is_whole(row)) {
+            assert!(state.rows.get(&Slot(2)).is_some_and(|row| !is_intact(row)), "{state:?}");
+            for row in state.rows.values().filter(|row| is_intact(row)) {
                 assert_eq!(acknowledged.get(&row.slot), Some(row));
             }
-            assert!(acknowledged.keys().all(|slot| state.rows.contains_key(slot)), "a row is not shown");
+            assert!(acknowledged.keys().all(|slot| state.rows.contains_key(slot)), "a row is not returned");
         }
         Err(StorageError::File { .. }) => {}
         Err(error) => panic!("{error}"),
@@ -150,16 +152,16 @@ fn damaged(damage: impl Fn(&mut Image)) {
 }
 
 /// Makes a write or sync fail: that commit returns the error, and so does every later one on the same handle.
-fn fails(strike: impl Fn(&Disk), mend: impl Fn(&Disk)) -> StorageError {
-    let mut life = Life::start();
-    let acknowledged = life.acknowledged.clone();
-    strike(&life.disk);
-    let error = life.append(ROWS + 1).expect_err("the disk failed");
+fn fails(break_disk: impl Fn(&Disk), repair_disk: impl Fn(&Disk)) -> StorageError {
+    let mut member = TestMember::start();
+    let acknowledged = member.acknowledged.clone();
+    break_disk(&member.disk);
+    let error = member.append(ROWS + 1).expect_err("the disk failed");
     let mut in_flight = acknowledged.clone();
-    mend(&life.disk);
-    assert!(life.append(ROWS + 2).is_err(), "nothing is tried again on a handle that failed");
-    drop(life.opened);
-    let state = found(std::mem::take(&mut life.disk.medium().image)).unwrap();
+    repair_disk(&member.disk);
+    assert!(member.append(ROWS + 2).is_err(), "nothing is retried on a handle that failed");
+    drop(member.opened);
+    let state = reopen(std::mem::take(&mut member.disk.medium().image)).unwrap();
     if let Some(row) = state.rows.get(&Slot(ROWS + 1)) {
         in_flight.rows.insert(row.slot, row.clone());
         in_flight.written = in_flight.written.next();
@@ -168,134 +170,142 @@ fn fails(strike: impl Fn(&Disk), mend: impl Fn(&Disk)) -> StorageError {
     error
 }
 
-/// A start on an older image shows less than was acknowledged, by which the peers recognise it.
-fn shows_less(older: Image, older_state: &DurableState, acknowledged: &DurableState) {
-    let state = found(older).unwrap();
+/// A start on an older image has a lower write counter than was acknowledged, by which the peers recognise it.
+fn assert_rolled_back(older: Image, older_state: &DurableState, acknowledged: &DurableState) {
+    let state = reopen(older).unwrap();
     assert_eq!(state, booted(older_state.clone()));
     assert!(state.written < acknowledged.written && state.member == acknowledged.member);
 }
 
-fn inflict(fault: DiskFault) {
+fn inject(fault: DiskFault) {
     match fault {
         DiskFault::LostUnsynced => cut("lost"),
         DiskFault::UnreportedSync => cut("kept"),
         DiskFault::TornWrite => cut("torn"),
         DiskFault::FlippedRow => damaged(|image| {
-            let (file, offset) = place_of(image, 2);
+            let (file, offset) = locate(image, 2);
             image.bytes_mut(file)[offset + 300] ^= 1;
         }),
         DiskFault::FlippedFlag => damaged(|image| {
             // In front of the value: the byte that says whether it is chosen, and the checksum.
-            let (file, offset) = place_of(image, 2);
+            let (file, offset) = locate(image, 2);
             image.bytes_mut(file)[offset - 9] ^= 1;
         }),
         DiskFault::LostRow => damaged(|image| {
             // Clear the page with the value, so that it appears to contain none.
-            let (file, offset) = place_of(image, 2);
+            let (file, offset) = locate(image, 2);
             let page = offset / 4_096 * 4_096;
             image.bytes_mut(file)[page..page + 4_096].fill(0);
         }),
         DiskFault::FlippedByte => damaged(|image| {
             // Change the type of the page with the value.
-            let (file, offset) = place_of(image, 2);
+            let (file, offset) = locate(image, 2);
             image.bytes_mut(file)[offset / 4_096 * 4_096] ^= 1;
         }),
         DiskFault::MisdirectedWrite => damaged(|image| {
-            let ((file, from), (over, to)) = (place_of(image, 5), place_of(image, 2));
+            let ((file, from), (over, to)) = (locate(image, 5), locate(image, 2));
             let bytes = image.files[&file][from..from + 700].to_vec();
             image.bytes_mut(over)[to..to + 700].copy_from_slice(&bytes);
         }),
         DiskFault::FailedWrite => {
-            let strike = |disk: &Disk| {
+            let break_disk = |disk: &Disk| {
                 let mut medium = disk.medium();
                 medium.fails_at = Some(medium.operation_count);
             };
-            let error = fails(strike, |disk| disk.medium().fails_at = None);
+            let error = fails(break_disk, |disk| disk.medium().fails_at = None);
             assert!(matches!(error, StorageError::Database(_) | StorageError::Unusable { .. }), "{error}");
         }
-        // The member rejects appends by then; necessary writes still succeed, in files that do not grow.
-        DiskFault::Full => {
-            let mut life = Life::start();
-            life.disk.medium().full = true;
-            for slot in ROWS + 1..ROWS + 5 {
-                life.append(slot).unwrap();
-                life.opened.storage.run_background_work();
-            }
-            let image = life.disk.medium().image.clone();
-            assert_eq!(found(image).unwrap(), booted(life.acknowledged));
-        }
+        DiskFault::Full => full(),
         DiskFault::FullBeyondReserve => {
             let error =
                 fails(|disk| disk.medium().out_of_space = true, |disk| disk.medium().out_of_space = false);
             assert!(matches!(error, StorageError::Full { .. }), "{error}");
         }
         DiskFault::Slow => {
-            let mut life = Life::start();
-            life.disk.medium().sync_latency = Duration::from_millis(3);
-            life.append(ROWS + 1).unwrap();
-            let image = life.disk.medium().image.clone();
-            assert_eq!(found(image).unwrap(), booted(life.acknowledged));
+            let mut member = TestMember::start();
+            member.disk.medium().sync_latency = Duration::from_millis(3);
+            member.append(ROWS + 1).unwrap();
+            let image = member.disk.medium().image.clone();
+            assert_eq!(reopen(image).unwrap(), booted(member.acknowledged));
         }
         DiskFault::Stalled => stalled(),
-        DiskFault::LostSync => {
-            let mut life = Life::start();
-            let older = life.acknowledged.clone();
-            let (synced, operations) = life.recorded();
-            // The disk reported each of its syncs as done, and then lost power.
-            shows_less(synced.clone(), &older, &life.acknowledged);
-            // It may have kept any part of the unsynced operations: a start detects that, or finds the older
-            // or the complete state.
-            for kept in 0..operations.len() {
-                let mut image = synced.clone();
-                operations[..kept].iter().for_each(|operation| image.apply(operation));
-                match found(image) {
-                    Ok(state) => {
-                        assert!([&older, &life.acknowledged].map(|s| booted(s.clone())).contains(&state))
-                    }
-                    Err(error) => assert!(matches!(error, StorageError::File { .. }), "{error}"),
-                }
-            }
-        }
+        DiskFault::LostSync => lost_sync(),
         DiskFault::RestoredCopy => {
-            let mut life = Life::start();
-            let (older, copy) = (life.acknowledged.clone(), life.disk.medium().image.clone());
-            (1..4).for_each(|more| life.append(ROWS + more).unwrap());
-            shows_less(copy, &older, &life.acknowledged);
+            let mut member = TestMember::start();
+            let (older, copy) = (member.acknowledged.clone(), member.disk.medium().image.clone());
+            (1..4).for_each(|more| member.append(ROWS + more).unwrap());
+            assert_rolled_back(copy, &older, &member.acknowledged);
         }
-        DiskFault::DamagedWal => {
-            let mut life = Life::start();
-            // A log of the newest format has a WAL from its next segment on.
-            life.opened.storage.note_level(Settings::FORMAT_LEVEL);
-            for more in 1..6 {
-                life.opened.storage.run_background_work();
-                life.append(ROWS + more).unwrap();
-            }
-            for damage in WalDamage::LOSSES {
-                let mut image = life.disk.medium().image.clone();
-                assert!(damage.apply(&mut image, 800));
-                match found(image) {
-                    Ok(state) => assert!(state.undecided, "{damage:?}"),
-                    Err(error) => assert!(matches!(error, StorageError::File { .. }), "{error}"),
-                }
-            }
-        }
+        DiskFault::DamagedWal => damaged_wal(),
         DiskFault::Wiped => {
-            let life = Life::start();
-            let state = found(Image::default()).unwrap();
-            assert_ne!(state.member, life.acknowledged.member);
+            let member = TestMember::start();
+            let state = reopen(Image::default()).unwrap();
+            assert_ne!(state.member, member.acknowledged.member);
             assert_eq!(state, DurableState::empty(state.member));
+        }
+    }
+}
+
+/// The member rejects appends by then; necessary writes still succeed, in files that do not grow.
+fn full() {
+    let mut member = TestMember::start();
+    member.disk.medium().full = true;
+    for slot in ROWS + 1..ROWS + 5 {
+        member.append(slot).unwrap();
+        member.opened.storage.run_background_work();
+    }
+    let image = member.disk.medium().image.clone();
+    assert_eq!(reopen(image).unwrap(), booted(member.acknowledged));
+}
+
+/// The disk acknowledges syncs that it does not perform.
+fn lost_sync() {
+    let mut member = TestMember::start();
+    let older = member.acknowledged.clone();
+    let (synced, operations) = member.recorded();
+    // The disk reported each of its syncs as done, and then lost power.
+    assert_rolled_back(synced.clone(), &older, &member.acknowledged);
+    // It may have kept any part of the unsynced operations: a start detects that, or finds the older
+    // or the complete state.
+    for kept in 0..operations.len() {
+        let mut image = synced.clone();
+        operations[..kept].iter().for_each(|operation| image.apply(operation));
+        match reopen(image) {
+            Ok(state) => {
+                assert!([&older, &member.acknowledged].map(|s| booted(s.clone())).contains(&state))
+            }
+            Err(error) => assert!(matches!(error, StorageError::File { .. }), "{error}"),
+        }
+    }
+}
+
+/// The loss of the last WAL record is always detected.
+fn damaged_wal() {
+    let mut member = TestMember::start();
+    // A log of the newest format has a WAL from its next segment on.
+    member.opened.storage.note_level(Settings::FORMAT_LEVEL);
+    for more in 1..6 {
+        member.opened.storage.run_background_work();
+        member.append(ROWS + more).unwrap();
+    }
+    for damage in WalDamage::LOSSES {
+        let mut image = member.disk.medium().image.clone();
+        assert!(damage.apply(&mut image, 800));
+        match reopen(image) {
+            Ok(state) => assert!(state.undecided, "{damage:?}"),
+            Err(error) => assert!(matches!(error, StorageError::File { .. }), "{error}"),
         }
     }
 }
 
 /// Nothing is acknowledged while a sync does not return; afterwards everything is.
 fn stalled() {
-    let mut life = Life::start();
-    let disk = life.disk.clone();
+    let mut member = TestMember::start();
+    let disk = member.disk.clone();
     disk.medium().syncs_hang = true;
     let committing = std::thread::spawn(move || {
-        life.append(ROWS + 1).unwrap();
-        life
+        member.append(ROWS + 1).unwrap();
+        member
     });
     while disk.medium().waiting == 0 {
         assert!(!committing.is_finished(), "it was acknowledged without a sync");
@@ -303,16 +313,16 @@ fn stalled() {
     }
     assert!(!committing.is_finished(), "it was acknowledged before its sync returned");
     disk.medium().syncs_hang = false;
-    let life = committing.join().unwrap();
+    let member = committing.join().unwrap();
     let image = disk.medium().image.clone();
-    assert_eq!(found(image).unwrap(), booted(life.acknowledged));
+    assert_eq!(reopen(image).unwrap(), booted(member.acknowledged));
 }
 
 /// Every fault of the list, with the reaction of the storage (docs: reliability.md, "Layers of testing", 4).
 #[test]
-fn the_storage_bears_every_fault_of_the_simulators_disk() {
+fn storage_handles_every_disk_fault_of_the_simulator() {
     for fault in DiskFault::ALL {
         println!("{}", fault.name());
-        inflict(*fault);
+        inject(*fault);
     }
 }

@@ -41,7 +41,7 @@ fn part(offset: u64, length: usize) -> Write {
 
 /// The commits of two boots: form a cluster, promise, append, take snapshots, trim, change the configuration
 /// (a system state), fetch a snapshot and install it, grant a lease, meet a peer, make a tombstone.
-fn life() -> [Vec<Vec<Write>>; 2] {
+fn script() -> [Vec<Vec<Write>>; 2] {
     let genesis = Genesis::new(CLUSTER, BTreeMap::from([(MemberId(1), "log-0".to_owned())]));
     let counters = Counters { incarnation: Incarnation(3), written: WriteCounter(9) };
     let system = |slot: u64, size: usize| Write::System {
@@ -71,7 +71,7 @@ fn life() -> [Vec<Vec<Write>>; 2] {
 }
 
 /// The state on the disk, including all rows.
-fn shown(opened: &Opened) -> DurableState {
+fn stored_state(opened: &Opened) -> DurableState {
     let (rows, _) = opened.reader.view().unwrap().read(Slot(0), usize::MAX).unwrap();
     DurableState { rows: rows.into_iter().map(|row| (row.slot, row)).collect(), ..opened.state.clone() }
 }
@@ -89,24 +89,24 @@ struct Acknowledged {
 
 /// Carries out the commits on `disk` until the end or the first error. The background work runs after every
 /// commit whose number is divisible by `every`.
-fn live(disk: &Disk, every: usize) -> Acknowledged {
+fn run_script(disk: &Disk, every: usize) -> Acknowledged {
     let mut model = None;
-    let mut told = Acknowledged { states: Vec::new(), failed: None, next: None, starts: Vec::new() };
-    for commits in life() {
-        told.starts.push(disk.medium().operation_count);
+    let mut run = Acknowledged { states: Vec::new(), failed: None, next: None, starts: Vec::new() };
+    for commits in script() {
+        run.starts.push(disk.medium().operation_count);
         let mut opened = match open(disk) {
             Ok(opened) => opened,
             Err(error) => {
-                told.next = model.map(booted);
-                told.failed = Some(error);
-                return told;
+                run.next = model.map(booted);
+                run.failed = Some(error);
+                return run;
             }
         };
-        let mut state = shown(&opened);
+        let mut state = stored_state(&opened);
         if let Some(model) = model {
             assert_eq!(state, booted(model));
         }
-        told.states.push((disk.medium().operation_count, state.clone()));
+        run.states.push((disk.medium().operation_count, state.clone()));
         for (number, mut writes) in (1..).zip(commits) {
             // The core never writes a row that is trimmed.
             let trim = state.trim_through;
@@ -114,18 +114,18 @@ fn live(disk: &Disk, every: usize) -> Acknowledged {
             state.written = state.written.next();
             writes.iter().for_each(|write| state.apply(write));
             if let Err(error) = opened.storage.commit(state.written, &mut writes.iter()) {
-                told.next = Some(state);
-                told.failed = Some(error);
-                return told;
+                run.next = Some(state);
+                run.failed = Some(error);
+                return run;
             }
-            told.states.push((disk.medium().operation_count, state.clone()));
+            run.states.push((disk.medium().operation_count, state.clone()));
             if number % every == 0 {
                 opened.storage.run_background_work();
             }
         }
         model = Some(state);
     }
-    told
+    run
 }
 
 fn booted(mut state: DurableState) -> DurableState {
@@ -143,7 +143,7 @@ fn check(image: Image, acknowledged: Option<&DurableState>, in_flight: Option<&D
         Err(error) => panic!("{what}: {error}"),
     };
     let Some(acknowledged) = acknowledged else { return };
-    let state = shown(&opened);
+    let state = stored_state(&opened);
     let whole = [Some(acknowledged), in_flight].into_iter().flatten().cloned().map(booted);
     assert!(whole.into_iter().any(|whole| whole == state), "{what}: {state:?}");
 }
@@ -152,13 +152,13 @@ fn check(image: Image, acknowledged: Option<&DurableState>, in_flight: Option<&D
 fn cut_everywhere(name: &str, disk: &Disk, every: usize) {
     let mut power = PageCache { synced: disk.medium().image.clone(), ..PageCache::default() };
     disk.medium().recorded = Some(Vec::new());
-    let told = live(disk, every);
-    assert!(told.failed.is_none());
+    let run = run_script(disk, every);
+    assert!(run.failed.is_none());
     let operations = disk.medium().recorded.take().unwrap();
     let mut points = 0;
     for at in 0..=operations.len() {
-        let acknowledged = told.states.iter().rev().find(|(by, _)| *by <= at).map(|(_, state)| state);
-        let in_flight = told.states.iter().find(|(by, _)| *by > at).map(|(_, state)| state);
+        let acknowledged = run.states.iter().rev().find(|(by, _)| *by <= at).map(|(_, state)| state);
+        let in_flight = run.states.iter().find(|(by, _)| *by > at).map(|(_, state)| state);
         for (fault, image) in power.cuts() {
             points += 1;
             check(image, acknowledged, in_flight, &format!("{name}: cut before operation {at}, {fault}"));
@@ -169,38 +169,38 @@ fn cut_everywhere(name: &str, disk: &Disk, every: usize) {
     let born = count(|operation| matches!(operation, Operation::Rename { .. }));
     let removed = count(|operation| matches!(operation, Operation::Remove { .. }));
     println!("{name}: {} operations, {born} files, {removed} removed, {points} cuts", operations.len());
-    assert!(born > 3 && removed > 0, "the life leaves segments, and removes some");
+    assert!(born > 3 && removed > 0, "the script creates segments, and removes some");
 }
 
 /// Property: whatever part of the unsynced data is lost, a start finds the last acknowledged state or the
 /// complete one in progress (docs: protocol.md, "Acceptor": "on disk before the answer leaves").
 #[test]
-fn every_cut_leaves_what_was_acknowledged() {
-    cut_everywhere("a life", &Disk::default(), 1);
+fn acknowledged_commits_survive_every_power_cut() {
+    cut_everywhere("timely background work", &Disk::default(), 1);
 }
 
 /// The same with delayed background work, in which segments are closed and removed several commits later.
 #[test]
-fn every_cut_leaves_what_was_acknowledged_when_the_background_is_late() {
-    cut_everywhere("a life with a late background", &Disk::default(), 2);
+fn acknowledged_commits_survive_every_power_cut_with_late_background_work() {
+    cut_everywhere("late background work", &Disk::default(), 2);
 }
 
 /// Property: an error of any operation causes an error of a commit or a start, never an acknowledgement or a
 /// panic; and the next start finds what was acknowledged (docs: protocol.md, "Integrity": nothing is retried
 /// on the same handle).
 #[test]
-fn every_error_is_told_and_nothing_acknowledged_is_lost() {
-    let whole = live(&Disk::default(), 1);
+fn every_error_is_returned_and_loses_no_acknowledged_commit() {
+    let whole = run_script(&Disk::default(), 1);
     assert!(whole.failed.is_none());
     let operations = whole.states.last().unwrap().0;
     for at in 0..operations {
         let disk = Disk::default();
         disk.medium().fails_at = Some(at);
-        let told = live(&disk, 1);
-        assert!(told.failed.is_some(), "operation {at} failed and no error was returned");
-        let acknowledged = told.states.last().map(|(_, state)| state);
+        let run = run_script(&disk, 1);
+        assert!(run.failed.is_some(), "operation {at} failed and no error was returned");
+        let acknowledged = run.states.last().map(|(_, state)| state);
         let image = std::mem::take(&mut disk.medium().image);
-        check(image, acknowledged, told.next.as_ref(), &format!("operation {at} fails"));
+        check(image, acknowledged, run.next.as_ref(), &format!("operation {at} fails"));
     }
     println!("{operations} operations, each failed once");
 }
@@ -212,7 +212,7 @@ fn no_commit_succeeds_after_one_failed_sync() {
     for every in [1, 2] {
         let disk = Disk::default();
         disk.medium().recorded = Some(Vec::new());
-        let whole = live(&disk, every);
+        let whole = run_script(&disk, every);
         let operations = disk.medium().recorded.take().unwrap();
         // After its last commit, a process only ends.
         let acknowledged = || whole.states.iter().map(|(by, _)| *by);
@@ -223,7 +223,7 @@ fn no_commit_succeeds_after_one_failed_sync() {
         let is_ignored = |at: &usize| {
             let disk = Disk::default();
             disk.medium().fails_once_at = Some(*at);
-            live(&disk, every).states.iter().any(|(by, _)| by > at)
+            run_script(&disk, every).states.iter().any(|(by, _)| by > at)
         };
         let ignored: Vec<_> = syncs.filter(is_ignored).map(|at| (at, &operations[at])).collect();
         assert!(ignored.is_empty(), "background work every {every} commits: {ignored:?}");
@@ -255,7 +255,7 @@ fn no_start_succeeds_after_one_failed_operation() {
 fn no_space_for_the_next_segment_is_no_failure() {
     let disk = Disk::default();
     let mut opened = open(&disk).unwrap();
-    let mut state = shown(&opened);
+    let mut state = stored_state(&opened);
     let mut append = |opened: &mut Opened, slots: std::ops::Range<u64>| {
         for slot in slots {
             state.written = state.written.next();
@@ -264,7 +264,7 @@ fn no_space_for_the_next_segment_is_no_failure() {
             opened.storage.commit(state.written, &mut writes.iter()).unwrap();
             opened.storage.run_background_work();
         }
-        assert_eq!(shown(opened).rows, state.rows);
+        assert_eq!(stored_state(opened).rows, state.rows);
     };
     disk.medium().full = true;
     append(&mut opened, 1..20);
@@ -273,5 +273,5 @@ fn no_space_for_the_next_segment_is_no_failure() {
     append(&mut opened, 20..30);
     assert!(disk.list().unwrap().len() > 2);
     drop(opened);
-    assert_eq!(shown(&open(&disk).unwrap()).rows, state.rows);
+    assert_eq!(stored_state(&open(&disk).unwrap()).rows, state.rows);
 }

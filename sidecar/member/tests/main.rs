@@ -3,8 +3,8 @@
 
 mod disk_fault_list;
 mod disk_faults;
+mod fuzz_corpus;
+mod fuzz_seeds;
 mod instructions;
-mod outside;
-mod outside_seeds;
 mod pages;
 mod storage_model;

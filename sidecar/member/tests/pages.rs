@@ -40,8 +40,8 @@ fn batch(slot: u64, chosen: u64) -> Row {
     let headed = Entry::new(entry(2 * slot), &headers).unwrap();
     let append = Append { entries: vec![entry(2 * slot - 1).into(), headed], ..Append::plain(Vec::new()) };
     let fields = Fields::timed(Some(Time(slot)));
-    let calls = vec![Command { origin, operation: Operation::Append(append) }];
-    let value = Value::Batch { ballot, advance: Duration::ZERO, fields, commands: calls }.encode();
+    let commands = vec![Command { origin, operation: Operation::Append(append) }];
+    let value = Value::Batch { ballot, advance: Duration::ZERO, fields, commands }.encode();
     let checksum = row::checksum(CLUSTER, Slot(slot), ballot, &value);
     Row { slot: Slot(slot), ballot, chosen: slot <= chosen, value, checksum }
 }
@@ -127,7 +127,7 @@ fn read(image: Image, whole: &DurableState, entries: &[LogEntry], what: &str) ->
     };
     // Data that may be lost must appear as damaged: no accepted value may disappear without a trace.
     let missing = whole.rows.keys().any(|slot| rows.binary_search_by_key(slot, |row| row.slot).is_err());
-    assert!(!missing, "{what}: a row is missing, and nothing says so");
+    assert!(!missing, "{what}: a row is missing, and no error reports it");
     for row in &rows {
         if row.is_intact(CLUSTER) {
             assert_eq!(row, &whole.rows[&row.slot], "{what}: a row that passes its checksum");
@@ -137,12 +137,12 @@ fn read(image: Image, whole: &DurableState, entries: &[LogEntry], what: &str) ->
     }
     let last = Index(entries.len() as u64);
     let all = opened.reader.entries((Index(1), last), usize::MAX, usize::MAX);
-    let shown = all.as_ref().map_or(0, Vec::len);
+    let stored_state = all.as_ref().map_or(0, Vec::len);
     if let Ok(all) = &all {
         assert!(entries.starts_with(all), "{what}: all entries");
     }
     // One by one if they cannot be read together.
-    for (index, entry) in (1..).zip(entries).skip(shown) {
+    for (index, entry) in (1..).zip(entries).skip(stored_state) {
         match opened.reader.entries((Index(index), last), 1, 1) {
             Ok(page) => assert_eq!(page.first(), Some(entry), "{what}: entry {index}"),
             Err(_) => found = Found::Detected,
@@ -156,7 +156,7 @@ fn read(image: Image, whole: &DurableState, entries: &[LogEntry], what: &str) ->
         right.fetched.truncate(state.fetched.len());
         found = Found::Detected;
     }
-    assert_eq!(state, right, "{what}: what the member is");
+    assert_eq!(state, right, "{what}: the member's metadata");
     found
 }
 
@@ -205,7 +205,7 @@ impl Flips {
         }
     }
 
-    fn judge(self, what: &str) {
+    fn check(self, what: &str) {
         println!("{what}: {} flips detected, {} harmless", self.detected, self.same);
         let failures = self.failures;
         assert!(failures.is_empty(), "{} of them, the first: {}", failures.len(), failures[0]);
@@ -215,7 +215,7 @@ impl Flips {
 /// Property: whichever bit of a row's header is flipped, no accepted value appears as chosen, and no
 /// row with another ballot.
 #[test]
-fn every_bit_of_every_rows_head_flipped_is_detected() {
+fn every_flipped_bit_of_a_row_header_is_detected() {
     let mut flips = Flips::of(40, End::Closed);
     let ballot = [1_u64.to_le_bytes(), 1_u64.to_le_bytes()].concat();
     let mut heads = Vec::new();
@@ -230,7 +230,7 @@ fn every_bit_of_every_rows_head_flipped_is_detected() {
     assert!(heads.len() as u64 >= 40 + VOTES, "{} heads", heads.len());
     for (number, (name, at)) in heads.iter().enumerate() {
         // All bits in a share of the rows, and the first bit of each byte in the others.
-        let step = if number % 8 == turn() % 8 { 1 } else { 8 };
+        let step = if number % 8 == corrupt() % 8 { 1 } else { 8 };
         for bit in (0..HEAD * 8).step_by(step) {
             flips.flip(name, at + bit / 8, 1 << (bit % 8));
         }
@@ -239,12 +239,12 @@ fn every_bit_of_every_rows_head_flipped_is_detected() {
         }
     }
     assert!(flips.detected >= 40, "{} detected", flips.detected);
-    flips.judge(&format!("{} heads of rows", heads.len()));
+    flips.check(&format!("{} heads of rows", heads.len()));
 }
 
 /// The share of the flips in this run; runs with the numbers from 0 on cover all of them together.
-fn turn() -> usize {
-    std::env::var("SYNOD_FLIP_TURN").ok().and_then(|turn| turn.parse().ok()).unwrap_or(0)
+fn corrupt() -> usize {
+    std::env::var("SYNOD_FLIP_TURN").ok().and_then(|corrupt| corrupt.parse().ok()).unwrap_or(0)
 }
 
 /// Property: whichever stored byte is changed, no accepted and no chosen value appears as a different one,
@@ -261,13 +261,13 @@ fn any_byte_changed_is_detected_or_harmless() {
             image.files[file].chunks(PAGE).enumerate().filter(|(_, page)| page.iter().any(|b| *b != 0));
         for (page, held) in written {
             bytes += held.len();
-            for at in (0..held.len()).filter(|at| (page * PAGE + at) % SHARE == turn() % SHARE) {
-                flips.flip(name, page * PAGE + at, 1 << ((turn() / SHARE + at / SHARE) % 8));
+            for at in (0..held.len()).filter(|at| (page * PAGE + at) % SHARE == corrupt() % SHARE) {
+                flips.flip(name, page * PAGE + at, 1 << ((corrupt() / SHARE + at / SHARE) % 8));
                 flipped += 1;
             }
         }
     }
-    flips.judge(&format!("{bytes} bytes in {} files, {flipped} flips", image.names.len()));
+    flips.check(&format!("{bytes} bytes in {} files, {flipped} flips", image.names.len()));
 }
 
 /// Property: a flipped bit is detected or has no visible effect; no wrong byte is served.
@@ -289,7 +289,7 @@ fn every_page_is_flipped(end: End) {
         }
     }
     assert!(image.names.len() > 2);
-    flips.judge(&format!("{} files, {pages} pages", image.names.len()));
+    flips.check(&format!("{} files, {pages} pages", image.names.len()));
 }
 
 #[test]

@@ -73,7 +73,7 @@ fn all_rows(opened: &Opened) -> BTreeMap<Slot, Row> {
 }
 
 /// The state on the disk, including all rows.
-fn shown(opened: &Opened) -> DurableState {
+fn stored_state(opened: &Opened) -> DurableState {
     let all = all_rows(opened);
     let above = all.range(opened.state.applied.next()..).map(|(slot, row)| (*slot, row.clone())).collect();
     assert_eq!(opened.state.rows, above, "a start loads the rows above the applied position");
@@ -86,7 +86,7 @@ proptest! {
     /// Property: after any commits and restarts the disk has the same content as the model. Source: the
     /// meaning of each `Write` is `DurableState::apply` (docs: protocol.md, "Acceptor").
     #[test]
-    fn a_disk_holds_what_the_model_holds(
+    fn storage_matches_the_model(
         lives in vec(vec(vec(writes(), 0..8), 0..9), 1..4),
         background in any::<bool>(),
     ) {
@@ -95,7 +95,7 @@ proptest! {
         let mut opened = open_with(dir.path(), None, options).unwrap();
         let mut model = DurableState::empty(opened.state.member);
         for commits in lives {
-            prop_assert_eq!(shown(&opened), model.clone());
+            prop_assert_eq!(stored_state(&opened), model.clone());
             for mut writes in commits {
                 // The core never moves the trim back, and never writes a trimmed row or a
                 // part without its predecessor.
@@ -134,7 +134,7 @@ proptest! {
             opened = open_with(dir.path(), None, options).unwrap();
             model.boot();
         }
-        prop_assert_eq!(shown(&opened), model);
+        prop_assert_eq!(stored_state(&opened), model);
     }
 }
 
@@ -142,12 +142,11 @@ fn batch(slot: u64, expected: Option<u64>, entries: &[&str]) -> Row {
     let (slot, ballot) = (Slot(slot), Ballot { round: 1, member: MemberId(1) });
     let origin = Origin { member: MemberId(1), incarnation: Incarnation(1), request: RequestId(1) };
     let entries = entries.iter().map(|entry| Bytes::copy_from_slice(entry.as_bytes())).collect();
-    let call = |append| Command { origin, operation: Operation::Append(append) };
+    let command = |append| Command { origin, operation: Operation::Append(append) };
     let rejected = Append { expected_index: Some(Index(99)), ..Append::plain(vec![Bytes::from("never")]) };
     let added = Append { expected_index: expected.map(Index), ..Append::plain(entries) };
-    let calls = vec![call(rejected), call(added)];
-    let value =
-        Value::Batch { ballot, advance: Duration::ZERO, fields: Fields::NONE, commands: calls }.encode();
+    let commands = vec![command(rejected), command(added)];
+    let value = Value::Batch { ballot, advance: Duration::ZERO, fields: Fields::NONE, commands }.encode();
     let checksum = row::checksum(CLUSTER, slot, ballot, &value);
     Row { slot, ballot, chosen: true, value, checksum }
 }
@@ -202,7 +201,7 @@ fn a_damaged_row_is_never_served() {
 
 /// A view shows the rows as they were when it was opened (docs: protocol.md, "Acceptor").
 #[test]
-fn a_view_does_not_move() {
+fn view_is_a_stable_snapshot() {
     let dir = tempfile::tempdir().unwrap();
     let mut opened = with_log(dir.path());
     let view = opened.reader.view().unwrap();
@@ -254,7 +253,7 @@ fn an_unknown_format_is_rejected() {
     assert!(matches!(error, StorageError::UnknownFormat { found: 99, .. }), "{error}");
 }
 
-/// A directory in which a new segment begins every few commits. Each commit has a row of 3 kB and a mark, and
+/// A directory in which a new segment begins every few commits. Each commit has a row of 3 kB and an extent, and
 /// there is a snapshot at `snapshot`.
 fn in_segments(dir: &Path, slots: u64, snapshot: u64) -> Opened {
     let mut opened = open_with(dir, None, SMALL).unwrap();
@@ -274,7 +273,7 @@ fn in_segments(dir: &Path, slots: u64, snapshot: u64) -> Opened {
 }
 
 /// docs: decisions/0009: a trim deletes complete files, but none that is being read, and none with a row,
-/// mark or snapshot that is still needed (docs: reliability.md, fault 37).
+/// extent or snapshot that is still needed (docs: reliability.md, fault 37).
 #[test]
 fn a_trim_removes_whole_segments() {
     let dir = tempfile::tempdir().unwrap();
@@ -285,7 +284,7 @@ fn a_trim_removes_whole_segments() {
     let trim = [Write::Trim { through: Slot(40) }, Write::ChosenThrough(Slot(60))];
     opened.storage.commit(WriteCounter(61), &mut trim.iter()).unwrap();
     opened.storage.run_background_work();
-    assert!(segments(dir.path()).starts_with(&before), "somebody reads in them");
+    assert!(segments(dir.path()).starts_with(&before), "a reader still uses them");
     assert_eq!(view.read(Slot(0), usize::MAX).unwrap().0.len(), 60);
     drop(view);
     opened.storage.run_background_work();
@@ -303,7 +302,7 @@ fn a_trim_removes_whole_segments() {
 /// docs: decisions/0009: a trimmed log without new appends gives its space back, although its rows were in
 /// the file that is being written.
 #[test]
-fn what_is_left_of_a_trimmed_segment_is_carried_into_the_next() {
+fn rest_of_a_trimmed_segment_is_copied_into_the_next() {
     let dir = tempfile::tempdir().unwrap();
     let options = Options { max_segment_bytes: 1 << 30, min_segment_bytes: 1 << 20, background: false };
     let mut opened = open_with(dir.path(), None, options).unwrap();
@@ -325,7 +324,7 @@ fn what_is_left_of_a_trimmed_segment_is_carried_into_the_next() {
     assert_eq!(opened.state.snapshots.len(), 1);
 }
 
-/// Entries are found by index in whichever segments their marks and rows are, also after a restart.
+/// Entries are found by index in whichever segments their extents and rows are, also after a restart.
 #[test]
 fn entries_are_read_across_segments() {
     let dir = tempfile::tempdir().unwrap();
@@ -357,7 +356,7 @@ fn a_part_of_small_rows_is_bounded() {
 
 /// A listed file that is missing is reported by its name; one that was only prepared is not part of the log.
 #[test]
-fn a_lost_segment_is_named() {
+fn missing_segment_is_reported_by_name() {
     let dir = tempfile::tempdir().unwrap();
     drop(in_segments(dir.path(), 30, 1));
     std::fs::write(segment(dir.path(), 98).with_extension("redb.new"), "half").unwrap();

@@ -1,7 +1,7 @@
 //! Runs the corpus of the fuzz targets (`fuzz/corpus`), and slightly damaged versions of its files, through
 //! the same decoders (docs: reliability.md, fault 53: malformed input is rejected before the log).
 //!
-//! `UPDATE=1 cargo test -p synod-member --test member outside::` regenerates the seeds from what a small cluster
+//! `UPDATE=1 cargo test -p synod-member --test member fuzz_corpus::` regenerates the seeds from what a small cluster
 //! really sends and stores.
 
 use std::collections::BTreeSet;
@@ -23,7 +23,7 @@ fn files(name: &str) -> Vec<(PathBuf, Vec<u8>)> {
 /// Property: no file of the corpus, truncated anywhere or with any single bit flipped, makes a decoder panic,
 /// and encoding what a decoder accepted gives the same bytes again.
 #[test]
-fn nothing_from_outside_makes_a_decoder_panic() {
+fn no_mutation_of_the_corpus_makes_a_decoder_panic() {
     for (name, decode) in DECODERS {
         let files = files(name);
         assert!(files.len() >= 3, "{name} has hardly a corpus");
@@ -60,8 +60,8 @@ fn every_decoder_is_fuzzed() {
 /// The decoders accept what this program sends and stores today. With `UPDATE` it becomes the
 /// seeds of the corpus. What members compare and chain must keep its bytes: an update may only add such seeds.
 #[test]
-fn seeds_are_accepted() {
-    for (target, name, bytes) in crate::outside_seeds::all() {
+fn seeds_decode_and_keep_their_bytes() {
+    for (target, name, bytes) in crate::fuzz_seeds::all() {
         let (_, decode) =
             DECODERS.iter().find(|(decoder, _)| *decoder == target).expect("seeds are for decoders");
         decode(&bytes);

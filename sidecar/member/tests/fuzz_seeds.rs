@@ -28,8 +28,8 @@ pub(crate) type Seed = (&'static str, String, Vec<u8>);
 pub(crate) fn all() -> Vec<Seed> {
     let mut seeds = Vec::new();
     for (at, operation) in operations().into_iter().enumerate() {
-        let call = call(operation);
-        seeds.push(("call", format!("seed-{at:02}"), call.encode().to_vec()));
+        let command = command(operation);
+        seeds.push(("call", format!("seed-{at:02}"), command.encode().to_vec()));
     }
     let mut state = SystemState::new(&genesis());
     for (slot, value) in (1..).zip(values()) {
@@ -59,7 +59,7 @@ pub(crate) fn all() -> Vec<Seed> {
     }
     seeds.extend(requests());
     seeds.extend(rare_messages(&state.encode()));
-    seeds.extend(Talk::default().run());
+    seeds.extend(Recorder::default().run());
     seeds
 }
 
@@ -72,7 +72,7 @@ fn genesis() -> Genesis {
     }
 }
 
-fn call(operation: Operation) -> Command {
+fn command(operation: Operation) -> Command {
     let origin = Origin { member: MemberId(1), incarnation: Incarnation(2), request: RequestId(3) };
     Command { origin, operation }
 }
@@ -133,10 +133,10 @@ fn values() -> Vec<Value> {
             ballot,
             advance: Duration::from_millis(5),
             fields: Fields::NONE,
-            commands: vec![call(operation)],
+            commands: vec![command(operation)],
         });
     }
-    let both: Vec<Command> = operations().into_iter().map(call).collect();
+    let both: Vec<Command> = operations().into_iter().map(command).collect();
     for fields in [Fields::NONE, Fields::timed(Some(Time(1_900_000_000_000_000)))] {
         values.push(Value::Batch { ballot, advance: Duration::ZERO, fields, commands: both.clone() });
     }
@@ -250,14 +250,14 @@ fn rare_messages(state: &Bytes) -> Vec<Seed> {
 /// Three members that elect a leader, append, read, grow, restart and transfer leadership. The first message
 /// of each kind becomes a seed.
 #[derive(Default)]
-struct Talk {
+struct Recorder {
     now: u64,
     members: BTreeMap<MemberId, (Node, DurableState, Vec<WriteBatch>)>,
     mail: Vec<synod_paxos::Incoming>,
     seeds: BTreeMap<String, Vec<u8>>,
 }
 
-impl Talk {
+impl Recorder {
     fn run(mut self) -> Vec<Seed> {
         for n in 1..=3 {
             let mut disk = DurableState::empty(MemberId(n));
@@ -337,7 +337,7 @@ impl Talk {
     fn input(&mut self, id: u64, input: Input) {
         let now = Instant(self.now * 1_000_000);
         let mut answers = Vec::new();
-        let (node, disk, writes) = self.members.get_mut(&MemberId(id)).expect("the talk has it");
+        let (node, disk, writes) = self.members.get_mut(&MemberId(id)).expect("the recorded run has it");
         node.handle(now, input);
         while let Some(output) = node.poll_output(now) {
             match output {
