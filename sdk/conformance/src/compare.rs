@@ -11,7 +11,7 @@
 //! | `null` | nothing, or a field that is missing |
 //! | a number | also a text with its digits, as metadata has it |
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -59,6 +59,24 @@ impl Bindings {
         self.0.insert(name.to_owned(), value);
         Ok(())
     }
+}
+
+/// Arguments with the values of the names in them.
+pub(crate) fn substitute_names(value: &Value, names: &Bindings) -> anyhow::Result<Value> {
+    Ok(match value {
+        Value::String(text) if text.starts_with('$') => match names.value(text)? {
+            Some(value) => value,
+            None => bail!("{text} has no value yet"),
+        },
+        Value::Array(items) => Value::Array(
+            items.iter().map(|item| substitute_names(item, names)).collect::<anyhow::Result<_>>()?,
+        ),
+        Value::Object(fields) => {
+            let field = |(key, value): (&String, &Value)| Ok((key.clone(), substitute_names(value, names)?));
+            Value::Object(fields.iter().map(field).collect::<anyhow::Result<_>>()?)
+        }
+        other => other.clone(),
+    })
 }
 
 /// Returns a description of the first difference, if any.
@@ -119,7 +137,7 @@ fn special(
 ) -> anyhow::Result<Option<String>> {
     match word {
         "$at_least" => {
-            let least = crate::expand::substitute_names(value, names)?;
+            let least = substitute_names(value, names)?;
             let holds = number(got).zip(number(&least)).is_some_and(|(got, least)| got >= least);
             Ok((!holds).then(|| format!("{at}{}, not at least {least}", short(got))))
         }

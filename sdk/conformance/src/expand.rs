@@ -8,8 +8,7 @@
 //! | `{n}` in a text | the number of a repeated call, from 0 |
 //! | `"$x"`, `"$x+1"`, `"$x-1"` | a value that a response gave, or a number computed with it |
 
-use crate::compare::Bindings;
-use anyhow::{Context, bail};
+use anyhow::Context;
 use serde_json::{Map, Value};
 
 /// A value with its lists and long texts written out, and `{n}` as `number`.
@@ -56,24 +55,6 @@ fn replaced(value: &Value, placeholder: &str, number: u64) -> anyhow::Result<Val
                 Value::Object(fields.iter().map(field).collect::<anyhow::Result<Map<_, _>>>()?)
             }
         },
-        other => other.clone(),
-    })
-}
-
-/// Arguments with the values of the names in them.
-pub(crate) fn substitute_names(value: &Value, names: &Bindings) -> anyhow::Result<Value> {
-    Ok(match value {
-        Value::String(text) if text.starts_with('$') => match names.value(text)? {
-            Some(value) => value,
-            None => bail!("{text} has no value yet"),
-        },
-        Value::Array(items) => Value::Array(
-            items.iter().map(|item| substitute_names(item, names)).collect::<anyhow::Result<_>>()?,
-        ),
-        Value::Object(fields) => {
-            let field = |(key, value): (&String, &Value)| Ok((key.clone(), substitute_names(value, names)?));
-            Value::Object(fields.iter().map(field).collect::<anyhow::Result<_>>()?)
-        }
         other => other.clone(),
     })
 }

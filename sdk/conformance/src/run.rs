@@ -3,8 +3,8 @@
 use crate::adapter::Adapter;
 use crate::cases::{Call, Case, Expected, Step};
 use crate::cluster::Cluster;
-use crate::compare::{Bindings, differs, short};
-use crate::expand::{expand_shorthand, substitute_names};
+use crate::compare::{Bindings, differs, short, substitute_names};
+use crate::expand::expand_shorthand;
 use anyhow::{Context, bail};
 use serde_json::Value;
 use std::io::Write;
