@@ -41,7 +41,9 @@ impl Reason {
             R::EmptyCall | R::Invalid | R::Malformed | R::Index | R::Consistency => Code::InvalidArgument,
             R::Tag | R::InvalidName | R::NotListed | R::InvalidGenesis => Code::InvalidArgument,
             R::InvalidSettings => Code::InvalidArgument,
-            R::Uid | R::NotTheOperator => Code::PermissionDenied,
+            R::Uid | R::NotTheOperator | R::PermissionDenied => Code::PermissionDenied,
+            R::Unauthenticated => Code::Unauthenticated,
+            R::TokenExpired | R::KeysUnavailable | R::Unreachable => Code::Unavailable,
             R::Damaged | R::OutOfOrder => Code::DataLoss,
         }
     }
@@ -51,7 +53,7 @@ impl Reason {
         use Reason as R;
         match self {
             R::Unspecified | R::OutcomeUnknown | R::Deadline | R::Stopping => Outcome::Unknown,
-            R::Internal | R::Transport | R::Stalled => Outcome::Unknown,
+            R::Internal | R::Transport | R::Stalled | R::TokenExpired => Outcome::Unknown,
             // This try was not appended; whether an earlier one was is forgotten.
             R::SessionExpired | R::SequenceForgotten | R::KeyExpired => Outcome::Unknown,
             _ => Outcome::NotAppended,

@@ -23,6 +23,7 @@ async fn member(dir: &std::path::Path) -> (Member, PathBuf) {
         peer_listen: "127.0.0.1:0".parse().unwrap(),
         admin_listen: None,
         health_listen: None,
+        client_port: None,
         name: "only".to_owned(),
         namespace: String::new(),
         advertise: String::new(),

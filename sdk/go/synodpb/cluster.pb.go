@@ -689,7 +689,9 @@ type StatusResponse struct {
 	// Number of reads that it has served under a lease since its start.
 	ReadsUnderLease uint64 `protobuf:"varint,26,opt,name=reads_under_lease,json=readsUnderLease,proto3" json:"reads_under_lease,omitempty"`
 	// The state of this member's disk.
-	Disk          *Disk `protobuf:"bytes,27,opt,name=disk,proto3" json:"disk,omitempty"`
+	Disk *Disk `protobuf:"bytes,27,opt,name=disk,proto3" json:"disk,omitempty"`
+	// The `version` of the access file that this member has loaded; empty if it has none.
+	AccessVersion string `protobuf:"bytes,28,opt,name=access_version,json=accessVersion,proto3" json:"access_version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -911,6 +913,13 @@ func (x *StatusResponse) GetDisk() *Disk {
 		return x.Disk
 	}
 	return nil
+}
+
+func (x *StatusResponse) GetAccessVersion() string {
+	if x != nil {
+		return x.AccessVersion
+	}
+	return ""
 }
 
 // The state of a member's disk.
@@ -1530,7 +1539,9 @@ type WatchRoleResponse struct {
 	// The newest leadership that this member has applied; its own if it leads. It never decreases.
 	FencingEpoch uint64 `protobuf:"varint,3,opt,name=fencing_epoch,json=fencingEpoch,proto3" json:"fencing_epoch,omitempty"`
 	// The id of the leader, if known.
-	Leader        *uint64 `protobuf:"fixed64,4,opt,name=leader,proto3,oneof" json:"leader,omitempty"`
+	Leader *uint64 `protobuf:"fixed64,4,opt,name=leader,proto3,oneof" json:"leader,omitempty"`
+	// Whether the client is remote. A remote client never leads, whichever member serves it.
+	Remote        bool `protobuf:"varint,5,opt,name=remote,proto3" json:"remote,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1591,6 +1602,13 @@ func (x *WatchRoleResponse) GetLeader() uint64 {
 		return *x.Leader
 	}
 	return 0
+}
+
+func (x *WatchRoleResponse) GetRemote() bool {
+	if x != nil {
+		return x.Remote
+	}
+	return false
 }
 
 // A request for the members.
@@ -2063,7 +2081,7 @@ const file_synod_v1_cluster_proto_rawDesc = "" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x04R\aversion\x12\x18\n" +
 	"\aretired\x18\x04 \x01(\bR\aretired\"\x0f\n" +
-	"\rStatusRequest\"\x8e\b\n" +
+	"\rStatusRequest\"\xb5\b\n" +
 	"\x0eStatusResponse\x12\x16\n" +
 	"\x06member\x18\x01 \x01(\x06R\x06member\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12 \n" +
@@ -2094,7 +2112,8 @@ const file_synod_v1_cluster_proto_rawDesc = "" +
 	"\bsettings\x18\x18 \x01(\v2\x12.synod.v1.SettingsR\bsettings\x12\x14\n" +
 	"\x05lease\x18\x19 \x01(\bR\x05lease\x12*\n" +
 	"\x11reads_under_lease\x18\x1a \x01(\x04R\x0freadsUnderLease\x12\"\n" +
-	"\x04disk\x18\x1b \x01(\v2\x0e.synod.v1.DiskR\x04diskB\t\n" +
+	"\x04disk\x18\x1b \x01(\v2\x0e.synod.v1.DiskR\x04disk\x12%\n" +
+	"\x0eaccess_version\x18\x1c \x01(\tR\raccessVersionB\t\n" +
 	"\a_leader\"\xa5\x01\n" +
 	"\x04Disk\x12\x1d\n" +
 	"\n" +
@@ -2142,12 +2161,13 @@ const file_synod_v1_cluster_proto_rawDesc = "" +
 	"\b_entriesB\b\n" +
 	"\x06_bytesB\t\n" +
 	"\a_age_ms\"\x12\n" +
-	"\x10WatchRoleRequest\"\x9a\x01\n" +
+	"\x10WatchRoleRequest\"\xb2\x01\n" +
 	"\x11WatchRoleResponse\x12\"\n" +
 	"\x04role\x18\x01 \x01(\x0e2\x0e.synod.v1.RoleR\x04role\x12\x14\n" +
 	"\x05leads\x18\x02 \x01(\bR\x05leads\x12#\n" +
 	"\rfencing_epoch\x18\x03 \x01(\x04R\ffencingEpoch\x12\x1b\n" +
-	"\x06leader\x18\x04 \x01(\x06H\x00R\x06leader\x88\x01\x01B\t\n" +
+	"\x06leader\x18\x04 \x01(\x06H\x00R\x06leader\x88\x01\x01\x12\x16\n" +
+	"\x06remote\x18\x05 \x01(\bR\x06remoteB\t\n" +
 	"\a_leader\"\x10\n" +
 	"\x0eMembersRequest\"\x94\x01\n" +
 	"\x06Member\x12\x16\n" +

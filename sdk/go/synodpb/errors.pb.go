@@ -164,6 +164,16 @@ const (
 	Reason_REASON_OTHER_LOG Reason = 67
 	// A later leadership, `fencing_epoch`, has started since the `fence` of this append: only the current leader may append.
 	Reason_REASON_FENCED Reason = 68
+	// The bearer token is missing or invalid: the message says why. Get a token for this log's audience.
+	Reason_REASON_UNAUTHENTICATED Reason = 70
+	// The client has no grant, or its grant does not allow this request: change `spec.access.grants`.
+	Reason_REASON_PERMISSION_DENIED Reason = 71
+	// The token of this request or connection expires: retry with a current one. The SDKs and the proxy do so.
+	Reason_REASON_TOKEN_EXPIRED Reason = 72
+	// The token's signing key is unknown, and the member cannot fetch its issuer's keys now: retry.
+	Reason_REASON_KEYS_UNAVAILABLE Reason = 73
+	// The proxy cannot connect to any member, so nothing was sent: the message says why. Retry.
+	Reason_REASON_UNREACHABLE Reason = 74
 	// From client libraries only: the request or its response was lost in transit.
 	Reason_REASON_TRANSPORT Reason = 64
 	// From client libraries only: the member sent an entry out of order.
@@ -242,6 +252,11 @@ var (
 		66: "REASON_SLOW_READER",
 		67: "REASON_OTHER_LOG",
 		68: "REASON_FENCED",
+		70: "REASON_UNAUTHENTICATED",
+		71: "REASON_PERMISSION_DENIED",
+		72: "REASON_TOKEN_EXPIRED",
+		73: "REASON_KEYS_UNAVAILABLE",
+		74: "REASON_UNREACHABLE",
 		64: "REASON_TRANSPORT",
 		65: "REASON_OUT_OF_ORDER",
 		69: "REASON_CLOSED",
@@ -314,6 +329,11 @@ var (
 		"REASON_SLOW_READER":        66,
 		"REASON_OTHER_LOG":          67,
 		"REASON_FENCED":             68,
+		"REASON_UNAUTHENTICATED":    70,
+		"REASON_PERMISSION_DENIED":  71,
+		"REASON_TOKEN_EXPIRED":      72,
+		"REASON_KEYS_UNAVAILABLE":   73,
+		"REASON_UNREACHABLE":        74,
 		"REASON_TRANSPORT":          64,
 		"REASON_OUT_OF_ORDER":       65,
 		"REASON_CLOSED":             69,
@@ -573,7 +593,7 @@ const file_synod_v1_errors_proto_rawDesc = "" +
 	"\x12_expected_sequenceB\r\n" +
 	"\v_checkpointB\a\n" +
 	"\x05_nextB\x10\n" +
-	"\x0e_fencing_epochJ\x04\b\x02\x10\x03J\x04\b\x04\x10\x05J\x04\b\x05\x10\x06R\fnot_appendedR\x0eretry_after_ms*\xa4\r\n" +
+	"\x0e_fencing_epochJ\x04\b\x02\x10\x03J\x04\b\x04\x10\x05J\x04\b\x05\x10\x06R\fnot_appendedR\x0eretry_after_ms*\xad\x0e\n" +
 	"\x06Reason\x12\x16\n" +
 	"\x12REASON_UNSPECIFIED\x10\x00\x12\x14\n" +
 	"\x10REASON_NO_LEADER\x10\x01\x12\x1a\n" +
@@ -644,7 +664,12 @@ const file_synod_v1_errors_proto_rawDesc = "" +
 	"\x17REASON_NOT_THE_OPERATOR\x10?\x12\x16\n" +
 	"\x12REASON_SLOW_READER\x10B\x12\x14\n" +
 	"\x10REASON_OTHER_LOG\x10C\x12\x11\n" +
-	"\rREASON_FENCED\x10D\x12\x14\n" +
+	"\rREASON_FENCED\x10D\x12\x1a\n" +
+	"\x16REASON_UNAUTHENTICATED\x10F\x12\x1c\n" +
+	"\x18REASON_PERMISSION_DENIED\x10G\x12\x18\n" +
+	"\x14REASON_TOKEN_EXPIRED\x10H\x12\x1b\n" +
+	"\x17REASON_KEYS_UNAVAILABLE\x10I\x12\x16\n" +
+	"\x12REASON_UNREACHABLE\x10J\x12\x14\n" +
 	"\x10REASON_TRANSPORT\x10@\x12\x17\n" +
 	"\x13REASON_OUT_OF_ORDER\x10A\x12\x11\n" +
 	"\rREASON_CLOSED\x10E*Q\n" +

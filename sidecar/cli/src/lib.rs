@@ -10,6 +10,7 @@ mod entries;
 mod failure;
 mod logging;
 mod offline;
+mod proxy;
 mod recover;
 mod role;
 mod run;
@@ -44,6 +45,8 @@ enum Command {
     Run(Box<run::Options>),
     /// Run a whole cluster on this machine, until Ctrl-C.
     Dev(dev::Options),
+    /// Serve the socket of a remote log in this pod or on this machine, until SIGTERM.
+    Proxy(proxy::Options),
     /// Append entries: the arguments, or each line of standard input, also an empty one.
     Append(entries::AppendOptions),
     /// Print the log's last entries, then live with -f.
@@ -120,7 +123,11 @@ enum Format {
 /// Runs the command line. The exit code is 0, 2 for a wrong command line, or that of [`FailureKind`].
 pub fn main() -> ExitCode {
     let cli = Cli::parse();
-    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    let mut builder = match cli.command {
+        // It runs in many pods, and only copies bytes: a thread per core of the node would waste memory.
+        Command::Proxy(_) => tokio::runtime::Builder::new_current_thread(),
+        _ => tokio::runtime::Builder::new_multi_thread(),
+    };
     let runtime = match builder.enable_all().thread_name("synod").max_blocking_threads(32).build() {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -173,6 +180,7 @@ async fn dispatch(command: Command) -> anyhow::Result<()> {
     match command {
         Command::Run(options) => run::run(*options).await,
         Command::Dev(options) => dev::run(options).await,
+        Command::Proxy(options) => proxy::run(options).await,
         Command::Append(options) => entries::append(options).await,
         Command::Tail(options) => entries::tail(options).await,
         Command::Read(options) => entries::read(options).await,

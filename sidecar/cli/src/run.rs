@@ -9,7 +9,7 @@ use rustix::process::{Signal, getppid, set_parent_process_death_signal};
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
-use synod_member::member::{Config, Member, StartError};
+use synod_member::member::{ClientPort, Config, Member, StartError};
 use synod_member::scrub;
 use synod_member::space;
 use synod_member::spans;
@@ -46,6 +46,13 @@ pub(super) struct Options {
     /// Listen address of the admin service, for the operator. Without it, that service is only on the socket in the data directory.
     #[arg(long, env = "SYNOD_ADMIN_LISTEN", value_name = "ADDRESS")]
     admin_listen: Option<SocketAddr>,
+    /// Listen address for remote clients: the proxy, and SDKs with SYNOD_ENDPOINT (docs/remote-access.md).
+    #[arg(long, env = "SYNOD_CLIENT_LISTEN", value_name = "ADDRESS")]
+    client_listen: Option<SocketAddr>,
+    /// A JSON file with the token issuers and grants of remote clients; reloaded when it changes. Without it, they need no
+    /// token, which is allowed only on loopback or with --insecure.
+    #[arg(long, env = "SYNOD_ACCESS_FILE", requires = "client_listen", value_name = "FILE")]
+    access_file: Option<PathBuf>,
     /// Listen address for /startupz, /readyz, /livez and /metrics.
     #[arg(long, env = "SYNOD_HEALTH_LISTEN", value_name = "ADDRESS")]
     health_listen: Option<SocketAddr>,
@@ -77,7 +84,7 @@ pub(super) struct Options {
     /// Certificates: ca.crt, NAME.crt, NAME.key. Without it traffic between members is not encrypted.
     #[arg(long, env = "SYNOD_TLS_DIR", value_name = "DIR")]
     tls_dir: Option<PathBuf>,
-    /// Without certificates, let the admin and peer ports listen elsewhere than on loopback: anyone who reaches them
+    /// Without certificates, let the admin, peer and client ports listen elsewhere than on loopback: anyone who reaches them
     /// can read the log and change the cluster.
     #[arg(long, env = "SYNOD_INSECURE")]
     insecure: bool,
@@ -113,7 +120,7 @@ pub(super) struct Options {
     log: String,
 }
 
-fn parse_mode(text: &str) -> Result<u32, String> {
+pub(super) fn parse_mode(text: &str) -> Result<u32, String> {
     let mode = u32::from_str_radix(text, 8).ok().filter(|mode| *mode <= 0o777);
     mode.ok_or_else(|| "a mode has up to four octal digits, for instance 0660".to_owned())
 }
@@ -147,6 +154,9 @@ impl Options {
             peer_listen: self.peer_listen,
             admin_listen: self.admin_listen,
             health_listen: self.health_listen,
+            client_port: self
+                .client_listen
+                .map(|address| ClientPort { address, access_file: self.access_file }),
             name: self.name,
             namespace: self.namespace.unwrap_or_default(),
             advertise: self.advertise,

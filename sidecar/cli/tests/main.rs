@@ -26,6 +26,7 @@ mod peer_port;
 mod random_calls;
 mod read_errors;
 mod recovery;
+mod remote;
 mod scrub;
 mod sdk;
 mod slow_links;

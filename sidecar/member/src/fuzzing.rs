@@ -28,6 +28,8 @@ pub const DECODERS: &[(&str, Decoder)] = &[
     ("genesis", genesis),
     ("socket_request", socket_request),
     ("accepted", accepted),
+    ("token", token),
+    ("connect", connect),
 ];
 
 /// A frame from a peer: a greeting or a message, and the values encoded within.
@@ -135,4 +137,17 @@ pub fn genesis(bytes: &[u8]) {
 /// If a decoder breaks a rule.
 pub fn socket_request(bytes: &[u8]) {
     crate::server::check_request(bytes);
+}
+
+/// A remote client's bearer token.
+///
+/// # Panics
+/// If it is accepted, although the key has signed nothing.
+pub fn token(bytes: &[u8]) {
+    crate::access::fuzz_token(bytes);
+}
+
+/// The head of a `CONNECT` request on the client port.
+pub fn connect(bytes: &[u8]) {
+    drop(crate::connections::tunnel::parse_request(bytes));
 }

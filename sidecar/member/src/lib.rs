@@ -1,6 +1,7 @@
 //! The consensus sidecar: the shell around the core.
 #![forbid(unsafe_code)]
 
+pub mod access;
 mod backoff;
 pub mod checkpoints;
 pub mod clock;
@@ -10,6 +11,7 @@ pub mod driver;
 pub mod entry_json;
 pub mod fuzzing;
 pub mod member;
+pub mod proxy;
 mod rate_limit;
 pub mod recovery;
 pub mod scrub;
@@ -24,3 +26,9 @@ pub mod views;
 
 /// The log on disk.
 pub use synod_storage as storage;
+
+/// An error and its causes, in one line.
+fn error_chain(error: &(dyn std::error::Error + 'static)) -> String {
+    let causes = std::iter::successors(Some(error), |error| error.source());
+    causes.map(ToString::to_string).collect::<Vec<_>>().join(": ")
+}

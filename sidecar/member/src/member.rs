@@ -1,5 +1,6 @@
 //! One member: assembles the disk, the core's driver, the transport and the servers.
 
+mod client_port;
 mod disk_space;
 mod origin;
 mod supervisor;
@@ -41,6 +42,8 @@ use tonic::transport::Server;
 use tonic::transport::server::Router;
 use tracing::Instrument;
 
+pub use client_port::ClientPort;
+
 /// Name of the admin socket in the data directory.
 pub const ADMIN_SOCKET: &str = "admin.sock";
 /// File mode of the admin socket: only the sidecar's own user may open it.
@@ -70,6 +73,8 @@ pub struct Config {
     pub admin_listen: Option<SocketAddr>,
     /// Address for health checks and metrics; `None`: neither is served.
     pub health_listen: Option<SocketAddr>,
+    /// The port for remote clients; `None`: only the socket serves clients.
+    pub client_port: Option<ClientPort>,
     /// Name of the pod.
     pub name: String,
     /// Kubernetes namespace of the pod; empty: none. Peers in other namespaces are rejected, and a volume from another one
@@ -115,13 +120,18 @@ pub enum StartError {
         "this member voted while its log was being recovered, so there is a quorum: the log stays as it was"
     )]
     Voted,
-    /// The admin or peer port would be open to everyone.
+    /// The client port would accept anyone.
+    #[error(
+        "anyone who reaches {0} could use the log: give --access-file, listen on 127.0.0.1, or pass --insecure"
+    )]
+    AnonymousClients(SocketAddr),
+    /// A port would be open to everyone.
     #[error(
         "the {port} port would be open to everybody on {address}: give --tls-dir, listen on 127.0.0.1, \
          or pass --insecure if the network is protected by other means"
     )]
     OpenPort {
-        /// `admin` or `peer`.
+        /// `admin`, `peer` or `client`.
         port: &'static str,
         /// Address of the port.
         address: SocketAddr,
@@ -153,10 +163,20 @@ struct Services {
 
 /// Rejects ports that anyone on the network could use to read the log or change the cluster.
 fn check_exposure(config: &Config) -> Result<(), StartError> {
+    let client = config.client_port.as_ref();
+    if let Some(client) =
+        client.filter(|client| client.access_file.is_none() && !client.address.ip().is_loopback())
+        && !config.insecure
+    {
+        return Err(StartError::AnonymousClients(client.address));
+    }
     if config.tls_dir.is_some() || config.insecure {
         return Ok(());
     }
-    for (port, address) in [("admin", config.admin_listen), ("peer", Some(config.peer_listen))] {
+    let client = client.map(|client| client.address);
+    for (port, address) in
+        [("admin", config.admin_listen), ("peer", Some(config.peer_listen)), ("client", client)]
+    {
         if let Some(address) = address.filter(|address| !address.ip().is_loopback()) {
             return Err(StartError::OpenPort { port, address });
         }
@@ -219,16 +239,15 @@ impl Member {
     async fn assemble(config: Config) -> Result<Member, StartError> {
         let tls = config.tls_dir.as_deref().map(|dir| Tls::load(dir, &config.name)).transpose()?;
         check_exposure(&config)?;
-        let listener_limits = ListenerLimits::of(descriptors::for_connections(descriptors::raise()));
+        let listener_limits = ListenerLimits::of(
+            descriptors::for_connections(descriptors::raise()),
+            config.client_port.is_some(),
+        );
         let mut tasks = Vec::new();
         let health = Health::default();
         if let Some(address) = config.health_listen {
-            let incoming = Incoming::new(
-                listen::tcp(address).await?,
-                listener_limits.health,
-                None,
-                KnownPeers::default(),
-            );
+            let (listener, limits) = (listen::tcp(address).await?, listener_limits.health);
+            let incoming = Incoming::new(listener, limits, None, KnownPeers::default());
             tasks.push(tokio::spawn(health::serve(incoming, health.clone())));
         }
         let peer_listener = listen::tcp(config.peer_listen).await?;
@@ -245,13 +264,17 @@ impl Member {
         };
         let disk = opener.open().await?;
         crate::checkpoints::sync_existing(&config.data_dir)?;
-        let identity = identity(&config, &disk, peer_address);
-        let identity = watch::Sender::new(identity);
+        let identity = watch::Sender::new(identity(&config, &disk, peer_address));
         let metrics = Arc::new(Metrics::default());
         let restored = check_origin(&config, &disk).await;
         let (mut driver, handle) = Driver::start(disk, identity.clone(), metrics.clone(), config.election)?;
         restored.into_iter().for_each(|why| driver.halt(why));
-        let shared = Arc::new(Shared::new(handle, identity, space.clone()));
+        let shared = Arc::new(Shared::new(
+            handle,
+            identity,
+            space.clone(),
+            crate::access::Access::new(metrics.access.clone()),
+        ));
         let context = Context::new(shared.clone(), tls.clone(), config.dial_from);
         let checkpoints =
             Checkpoints::open(context.clone(), metrics.clone(), &config.data_dir, config.disk_reserve);
@@ -268,8 +291,7 @@ impl Member {
         let location = (config.data_dir.clone(), config.name.clone());
         let recovery = Recovery::new(context.clone(), checkpoints.clone(), location, replacements);
         let admin = AdminService::new(shared.clone(), renewals, recovery);
-        let socket_metrics = metrics.sockets.clone();
-        let requests = metrics.requests.clone();
+        let (socket_metrics, requests) = (metrics.sockets.clone(), metrics.requests.clone());
         let services = Services { admin, checkpoints, listener_limits, socket_metrics, requests };
         let (servers, bound) = (Vec::new(), Vec::new());
         let mut member = Member { shared, supervisor, tasks, servers, bound, config, peer_address };
@@ -320,12 +342,13 @@ impl Member {
         let budgets = Budgets::new(server::failure::rejection_status, socket_metrics);
         let options = |allowed: &[u32], http_api| {
             let (budgets, allowed) = (budgets.clone(), allowed.to_vec());
-            ServeOptions { budgets, allowed, http_api, observer: observer(requests) }
+            ServeOptions { budgets, allowed, http_api, observer: observer(requests), gates: None }
         };
         self.serve_unix(router, (path, ADMIN_MODE), listener_limits.admin_socket, options(&[], None)).await?;
+        let http_api = server::http::http_api(&service);
+        self.serve_client_port(applications.clone(), http_api.clone(), context.tls.clone(), services).await?;
         // The application socket opens last, so that an application that can connect is also served.
         let location = (self.config.socket.clone(), self.config.socket_mode);
-        let http_api = server::http::http_api(&service);
         let options = options(&self.config.allowed_uids, Some(http_api));
         self.serve_unix(applications, location, listener_limits.socket, options).await
     }

@@ -1,8 +1,10 @@
 //! The running core as the servers and the transport see it. `Renew` replaces the core behind it.
 
+use crate::access::Access;
 use crate::driver::{Handle, Identity};
 use crate::space::Space;
 use parking_lot::{Mutex, RwLock};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use synod_paxos::ClusterId;
@@ -35,6 +37,7 @@ pub struct Shared {
     identity: watch::Sender<Identity>,
     phase: watch::Sender<Phase>,
     space: Space,
+    access: Arc<Access>,
     unknown_messages: AtomicU64,
     duplicates: Mutex<Duplicates>,
     /// Whether the core has stopped for another log, and the next one is being read from the disk.
@@ -43,7 +46,12 @@ pub struct Shared {
 
 impl Shared {
     /// Starts with the first core.
-    pub fn new(handle: Handle, identity: watch::Sender<Identity>, space: Space) -> Shared {
+    pub(crate) fn new(
+        handle: Handle,
+        identity: watch::Sender<Identity>,
+        space: Space,
+        access: Access,
+    ) -> Shared {
         let phase = watch::Sender::new(Phase::Running);
         let unknown_messages = AtomicU64::new(0);
         let replacing = AtomicBool::new(false);
@@ -52,6 +60,7 @@ impl Shared {
             identity,
             phase,
             space,
+            access: Arc::new(access),
             unknown_messages,
             duplicates: Mutex::default(),
             replacing,
@@ -87,6 +96,11 @@ impl Shared {
     pub(crate) fn duplicate(&self) -> Option<String> {
         let logged = self.duplicates.lock().logged.clone();
         logged.filter(|(at, _)| at.elapsed() < DUPLICATE_INTERVAL * 2).map(|(_, message)| message)
+    }
+
+    /// The grants of remote clients.
+    pub(crate) fn access(&self) -> &Arc<Access> {
+        &self.access
     }
 
     /// The free space on the disk.

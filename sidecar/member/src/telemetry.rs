@@ -1,5 +1,6 @@
 //! Metrics.
 
+use crate::access::AccessMetrics;
 use crate::connections::{RequestMetrics, SocketMetrics};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
@@ -14,6 +15,8 @@ pub struct Metrics {
     pub sockets: SocketMetrics,
     /// Calls on the sockets.
     pub requests: RequestMetrics,
+    /// Requests on the client port.
+    pub access: AccessMetrics,
     /// Append calls received from clients.
     pub append_requests: Counter,
     /// Entries in those requests.
@@ -69,6 +72,7 @@ impl Default for Metrics {
         Metrics {
             sockets: SocketMetrics::default(),
             requests: RequestMetrics::default(),
+            access: AccessMetrics::default(),
             append_requests: Counter::default(),
             append_entries: Counter::default(),
             appended: Counter::default(),

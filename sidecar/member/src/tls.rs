@@ -121,6 +121,8 @@ struct TlsConfigs {
     digest: [u8; 32],
     prefix: Arc<str>,
     server: Arc<ServerConfig>,
+    /// For the client port, whose clients have tokens instead of certificates.
+    client_port: Arc<ServerConfig>,
     client: Arc<ClientConfig>,
     /// When the member's certificate expires, in seconds since 1970.
     expires: i64,
@@ -147,6 +149,22 @@ fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
 
 fn content_error(path: &Path, why: impl ToString) -> TlsError {
     TlsError::Content { path: path.to_owned(), why: why.to_string() }
+}
+
+/// Parses a PEM bundle of CAs.
+pub(crate) fn parse_roots(pem: &[u8]) -> io::Result<RootCertStore> {
+    let mut roots = RootCertStore::empty();
+    for root in CertificateDer::pem_slice_iter(pem) {
+        roots.add(root.map_err(io::Error::other)?).map_err(io::Error::other)?;
+    }
+    if roots.is_empty() { Err(io::Error::other("no certificate in it")) } else { Ok(roots) }
+}
+
+/// The configuration of a client without a certificate, which verifies the server's name.
+pub(crate) fn client_config(roots: RootCertStore) -> io::Result<ClientConfig> {
+    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let builder = builder.with_safe_default_protocol_versions().map_err(io::Error::other)?;
+    Ok(builder.with_root_certificates(roots).with_no_client_auth())
 }
 
 /// The expiry time of a certificate, in seconds since 1970.
@@ -205,6 +223,12 @@ impl Paths {
         // No session resumption: the current CAs verify each connection, never an earlier handshake.
         server.session_storage = Arc::new(NoServerSessionStorage {});
         server.send_tls13_tickets = 0;
+        let mut client_port = ServerConfig::builder_with_provider(provider.clone())
+            .with_safe_default_protocol_versions()
+            .map_err(|e| content_error(path, e))?
+            .with_no_client_auth()
+            .with_cert_resolver(server.cert_resolver.clone());
+        client_port.alpn_protocols = vec![PROTOCOL.to_vec(), b"http/1.1".to_vec()];
         let verifier = Arc::new(Verifier { roots, provider: provider.clone(), prefix: prefix.clone() });
         let mut client = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
@@ -215,8 +239,8 @@ impl Paths {
             .map_err(|e| content_error(path, e))?;
         client.alpn_protocols = vec![PROTOCOL.to_vec()];
         client.resumption = Resumption::disabled();
-        let (server, client) = (Arc::new(server), Arc::new(client));
-        Ok(TlsConfigs { digest: files.digest(), prefix, server, client, expires, ca_expires })
+        let (server, client_port, client) = (Arc::new(server), Arc::new(client_port), Arc::new(client));
+        Ok(TlsConfigs { digest: files.digest(), prefix, server, client_port, client, expires, ca_expires })
     }
 }
 
@@ -363,6 +387,14 @@ impl Tls {
         stream: S,
     ) -> io::Result<server::TlsStream<S>> {
         TlsAcceptor::from(self.current().server.clone()).accept(stream).await
+    }
+
+    /// Performs the TLS handshake of a connection to the client port, which needs no certificate.
+    pub(crate) async fn accept_client<S: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        stream: S,
+    ) -> io::Result<server::TlsStream<S>> {
+        TlsAcceptor::from(self.current().client_port.clone()).accept(stream).await
     }
 
     /// Performs the TLS handshake of a connection to a peer.

@@ -174,6 +174,8 @@ pub struct Status {
     pub lease: bool,
     pub reads_under_lease: u64,
     pub disk: Option<Disk>,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub access_version: String,
     pub version: String,
 }
 
@@ -248,6 +250,7 @@ impl From<&v1::StatusResponse> for Status {
             lease: wire.lease,
             reads_under_lease: wire.reads_under_lease,
             disk: wire.disk.as_ref().map(Disk::from),
+            access_version: wire.access_version.clone(),
             version: wire.version.clone(),
         }
     }

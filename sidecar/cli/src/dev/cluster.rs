@@ -2,6 +2,7 @@
 
 use super::backup::Backup;
 use super::links::{Link, Links, MEMBER_PORT, PROXY_PORT};
+use super::remote::RemoteOptions;
 use super::{Options, Target};
 use anyhow::{Context, bail};
 use bytes::Bytes;
@@ -52,6 +53,7 @@ struct Member {
 pub(super) struct Cluster {
     dir: PathBuf,
     health_port: Option<u16>,
+    remote: RemoteOptions,
     log: String,
     members: Vec<Mutex<Member>>,
     links: Links,
@@ -133,6 +135,7 @@ impl Cluster {
         let cluster = Cluster {
             dir: dir.to_owned(),
             health_port: options.health_port,
+            remote: options.remote.clone(),
             log: options.log.clone(),
             members: (0..count).map(|_| Mutex::default()).collect(),
             links: Links::open(options.replicas).await.context("cannot allocate loopback addresses")?,
@@ -210,6 +213,7 @@ impl Cluster {
         for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("SYNOD_")) {
             command.env_remove(name);
         }
+        command.envs(self.remote.member_environment(&self.dir, number));
         command.arg("run").args(["--name", &format!("dev-{number}")]);
         command.arg("--data-dir").arg(self.data_dir(number)).arg("--socket").arg(self.socket(number));
         command.arg(format!("--peer-listen={}:{MEMBER_PORT}", hosts[number]));

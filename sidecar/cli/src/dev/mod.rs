@@ -4,6 +4,7 @@ mod backup;
 mod cluster;
 mod control;
 mod links;
+mod remote;
 
 use super::failure::{print_line, print_stderr};
 use super::stop_signal;
@@ -35,6 +36,8 @@ pub(super) struct Options {
     /// For a fault: the directory of the running cluster.
     #[arg(long, env = "SYNOD_DEV_DIR", global = true, value_name = "DIR")]
     dir: Option<PathBuf>,
+    #[command(flatten)]
+    remote: remote::RemoteOptions,
     /// Serve /metrics and the probes of member N on this port + N of 127.0.0.1.
     #[arg(long, value_name = "PORT")]
     health_port: Option<u16>,
@@ -152,6 +155,7 @@ async fn serve(options: Options) -> anyhow::Result<()> {
     std::fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
     // First of all: a second cluster in the same directory is rejected before it touches anything.
     let (listener, bound) = synod_member::server::listen::unix(&dir.join(CONTROL), 0o600).await?;
+    options.remote.prepare(&dir, options.replicas).inspect_err(|_| bound.remove())?;
     let mut stop = std::pin::pin!(stop_signal());
     let cluster = Arc::new(Cluster::start(&dir, &options).await?);
     let serving = tokio::spawn(control::serve(listener, cluster.clone()));
@@ -161,7 +165,7 @@ async fn serve(options: Options) -> anyhow::Result<()> {
     };
     let outcome = match outcome {
         Ok(true) => {
-            print_usage(&dir, options.replicas, options.dir.is_some());
+            print_usage(&dir, &options);
             tokio::select! {
                 never = report_exits(&cluster) => match never {},
                 signal = &mut stop => signal,
@@ -199,7 +203,9 @@ fn program() -> String {
 }
 
 /// Prints how to use the cluster, which keeps running if standard output is closed.
-fn print_usage(dir: &Path, replicas: u8, is_persistent: bool) {
+fn print_usage(dir: &Path, options: &Options) {
+    let (replicas, is_persistent, remote) =
+        (options.replicas, options.dir.is_some(), options.remote.usage(dir));
     let socket = |number| dir.join(format!("dev-{number}.sock")).display().to_string();
     let sockets: String = (0..replicas).map(|number| format!("  {}\n", socket(number))).collect();
     let (synod, place) = (program(), dir.display());
@@ -207,7 +213,7 @@ fn print_usage(dir: &Path, replicas: u8, is_persistent: bool) {
     drop(print_line(format_args!(
         "A cluster of {replicas} runs. Its sockets:\n{sockets}\n\
          Try, in another terminal:\n  export SYNOD_SOCKET={}\n  {synod} append hello\n  {synod} tail -f\n\n\
-         Inject faults (kill, start, pause, resume, cut, heal, slow):\n  export SYNOD_DEV_DIR={place}\n  {synod} dev kill \
+         {remote}Inject faults (kill, start, pause, resume, cut, heal, slow):\n  export SYNOD_DEV_DIR={place}\n  {synod} dev kill \
          leader\n\
          Ctrl-C ends the cluster; {end}.",
         socket(0)

@@ -13,6 +13,8 @@ pub const LONG: Duration = Duration::days(1);
 /// A cluster's certificate authority.
 pub struct Ca {
     pub pem: String,
+    /// An IP address that the next certificates are also valid for.
+    pub address: Option<std::net::IpAddr>,
     issuer: Issuer<'static, KeyPair>,
     prefix: String,
 }
@@ -24,7 +26,7 @@ impl Ca {
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let pem = params.self_signed(&key).unwrap().pem();
         let prefix = format!("spiffe://synod.dev/ns/test/cluster/{uid}");
-        Ca { pem, issuer: Issuer::new(params, key), prefix }
+        Ca { pem, address: None, issuer: Issuer::new(params, key), prefix }
     }
 
     /// A certificate and its key, valid from now on for this time.
@@ -36,6 +38,7 @@ impl Ca {
         let uri = format!("{}/{role}", self.prefix);
         params.subject_alt_names =
             vec![SanType::URI(uri.try_into().unwrap()), SanType::DnsName(SERVER.try_into().unwrap())];
+        params.subject_alt_names.extend(self.address.map(SanType::IpAddress));
         params.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         let certificate = params.signed_by(&key, &self.issuer).unwrap();

@@ -19,6 +19,8 @@ pub enum Source {
     Host(IpAddr),
     /// A user of this machine.
     User(u32),
+    /// A grant of remote clients, by the hash of its name.
+    Grant(u64),
     /// The system does not report it.
     Unknown,
 }
@@ -40,7 +42,7 @@ impl Source {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConnectionLimit {
     /// The limit per source is reached.
-    #[error("{0} connections from this address or user are open already: close some")]
+    #[error("{0} connections from this address, user or grant are open already: close some")]
     Source(usize),
     /// The total limit is reached.
     #[error("{0} connections are open already: close some, or use another member")]
@@ -254,14 +256,14 @@ impl ConnectionTable {
         self.state.lock().evict_oldest(|_| true);
     }
 
-    /// Admits a connection; does nothing if it is admitted already.
-    fn admit(&self, id: u64) -> Result<(), ConnectionLimit> {
+    /// Admits a connection; does nothing if it is admitted already. From then on it counts for `owner`, if that is given.
+    fn admit(&self, id: u64, owner: Option<Source>) -> Result<(), ConnectionLimit> {
         let mut state = self.state.lock();
         let Some(TableEntry { source, is_known, waiting, .. }) = state.connections.get(&id) else {
             // The connection was closed in the meantime, and its response is lost anyway.
             return Ok(());
         };
-        let (source, is_known) = (*source, *is_known);
+        let (origin, source, is_known) = (*source, owner.unwrap_or(*source), *is_known);
         if waiting.is_none() {
             return Ok(());
         }
@@ -281,9 +283,9 @@ impl ConnectionTable {
             }
         }
         if let Some(entry) = state.connections.get_mut(&id) {
-            entry.waiting = None;
+            (entry.waiting, entry.source) = (None, source);
         }
-        state.uncount_waiting(source, is_known);
+        state.uncount_waiting(origin, is_known);
         state.admitted += 1;
         *state.admitted_by.entry(source).or_default() += 1;
         Ok(())
@@ -403,7 +405,15 @@ pub(super) struct AdmissionTicket {
 
 impl AdmissionTicket {
     pub(super) fn admit(&self) -> Result<(), ConnectionLimit> {
-        self.table.admit(self.id)
+        self.table.admit(self.id, None)
+    }
+
+    pub(super) fn admit_as(&self, owner: Source) -> Result<(), ConnectionLimit> {
+        self.table.admit(self.id, Some(owner))
+    }
+
+    pub(super) fn is_admitted(&self) -> bool {
+        self.table.state.lock().connections.get(&self.id).is_some_and(|entry| entry.waiting.is_none())
     }
 }
 

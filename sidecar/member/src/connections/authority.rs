@@ -29,7 +29,7 @@ const WITH_PRIORITY: u8 = 0x20;
 
 /// Follows the bytes that one client sends. It uses a few dozen bytes of memory, whatever they are.
 #[derive(Debug)]
-pub(super) struct AuthorityRewriter {
+pub(crate) struct AuthorityRewriter {
     position: Position,
     block: Block,
 }
@@ -58,12 +58,12 @@ struct Frame {
 }
 
 impl AuthorityRewriter {
-    pub(super) fn new() -> AuthorityRewriter {
+    pub(crate) fn new() -> AuthorityRewriter {
         AuthorityRewriter { position: Position::Preface(0), block: Block::new() }
     }
 
     /// Changes bytes that were just read. It must see every byte of the connection once, in order.
-    pub(super) fn edit(&mut self, mut bytes: &mut [u8]) {
+    pub(crate) fn edit(&mut self, mut bytes: &mut [u8]) {
         while !bytes.is_empty() {
             let consumed = match &mut self.position {
                 Position::Untouched => return,

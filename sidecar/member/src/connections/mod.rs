@@ -6,20 +6,25 @@ mod admission;
 mod authority;
 mod fair_share;
 mod field_counter;
+mod gate;
 mod metrics;
 mod request_body;
 mod response_body;
 mod serve;
 mod stall_detector;
 mod stream;
+pub(crate) mod tunnel;
 
 pub use admission::{ConnectionLimit, ConnectionTable, Source, Usage};
+pub(crate) use authority::AuthorityRewriter;
+pub use gate::{Gate, GateFactory};
 pub(crate) use metrics::REASON_OK;
 pub use metrics::{RequestMetrics, RequestObserver};
 pub use request_body::{
     Budgets, MAX_HTTP_BODY_BYTES, MAX_INCOMING_BYTES, MAX_OPEN_REQUESTS, MAX_OUTGOING_BYTES,
     PagePermitExtension, ResponseMemory, SocketMetrics, SocketRejection, ToStatus,
 };
+pub(crate) use serve::is_grpc;
 pub use serve::{HttpApi, ServeOptions, serve};
 pub use stream::{Accept, Caller, Connection, Incoming};
 
@@ -33,6 +38,12 @@ use std::time::{Duration, Instant};
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Descriptors that all listeners need together for their full limits.
 const FULL_DESCRIPTORS: usize = 3_200;
+/// Largest number of authenticated connections to the client port.
+const MAX_REMOTE_CONNECTIONS: usize = 2_048;
+/// Largest number of connections to the client port that are not authenticated yet.
+const MAX_REMOTE_WAITING: usize = 512;
+/// Time in which a remote client must authenticate.
+const TOKEN_TIMEOUT: Duration = Duration::from_secs(5);
 /// Smallest limit of a kind, however few descriptors there are.
 const MIN_LIMIT: usize = 4;
 /// Largest number of members' addresses that are remembered.
@@ -70,6 +81,8 @@ pub struct ListenerLimits {
     pub admin_socket: Limits,
     /// The socket for applications.
     pub socket: Limits,
+    /// The client port.
+    pub client: Limits,
     /// The health port, whose connections all wait and are never admitted.
     pub health: Limits,
 }
@@ -77,9 +90,10 @@ pub struct ListenerLimits {
 impl ListenerLimits {
     /// Divides `descriptors` among the listeners: the full limits if there are enough,
     /// proportionally lower ones otherwise.
-    pub fn of(descriptors: usize) -> ListenerLimits {
-        let scale =
-            |full: usize| (full * descriptors.min(FULL_DESCRIPTORS) / FULL_DESCRIPTORS).max(MIN_LIMIT);
+    pub fn of(descriptors: usize, has_client_port: bool) -> ListenerLimits {
+        let needed =
+            FULL_DESCRIPTORS + if has_client_port { MAX_REMOTE_CONNECTIONS + MAX_REMOTE_WAITING } else { 0 };
+        let scale = |full: usize| (full * descriptors.min(needed) / needed).max(MIN_LIMIT);
         let limits = |waiting: usize, admitted: usize| Limits {
             waiting: scale(waiting),
             waiting_by_source: scale(waiting * 3 / 4),
@@ -99,6 +113,11 @@ impl ListenerLimits {
             admin: limits(128, 128),
             admin_socket: limits(128, 128),
             socket: Limits { admitted_by_source: scale(192), ..limits(256, 256) },
+            client: Limits {
+                admitted_by_source: scale(MAX_REMOTE_CONNECTIONS / 2),
+                timeout: TOKEN_TIMEOUT,
+                ..limits(MAX_REMOTE_WAITING, MAX_REMOTE_CONNECTIONS)
+            },
             health: Limits { admitted: 0, admitted_by_source: 0, ..limits(64, 0) },
         }
     }
@@ -139,10 +158,13 @@ mod tests {
 
     #[test]
     fn limits_fit_into_the_descriptors() {
-        for descriptors in [128, 832, 3_200, 1 << 20] {
-            let ListenerLimits { peer, admin, admin_socket, socket, health } =
-                ListenerLimits::of(descriptors);
+        for (descriptors, remote) in
+            [128, 832, 3_200, 1 << 20].into_iter().flat_map(|n| [(n, false), (n, true)])
+        {
+            let ListenerLimits { peer, admin, admin_socket, socket, client, health } =
+                ListenerLimits::of(descriptors, remote);
             let all: usize = [peer, admin, admin_socket, socket, health].map(max_connections).iter().sum();
+            let all = all + if remote { max_connections(client) } else { 0 };
             assert!(all <= descriptors, "{all} of {descriptors}");
             assert!(peer.reserved_for_known < peer.admitted && health.admitted == 0);
         }

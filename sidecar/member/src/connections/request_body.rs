@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, SemaphorePermit};
+use tokio::sync::SemaphorePermit;
 use tonic::Status;
 use tonic::codegen::http::Version;
 
@@ -156,7 +156,7 @@ pub struct ResponseMemory {
     /// Bytes.
     pub bytes: usize,
     /// The read permit, held as long as the memory.
-    pub read_permit: Option<Arc<OwnedSemaphorePermit>>,
+    pub read_permit: Option<Arc<dyn std::any::Any + Send + Sync>>,
 }
 
 /// A page permit, held until the response counts against the budget. A service puts it into the extensions of its response.

@@ -1,4 +1,4 @@
-//! Serves the connections of a Unix socket, limits what their requests hold, and ends them with the member.
+//! Serves the connections of a socket or the client port, limits what their requests hold, and ends them with the member.
 
 use super::admission::{Activity, OpenRequest};
 use super::fair_share::CancelToken;
@@ -6,13 +6,14 @@ use super::metrics::{RequestObservation, RequestObserver};
 use super::request_body::{Budgets, PagePermitExtension, RequestBody, ResponseMemory, SocketRejection};
 use super::response_body::ResponseBody;
 use super::stall_detector::{PIECE_BYTES, StallDetector};
-use super::{Accept, Caller, Connection, Incoming};
+use super::{Accept, Caller, Connection, Gate, GateFactory, Incoming};
+use futures::stream::{self, BoxStream, StreamExt};
 use hyper::rt::Executor;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use parking_lot::Mutex;
 use std::convert::Infallible;
-use std::future::{Ready, ready};
+use std::future::ready;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -40,6 +41,10 @@ const WINDOWS: (u32, u32) = (64 << 10, 512 * MAX_STREAMS);
 const MAX_STREAMS: u32 = 1_280;
 /// Largest size of a request's headers, in bytes.
 const MAX_HEADER_BYTES: u32 = 8 << 10;
+/// The same on the client port, where a token of up to 8 KiB is among them.
+const MAX_REMOTE_HEADER_BYTES: u32 = 16 << 10;
+/// Time for the requests in flight after a client was told to move to a new connection.
+const MIGRATION_TIMEOUT: Duration = Duration::from_secs(60);
 /// Largest size of a request's head over HTTP/1.1, in bytes, and largest number of headers: more
 /// is rejected with 431.
 const MAX_HEAD_BYTES: usize = 16 << 10;
@@ -105,6 +110,8 @@ pub struct ServeOptions {
     pub http_api: Option<HttpApi>,
     /// How the requests are counted.
     pub observer: RequestObserver,
+    /// Authenticates remote clients; `None` on a Unix socket.
+    pub gates: Option<GateFactory>,
 }
 
 impl<F: Future<Output = ()> + Send + 'static> Executor<F> for RequestExecutor {
@@ -129,6 +136,7 @@ struct ConnectionService {
     budgets: Budgets,
     requests: RequestExecutor,
     caller: Caller,
+    gate: Option<Arc<dyn Gate>>,
     connection: u64,
     detector: Arc<StallDetector>,
     activity: Arc<Activity>,
@@ -141,7 +149,16 @@ struct ConnectionService {
     rejected: Arc<Notify>,
 }
 
-type ResponseResult = Result<Response<ResponseBody<Body>>, Infallible>;
+type ResponseFuture = Pin<Box<dyn Future<Output = Result<Response<ResponseBody<Body>>, Infallible>> + Send>>;
+
+/// What accompanies a request until its response is sent.
+struct Exchange {
+    token: Arc<CancelToken>,
+    open: OpenRequest,
+    observation: RequestObservation,
+    /// Its handlers, if it is not a gRPC call.
+    http_api: Option<HttpApi>,
+}
 
 impl ConnectionService {
     /// Admits the connection at its first call, so that a rejection can be reported as the request's response.
@@ -163,54 +180,35 @@ impl ConnectionService {
     /// Responds to a request with a rejection. The connection stays open until the response is sent.
     fn reject(
         &self,
-        why: SocketRejection,
-        (open, mut observation): (OpenRequest, RequestObservation),
-        http_api: Option<&HttpApi>,
-    ) -> Ready<ResponseResult> {
-        let status = (self.budgets.to_status)(why);
-        let response = match http_api {
+        status: Status,
+        Exchange { open, mut observation, http_api, .. }: Exchange,
+    ) -> ResponseFuture {
+        let response = match &http_api {
             Some(http_api) => (http_api.problem)(&status),
             None => status.into_http(),
         };
         observation.on_response(response.headers(), response.extensions());
         let (budgets, connection) = (&self.budgets, self.connection);
-        ready(Ok(response.map(|body| {
+        Box::pin(ready(Ok(response.map(|body| {
             let ends = (Arc::default(), self.detector.clone());
             let body = ResponseBody::new(body, budgets, connection, ends, None, Some(open));
             body.http(http_api.is_some()).with_observation(observation)
-        })))
+        }))))
     }
 
-    /// The handlers for the request, if it is not a gRPC request.
-    fn http_api_for(&self, request: &Request<hyper::body::Incoming>) -> Option<HttpApi> {
-        let kind = request.headers().get(CONTENT_TYPE).map_or(&b""[..], |kind| kind.as_bytes());
-        let is_grpc = request.version() == Version::HTTP_2 && kind.starts_with(b"application/grpc");
-        if is_grpc { None } else { self.http_api.clone() }
-    }
-}
-
-impl hyper::service::Service<Request<hyper::body::Incoming>> for ConnectionService {
-    type Response = Response<ResponseBody<Body>>;
-    type Error = Infallible;
-    type Future = Pin<Box<dyn Future<Output = ResponseResult> + Send>>;
-
-    fn call(&self, request: Request<hyper::body::Incoming>) -> Self::Future {
-        let token = CancelToken::of(&self.detector);
-        self.requests.next(token.clone());
-        let open = self.activity.open();
-        let http_api = self.http_api_for(&request);
-        let (mut parts, body) = request.into_parts();
-        let observation = self.observer.begin(&mut parts, http_api.is_some());
+    /// Counts a request against the budgets, and passes it to its handler.
+    fn dispatch(&self, mut parts: Parts, body: hyper::body::Incoming, exchange: Exchange) -> ResponseFuture {
+        let to_status = self.budgets.to_status;
         if let Err(why) = self.admit() {
             self.budgets.socket_metrics.connections_rejected.inc();
             self.rejected.notify_one();
-            return Box::pin(self.reject(why, (open, observation), http_api.as_ref()));
+            return self.reject(to_status(why), exchange);
         }
-        let Ok(call) = self.budgets.requests.acquire(self.connection, 1, &token) else {
-            return Box::pin(self.reject(SocketRejection::Requests, (open, observation), http_api.as_ref()));
+        let Ok(permit) = self.budgets.requests.acquire(self.connection, 1, &exchange.token) else {
+            return self.reject(to_status(SocketRejection::Requests), exchange);
         };
         parts.extensions.insert(self.caller.clone());
-        let counted = match &http_api {
+        let counted = match &exchange.http_api {
             Some(http_api) if (http_api.is_streaming)(&parts) => {
                 Ok(RequestBody::streaming(body, &self.budgets, self.connection))
             }
@@ -220,21 +218,27 @@ impl hyper::service::Service<Request<hyper::body::Incoming>> for ConnectionServi
         let work = self.activity.work();
         let body = match counted {
             Ok(body) => body.with_work(work.clone()).with_version(parts.version),
-            Err(why) => return Box::pin(self.reject(why, (open, observation), http_api.as_ref())),
+            Err(why) => return self.reject(to_status(why), exchange),
         };
+        let Exchange { token, open, mut observation, http_api } = exchange;
         let is_http = http_api.is_some();
         let mut routes = http_api.map_or_else(|| self.routes.clone(), |http_api| http_api.routes);
         let responding = routes.call(Request::from_parts(parts, body));
         let (budgets, connection, detector) = (self.budgets.clone(), self.connection, self.detector.clone());
         Box::pin(async move {
-            let mut observation = observation;
             let mut response = responding.await?;
             observation.on_response(response.headers(), response.extensions());
             let memory = response.extensions_mut().remove::<ResponseMemory>();
             let page_permit = response.extensions_mut().remove::<PagePermitExtension>();
             let response = response.map(|body| {
-                let body =
-                    ResponseBody::new(body, &budgets, connection, (token, detector), Some(call), Some(open));
+                let body = ResponseBody::new(
+                    body,
+                    &budgets,
+                    connection,
+                    (token, detector),
+                    Some(permit),
+                    Some(open),
+                );
                 body.http(is_http).with_memory(memory).with_observation(observation).with_work(work)
             });
             // The response is counted from here on.
@@ -244,7 +248,40 @@ impl hyper::service::Service<Request<hyper::body::Incoming>> for ConnectionServi
     }
 }
 
-fn builder(requests: RequestExecutor, serves_http: bool) -> auto::Builder<RequestExecutor> {
+/// Whether a request is a gRPC call, and not plain HTTP.
+pub(crate) fn is_grpc<B>(request: &Request<B>) -> bool {
+    let kind = request.headers().get(CONTENT_TYPE).map_or(&b""[..], |kind| kind.as_bytes());
+    request.version() == Version::HTTP_2 && kind.starts_with(b"application/grpc")
+}
+
+impl hyper::service::Service<Request<hyper::body::Incoming>> for ConnectionService {
+    type Response = Response<ResponseBody<Body>>;
+    type Error = Infallible;
+    type Future = ResponseFuture;
+
+    fn call(&self, request: Request<hyper::body::Incoming>) -> ResponseFuture {
+        let token = CancelToken::of(&self.detector);
+        self.requests.next(token.clone());
+        let open = self.activity.open();
+        let http_api = if is_grpc(&request) { None } else { self.http_api.clone() };
+        let (mut parts, body) = request.into_parts();
+        let observation = self.observer.begin(&mut parts, http_api.is_some());
+        let exchange = Exchange { token, open, observation, http_api };
+        let Some(gate) = self.gate.clone() else { return self.dispatch(parts, body, exchange) };
+        let this = self.clone();
+        Box::pin(async move {
+            let Err(failure) = gate.authorize(&mut parts, exchange.http_api.is_some()).await else {
+                return this.dispatch(parts, body, exchange).await;
+            };
+            if !this.caller.is_admitted() {
+                this.rejected.notify_one();
+            }
+            this.reject(failure.into(), exchange).await
+        })
+    }
+}
+
+fn builder(requests: RequestExecutor, serves_http: bool, is_remote: bool) -> auto::Builder<RequestExecutor> {
     let mut builder = auto::Builder::new(requests);
     if !serves_http {
         builder = builder.http2_only();
@@ -266,7 +303,7 @@ fn builder(requests: RequestExecutor, serves_http: bool) -> auto::Builder<Reques
         // By default a connection ends with the 1,024th call that the member resets on it, for example because
         // the client still sends after its response. The budgets of all requests bound what such requests can use.
         .max_local_error_reset_streams(None)
-        .max_header_list_size(MAX_HEADER_BYTES)
+        .max_header_list_size(if is_remote { MAX_REMOTE_HEADER_BYTES } else { MAX_HEADER_BYTES })
         .max_send_buf_size(PIECE_BYTES)
         .keep_alive_interval(KEEP_ALIVE)
         .keep_alive_timeout(PING_TIMEOUT);
@@ -281,21 +318,29 @@ struct Socket {
     budgets: Budgets,
     allowed: Arc<[u32]>,
     observer: RequestObserver,
+    gates: Option<GateFactory>,
     end: watch::Receiver<bool>,
 }
 
 impl Socket {
     /// Serves one connection until it ends. When the member stops, an idle connection is closed.
-    async fn serve<S>(self, connection: Connection<S>)
+    async fn serve<S>(self, mut connection: Connection<S>)
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let Socket { routes, http_api, budgets, allowed, observer, mut end } = self;
+        let Socket { routes, http_api, budgets, allowed, observer, gates, mut end } = self;
+        let gate = gates.map(|gates| gates(connection.connect_info()));
+        if let Some(gate) = &gate {
+            tokio::select! {
+                accepted = connection.accept_tunnel(gate.as_ref()) => if accepted.is_err() { return },
+                _ = end.wait_for(|end| *end) => return,
+            }
+        }
         let (requests, socket_metrics) = (RequestExecutor::default(), budgets.socket_metrics.clone());
         let (admitted, rejected) = (Arc::<AtomicBool>::default(), Arc::<Notify>::default());
         let (activity, detector) = (connection.activity(), Arc::<StallDetector>::default());
         let connection_id = budgets.connection();
-        let builder = builder(requests.clone(), http_api.is_some());
+        let builder = builder(requests.clone(), http_api.is_some(), gate.is_some());
         let service = ConnectionService {
             routes,
             http_api,
@@ -303,6 +348,7 @@ impl Socket {
             allowed,
             requests: requests.clone(),
             caller: connection.connect_info(),
+            gate: gate.clone(),
             connection: connection_id,
             detector: detector.clone(),
             activity: activity.clone(),
@@ -311,8 +357,19 @@ impl Socket {
             rejected: rejected.clone(),
         };
         let mut serving = pin!(builder.serve_connection(TokioIo::new(connection), service));
+        let serve = std::future::poll_fn({
+            let mut migration = migration(gate);
+            let (requests, mut serving) = (&requests, serving.as_mut());
+            move |context| {
+                while let Poll::Ready(event) = migration.poll_next_unpin(context) {
+                    let Some(()) = event else { return Poll::Ready(None) };
+                    serving.as_mut().graceful_shutdown();
+                }
+                pin!(requests.serve(serving.as_mut())).poll(context)
+            }
+        });
         tokio::select! {
-            served = requests.serve(serving.as_mut()) => {
+            served = serve => {
                 if let Some(Err(error)) = served {
                     tracing::debug!(%error, "a connection failed");
                 }
@@ -339,6 +396,13 @@ impl Socket {
     }
 }
 
+/// Yields once when the client should move to a new connection (GOAWAY), and ends when the old one must close.
+fn migration(gate: Option<Arc<dyn Gate>>) -> BoxStream<'static, ()> {
+    let Some(gate) = gate else { return stream::pending().boxed() };
+    let timeout = stream::pending().take_until(async { tokio::time::sleep(MIGRATION_TIMEOUT).await });
+    stream::once(async move { gate.drain().await }).chain(timeout).boxed()
+}
+
 /// Resolves once a closing connection is idle, or has waited too long for its own client.
 async fn drained_or_timed_out(activity: &Activity, detector: &StallDetector) {
     let (mut pieces, mut last) = (detector.pieces(), Instant::now() + DRAIN_TIMEOUT);
@@ -360,12 +424,12 @@ async fn drained_or_timed_out(activity: &Activity, detector: &StallDetector) {
 pub async fn serve<L: Accept>(
     routes: Routes,
     mut incoming: Incoming<L>,
-    ServeOptions { budgets, allowed, http_api, observer }: ServeOptions,
+    ServeOptions { budgets, allowed, http_api, observer, gates }: ServeOptions,
     end: impl Future<Output = ()> + Send,
 ) {
     let (ending, ended) = watch::channel(false);
     let (routes, allowed) = (routes.prepare(), allowed.into());
-    let socket = Socket { routes, http_api, budgets, allowed, observer, end: ended };
+    let socket = Socket { routes, http_api, budgets, allowed, observer, gates, end: ended };
     let mut connections = JoinSet::new();
     let mut expiry = tokio::time::interval(EXPIRY_INTERVAL);
     let mut end = pin!(end);

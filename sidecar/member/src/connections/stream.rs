@@ -2,7 +2,7 @@
 
 use super::admission::{Activity, AdmissionTicket, ConnectionLimit, ConnectionSlot, ConnectionTable, Source};
 use super::authority::AuthorityRewriter;
-use super::{KnownPeers, Limits};
+use super::{Gate, KnownPeers, Limits, tunnel};
 use crate::descriptors;
 use crate::tls::Tls;
 use futures::Stream;
@@ -13,7 +13,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
@@ -64,6 +64,15 @@ impl Caller {
     /// If there are too many such connections.
     pub fn admit(&self) -> Result<(), ConnectionLimit> {
         self.ticket.admit()
+    }
+
+    /// As [`Caller::admit`], but the connection counts for `owner` and not for its address.
+    pub(crate) fn admit_as(&self, owner: Source) -> Result<(), ConnectionLimit> {
+        self.ticket.admit_as(owner)
+    }
+
+    pub(super) fn is_admitted(&self) -> bool {
+        self.ticket.is_admitted()
     }
 }
 
@@ -218,6 +227,8 @@ enum MaybeTls<S> {
 pub struct Connection<S> {
     stream: MaybeTls<S>,
     rewriter: Option<AuthorityRewriter>,
+    /// A byte that was read to detect a tunnel, and is returned by the next read.
+    peeked: Option<u8>,
     remote: Option<SocketAddr>,
     uid: Option<u32>,
 }
@@ -244,6 +255,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Connection<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if buffer.remaining() > 0
+            && let Some(byte) = self.peeked.take()
+        {
+            buffer.put_slice(&[byte]);
+            return Poll::Ready(Ok(()));
+        }
         let before = buffer.filled().len();
         let this = self.as_mut();
         let polled = either!(this, stream => stream.poll_read(context, buffer));
@@ -283,6 +300,26 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Connection<S> {
     }
 }
 
+impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
+    /// Handles the `CONNECT` request with which the connection may begin. What follows it is served like a socket.
+    ///
+    /// # Errors
+    /// If the connection must be closed.
+    pub(super) async fn accept_tunnel(&mut self, gate: &dyn Gate) -> io::Result<()> {
+        // No other method that is served begins with this letter, nor does HTTP/2.
+        let first = self.read_u8().await?;
+        if first != b'C' {
+            self.peeked = Some(first);
+            return Ok(());
+        }
+        let headers = tunnel::read_request(self).await?;
+        let declined = gate.open_tunnel(&headers).await.err();
+        tunnel::respond(self, declined.as_deref()).await?;
+        self.rewriter = Some(AuthorityRewriter::new());
+        declined.map_or(Ok(()), |failure| Err(io::Error::other(failure.message)))
+    }
+}
+
 impl<S> Connection<S> {
     fn slot(&self) -> &ConnectionSlot {
         match &self.stream {
@@ -316,6 +353,8 @@ pub struct Incoming<L: Accept> {
     listener: L,
     table: Arc<ConnectionTable>,
     tls: Option<Tls>,
+    /// Whether clients authenticate with a token, and not with a certificate.
+    is_client_port: bool,
     known: KnownPeers,
     handshakes: JoinSet<io::Result<Connection<L::Stream>>>,
     /// Whether the last accept failed, so that the failure is logged once.
@@ -326,7 +365,25 @@ impl<L: Accept> Incoming<L> {
     /// Accepts the connections of `listener` within `limits`, and secures them if there are certificates.
     pub fn new(listener: L, limits: Limits, tls: Option<Tls>, known: KnownPeers) -> Incoming<L> {
         let table = ConnectionTable::new(limits, L::HAS_NO_HOST);
-        Incoming { listener, table, tls, known, handshakes: JoinSet::new(), failed: false }
+        Incoming {
+            listener,
+            table,
+            tls,
+            is_client_port: false,
+            known,
+            handshakes: JoinSet::new(),
+            failed: false,
+        }
+    }
+
+    /// Accepts the connections of the client port, whose idle ones can be displaced.
+    pub(crate) fn for_clients(listener: L, limits: Limits, tls: Option<Tls>) -> Incoming<L> {
+        let table = ConnectionTable::new(limits, true);
+        Incoming {
+            table,
+            is_client_port: true,
+            ..Incoming::new(listener, limits, tls, KnownPeers::default())
+        }
     }
 
     /// The table of this listener's connection slots.
@@ -365,11 +422,20 @@ impl<L: Accept> Incoming<L> {
         let tracked = TrackedStream::new(stream, slot, evicted, self.table.limits());
         let rewriter = L::HAS_NO_HOST.then(AuthorityRewriter::new);
         let Some(tls) = self.tls.clone() else {
-            return Some(Connection { stream: MaybeTls::Plain(tracked), rewriter, remote, uid });
+            return Some(Connection {
+                stream: MaybeTls::Plain(tracked),
+                rewriter,
+                peeked: None,
+                remote,
+                uid,
+            });
         };
+        let is_client_port = self.is_client_port;
         self.handshakes.spawn(async move {
-            let stream = MaybeTls::Tls(Box::new(tls.accept(tracked).await?));
-            Ok(Connection { stream, rewriter, remote, uid })
+            let secured =
+                if is_client_port { tls.accept_client(tracked).await } else { tls.accept(tracked).await };
+            let stream = MaybeTls::Tls(Box::new(secured?));
+            Ok(Connection { stream, rewriter, peeked: None, remote, uid })
         });
         None
     }

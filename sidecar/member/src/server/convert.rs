@@ -2,6 +2,7 @@
 
 use super::failure;
 use crate::driver::{History, Identity, StatusReport};
+use crate::shared::Shared;
 use crate::space::{Space, SpaceLevel};
 use crate::transport::wire::ballot_out;
 use bytes::Bytes;
@@ -84,7 +85,7 @@ pub(super) fn role(role: Role) -> v1::Role {
     }
 }
 
-pub(super) fn status(report: &StatusReport, identity: &Identity, space: &Space) -> v1::StatusResponse {
+pub(super) fn status(report: &StatusReport, identity: &Identity, shared: &Shared) -> v1::StatusResponse {
     let status = &report.status;
     let (latest, in_force) = match &report.configuration {
         Some((latest, in_force)) => (Some(latest), *in_force),
@@ -135,7 +136,8 @@ pub(super) fn status(report: &StatusReport, identity: &Identity, space: &Space) 
         settings: status.settings.as_ref().map(settings),
         lease: status.lease,
         reads_under_lease: status.reads_under_lease,
-        disk: Some(disk(space, status.disk_hangs)),
+        disk: Some(disk(shared.space(), status.disk_hangs)),
+        access_version: shared.access().version(),
     }
 }
 

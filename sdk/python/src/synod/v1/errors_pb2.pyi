@@ -79,6 +79,11 @@ class Reason(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     REASON_SLOW_READER: _ClassVar[Reason]
     REASON_OTHER_LOG: _ClassVar[Reason]
     REASON_FENCED: _ClassVar[Reason]
+    REASON_UNAUTHENTICATED: _ClassVar[Reason]
+    REASON_PERMISSION_DENIED: _ClassVar[Reason]
+    REASON_TOKEN_EXPIRED: _ClassVar[Reason]
+    REASON_KEYS_UNAVAILABLE: _ClassVar[Reason]
+    REASON_UNREACHABLE: _ClassVar[Reason]
     REASON_TRANSPORT: _ClassVar[Reason]
     REASON_OUT_OF_ORDER: _ClassVar[Reason]
     REASON_CLOSED: _ClassVar[Reason]
@@ -155,6 +160,11 @@ REASON_NOT_THE_OPERATOR: Reason
 REASON_SLOW_READER: Reason
 REASON_OTHER_LOG: Reason
 REASON_FENCED: Reason
+REASON_UNAUTHENTICATED: Reason
+REASON_PERMISSION_DENIED: Reason
+REASON_TOKEN_EXPIRED: Reason
+REASON_KEYS_UNAVAILABLE: Reason
+REASON_UNREACHABLE: Reason
 REASON_TRANSPORT: Reason
 REASON_OUT_OF_ORDER: Reason
 REASON_CLOSED: Reason

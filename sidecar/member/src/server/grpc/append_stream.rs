@@ -3,15 +3,18 @@
 use super::{Adapter, middleware};
 use crate::connections::REASON_OK;
 use crate::driver::{CommandOutcome, Handle, ReplyChannel};
+use crate::server::service::RequestContext;
 use crate::server::service::log::PreparedAppend;
+use crate::server::service::scope::Remote;
 use crate::server::{convert, failure};
 use futures::Stream;
+use futures::future::OptionFuture;
 use std::collections::{BTreeSet, HashMap};
 use std::pin::Pin;
 use std::time::Duration;
 use synod_paxos::RequestId;
 use synod_proto::v1::{
-    AppendStreamRequest, AppendStreamResponse, Failure, Reason, append_stream_response::Outcome,
+    self, AppendStreamRequest, AppendStreamResponse, Failure, Reason, append_stream_response::Outcome,
 };
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -27,12 +30,17 @@ const MAX_QUEUED_RESPONSES: usize = 1_024;
 
 pub(crate) type Responses = Pin<Box<dyn Stream<Item = Result<AppendStreamResponse, Status>> + Send>>;
 
-pub(super) fn serve(adapter: Adapter, requests: Streaming<AppendStreamRequest>) -> Responses {
+pub(super) fn serve(
+    adapter: Adapter,
+    context: RequestContext,
+    requests: Streaming<AppendStreamRequest>,
+) -> Responses {
     let (responses, stream) = mpsc::channel(MAX_QUEUED_RESPONSES);
     let (outcomes, completions) = mpsc::unbounded_channel();
     let handle = adapter.service.shared.handle();
     let worker = StreamWorker {
         adapter,
+        context,
         handle,
         responses,
         outcomes,
@@ -48,6 +56,7 @@ pub(super) fn serve(adapter: Adapter, requests: Streaming<AppendStreamRequest>) 
 /// channel bounds the responses.
 struct StreamWorker {
     adapter: Adapter,
+    context: RequestContext,
     handle: Handle,
     responses: mpsc::Sender<Result<AppendStreamResponse, Status>>,
     outcomes: mpsc::UnboundedSender<(u64, CommandOutcome)>,
@@ -72,6 +81,8 @@ impl StreamWorker {
     ) {
         let mut open = true;
         let shared = self.adapter.service.shared.clone();
+        let remote = self.context.remote.clone();
+        let mut drained = std::pin::pin!(OptionFuture::from(remote.as_ref().map(Remote::drained)));
         while open || !self.pending.is_empty() {
             let first_deadline = self.deadlines.first().map(|(at, _)| *at);
             let has_capacity = open && self.pending.len() < MAX_PENDING;
@@ -97,6 +108,11 @@ impl StreamWorker {
                 }
                 () = shared.stopped(), if open => {
                     self.stop_reading();
+                    open = false;
+                    true
+                }
+                Some(why) = &mut drained, if open && remote.is_some() => {
+                    self.drain(why);
                     open = false;
                     true
                 }
@@ -149,7 +165,7 @@ impl StreamWorker {
             let failure = failure::rejected(Reason::Malformed, "the request contains no valid append");
             return self.fail(tag, failure).await;
         };
-        let append = match self.adapter.service.prepare_append(&self.handle, append).await {
+        let append = match self.adapter.service.prepare_append(&self.context, &self.handle, append).await {
             Ok(PreparedAppend::New(append)) => append,
             Ok(PreparedAppend::Duplicate(response)) => {
                 return self.respond(tag, Outcome::Appended(response)).await;
@@ -203,6 +219,15 @@ impl StreamWorker {
     /// Ends the stream with an error once every request that was read has its response: the client may have sent more.
     fn stop_reading(&mut self) {
         self.final_status.get_or_insert_with(|| failure::stopping().into());
+    }
+
+    /// Ends the stream with `why` once the appends in flight have their responses.
+    fn drain(&mut self, why: Failure) {
+        // They would wait for a leader here, while another member may have one.
+        if why.reason() == Reason::NoLeader {
+            self.pending.values().for_each(|pending| self.handle.cancel(pending.request));
+        }
+        self.final_status = Some(Failure { outcome: v1::Outcome::Unknown.into(), ..why }.into());
     }
 
     /// Called when the core has ended: whether it proposed the pending requests is unknown.

@@ -94,7 +94,8 @@ adapt! {
         if self.service.shared.cluster().is_none() {
             return Err(log_id::no_log(&self.service.shared).of_append().into());
         }
-        Ok(Response::new(append_stream::serve(self.clone(), request.into_inner())))
+        let (context, requests) = split(request);
+        Ok(Response::new(append_stream::serve(self.clone(), context, requests)))
     }
 
     async fn read(&self, request: Request<ReadRequest>) -> RpcResult<ReadResponse> {

@@ -3,6 +3,7 @@
 pub(crate) mod disk_usage;
 
 use super::{convert, failure};
+use crate::access::AccessMetrics;
 use crate::connections::{Connection, Incoming, SocketMetrics};
 use crate::descriptors;
 use crate::driver::{ApplicationState, StatusReport};
@@ -183,10 +184,29 @@ fn counter(registry: &mut Registry, name: &str, help: &str, value: u64) {
     registry.register(name, help, counter);
 }
 
+fn register_access(registry: &mut Registry, access: &AccessMetrics) {
+    registry.register(
+        "remote_requests",
+        "Authorized requests of remote clients, by grant",
+        access.requests.clone(),
+    );
+    registry.register(
+        "remote_denials",
+        "Denied requests of remote clients, by grant and reason",
+        access.denials.clone(),
+    );
+    registry.register(
+        "key_fetch_failures",
+        "Failed attempts to fetch a token issuer's keys",
+        access.key_fetch_failures.clone(),
+    );
+}
+
 /// Metrics that are updated while the member runs, registered once.
 fn live_metrics(metrics: &Metrics) -> Registry {
     let mut registry = Registry::with_prefix("synod");
     let requests = &metrics.requests;
+    register_access(&mut registry, &metrics.access);
     registry.register(
         "calls",
         "Completed requests, by RPC or route and by reason; OK: success",

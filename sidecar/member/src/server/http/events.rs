@@ -7,6 +7,7 @@ use axum::http::{HeaderValue, Response, header};
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use std::convert::Infallible;
+use synod_proto::v1::Failure;
 
 /// A response with one event for each message. The last event is `end`, or `failure` with the problem as its data:
 /// without either, the connection was cut.
@@ -30,10 +31,12 @@ fn events<T: 'static>(
         Some(match messages.next().await {
             Some(Ok(message)) => (Ok(text(message)), Some((messages, text))),
             None => (Ok(Bytes::from_static(b"event: end\ndata: {}\n\n")), None),
-            Some(Err(failure)) => {
-                let problem = Problem::from(failure).line();
-                (Ok(Bytes::from(format!("event: failure\ndata: {problem}\n\n"))), None)
-            }
+            Some(Err(failure)) => (Ok(failure_event(failure)), None),
         })
     })
+}
+
+/// The event that ends a stream with an error.
+pub(in crate::server) fn failure_event(failure: Box<Failure>) -> Bytes {
+    Bytes::from(format!("event: failure\ndata: {}\n\n", Problem::from(failure).line()))
 }

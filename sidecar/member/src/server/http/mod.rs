@@ -26,7 +26,7 @@ use problem::Problem;
 use routes::{Endpoint, Route};
 use serde::Serialize;
 use std::sync::Arc;
-use synod_proto::v1::{HistoryRequest, Reason, StatusRequest};
+use synod_proto::v1::{Failure, HistoryRequest, Reason, StatusRequest};
 use tonic::Status;
 use tonic::service::Routes;
 
@@ -40,6 +40,7 @@ struct ApiRequest {
     body: Body,
 }
 
+pub(super) use events::failure_event;
 pub(super) use problem::FailureReason;
 pub(super) use routes::route_name;
 
@@ -53,6 +54,19 @@ pub(crate) fn http_api(service: &Arc<Service>) -> HttpApi {
 
 fn rejection(status: &Status) -> Response<tonic::body::Body> {
     Problem::of_status(status).into_response().map(tonic::body::Body::new)
+}
+
+/// The response for a failure. `is_http` is unset for gRPC.
+pub(crate) fn error_response(failure: Failure, is_http: bool) -> Response<Body> {
+    if is_http { Problem::from(failure).into_response() } else { failure.to_status().into_http() }
+}
+
+/// The path of the RPC whose permission a request needs. A request without a route needs only a grant, and then gets its
+/// 404 or 405 from [`dispatch`].
+pub(super) fn rpc_of(request: &Parts) -> &'static str {
+    routes::find(&request.method, request.uri.path())
+        .map_or(Endpoint::Openapi, |(route, _)| route.endpoint)
+        .rpc()
 }
 
 /// Whether a request's body is consumed as it arrives, and is never in memory as a whole.

@@ -80,6 +80,7 @@ fn status_of(reason: Reason) -> StatusCode {
         Reason::NotActive => StatusCode::SERVICE_UNAVAILABLE,
         other => match other.code() {
             Code::InvalidArgument => StatusCode::BAD_REQUEST,
+            Code::Unauthenticated => StatusCode::UNAUTHORIZED,
             Code::PermissionDenied => StatusCode::FORBIDDEN,
             Code::NotFound => StatusCode::NOT_FOUND,
             Code::FailedPrecondition | Code::AlreadyExists | Code::Aborted | Code::OutOfRange => {
@@ -201,6 +202,9 @@ impl IntoResponse for Problem {
         if let Some(hint) = self.failure.retry_hint() {
             // The header allows whole seconds only.
             headers.insert(header::RETRY_AFTER, HeaderValue::from(millis(hint).div_ceil(1_000)));
+        }
+        if status == StatusCode::UNAUTHORIZED {
+            headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
         }
         if let Some(allow) = self.allow.and_then(|allow| HeaderValue::from_str(&allow).ok()) {
             headers.insert(header::ALLOW, allow);

@@ -36,6 +36,32 @@ pub(super) enum Endpoint {
     Openapi,
 }
 
+impl Endpoint {
+    /// The path of the RPC that returns or changes the same data.
+    pub(super) fn rpc(self) -> &'static str {
+        match self {
+            Endpoint::Append => "/synod.v1.Log/Append",
+            Endpoint::Read => "/synod.v1.Log/Read",
+            Endpoint::Follow => "/synod.v1.Log/Subscribe",
+            Endpoint::Tail => "/synod.v1.Log/Tail",
+            Endpoint::Status => "/synod.v1.Cluster/Status",
+            Endpoint::History => "/synod.v1.Cluster/History",
+            Endpoint::Info | Endpoint::Openapi => "/synod.v1.Cluster/ServerInfo",
+            Endpoint::Role => "/synod.v1.Cluster/WatchRole",
+            Endpoint::ListConsumers => "/synod.v1.Consumers/List",
+            Endpoint::GetConsumer => "/synod.v1.Consumers/Get",
+            Endpoint::RegisterConsumer => "/synod.v1.Consumers/Register",
+            Endpoint::AdvanceConsumer => "/synod.v1.Consumers/Advance",
+            Endpoint::SeekConsumer => "/synod.v1.Consumers/Seek",
+            Endpoint::RemoveConsumer => "/synod.v1.Consumers/Remove",
+            Endpoint::ListCheckpoints => "/synod.v1.Checkpoints/List",
+            Endpoint::FetchNewestCheckpoint | Endpoint::FetchCheckpoint => "/synod.v1.Checkpoints/Fetch",
+            Endpoint::SaveCheckpoint => "/synod.v1.Checkpoints/Save",
+            Endpoint::ResumeCheckpoint => "/synod.v1.Checkpoints/Resume",
+        }
+    }
+}
+
 /// The kind of a response.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum ResponseKind {

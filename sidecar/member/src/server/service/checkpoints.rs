@@ -55,9 +55,9 @@ impl Service {
     ) -> Result<ResponseStream<FetchCheckpointResponse>> {
         let FetchCheckpointRequest { index, digest, offset, consistency } = request;
         let (index, digest) = (index.map(Index), parse_digest(&digest)?);
-        let permit = self.fetches.clone().try_acquire_owned().map_err(|_| {
+        let permit = self.fetches.try_acquire(context.grant()).map_err(|limit| {
             let message =
-                format!("{MAX_FETCHES} checkpoints are already being fetched from this member: retry later");
+                format!("{limit} checkpoints are already being fetched from this member: retry later");
             failure::rejected(Reason::Backpressure, message).retry_after(RETRY_BUSY)
         })?;
         let fresh = || consistency::read_point(&self.shared, consistency, context.deadline);

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use synod_paxos::limits;
 use synod_paxos::settings::Settings;
+use synod_paxos::status::Role;
 use synod_proto::v1::{
     self, HistoryRequest, HistoryResponse, Member, MembersRequest, MembersResponse, ServerInfoRequest,
     ServerInfoResponse, StatusRequest, StatusResponse, WatchRoleRequest, WatchRoleResponse,
@@ -16,7 +17,7 @@ use synod_proto::v1::{
 use tokio::sync::watch;
 
 /// Features that a client may rely on besides the requests themselves. Names are added and never removed.
-const FEATURES: [&str; 10] = [
+const FEATURES: [&str; 11] = [
     "consumers",
     "checkpoints",
     "entry-time",
@@ -25,6 +26,7 @@ const FEATURES: [&str; 10] = [
     "http",
     "log-name",
     "read-reverse",
+    "remote-access",
     "subscribe-time",
     "watch-role",
 ];
@@ -34,7 +36,7 @@ const RESEND_INTERVAL: Duration = Duration::from_secs(10);
 pub(crate) async fn status(shared: &Shared) -> Result<StatusResponse> {
     let report = shared.handle().status().await?;
     let identity = shared.identity().borrow().clone();
-    let mut status = convert::status(&report, &identity, shared.space());
+    let mut status = convert::status(&report, &identity, shared);
     if status.state() == v1::MemberState::Recovering
         && let Some(duplicate) = shared.duplicate()
     {
@@ -48,10 +50,13 @@ pub(crate) async fn history(shared: &Shared) -> Result<HistoryResponse> {
 }
 
 /// A member's role, as applications use it.
-fn role(summary: &StatusSummary) -> WatchRoleResponse {
+fn role(summary: &StatusSummary, remote: bool) -> WatchRoleResponse {
+    // Otherwise every pod that is connected to the leader would act as the leader.
+    let role = if remote && summary.role == Role::Leader { Role::Follower } else { summary.role };
     WatchRoleResponse {
-        role: convert::role(summary.role).into(),
-        leads: summary.leads,
+        role: convert::role(role).into(),
+        leads: summary.leads && !remote,
+        remote,
         fencing_epoch: summary.epoch.0,
         leader: summary.leader.map(|leader| leader.0),
     }
@@ -62,12 +67,13 @@ struct RoleWatcher {
     shared: Arc<Shared>,
     summary: watch::Receiver<StatusSummary>,
     last: Option<WatchRoleResponse>,
+    is_remote: bool,
 }
 
 impl RoleWatcher {
     async fn next(&mut self) -> Result<WatchRoleResponse> {
         loop {
-            let now = role(&self.summary.borrow_and_update());
+            let now = role(&self.summary.borrow_and_update(), self.is_remote);
             ensure_active(&self.shared)?;
             // Before it has applied any leadership, as after a start, the member knows neither its
             // own role nor another's.
@@ -157,13 +163,18 @@ impl Service {
 
     pub(in crate::server) async fn watch_role(
         &self,
-        _: &RequestContext,
+        context: &RequestContext,
         _: WatchRoleRequest,
     ) -> Result<ResponseStream<WatchRoleResponse>> {
         ensure_active(&self.shared)?;
-        let permit = self.subscriber_permit()?;
+        let permit = self.subscriber_permit(context)?;
         let summary = self.shared.handle().watch_summary();
-        let watcher = RoleWatcher { shared: self.shared.clone(), summary, last: None };
+        let watcher = RoleWatcher {
+            shared: self.shared.clone(),
+            summary,
+            last: None,
+            is_remote: context.remote.is_some(),
+        };
         let roles = futures::stream::try_unfold((watcher, permit), |(mut watcher, permit)| async move {
             Ok(Some((watcher.next().await?, (watcher, permit))))
         });

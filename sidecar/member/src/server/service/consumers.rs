@@ -39,7 +39,7 @@ impl Service {
         context: &RequestContext,
         consistency: Option<Consistency>,
     ) -> Result<ApplicationState> {
-        let _permit = self.read_permit()?;
+        let _permit = self.read_permit(context)?;
         let (handle, _) = consistency::read_point(&self.shared, consistency, context.deadline).await?;
         Ok(handle.application().await?)
     }
@@ -50,6 +50,7 @@ impl Service {
         request: RegisterConsumerRequest,
     ) -> Result<RegisterConsumerResponse> {
         let RegisterConsumerRequest { name, index, expiry } = request;
+        context.check_consumer(&name)?;
         let expiry = expiry.map(|expiry| synod_proto::span(&expiry).unwrap_or(Duration::MAX));
         // A new position can only hold back trimming, which would free space.
         self.ensure_space()?;
@@ -78,6 +79,7 @@ impl Service {
         context: &RequestContext,
         request: AdvanceConsumerRequest,
     ) -> Result<AdvanceConsumerResponse> {
+        context.check_consumer(&request.name)?;
         let operation = Operation::Consumer(ConsumerOperation::Advance {
             name: request.name,
             index: Index(request.index),
@@ -91,6 +93,7 @@ impl Service {
         context: &RequestContext,
         request: SeekConsumerRequest,
     ) -> Result<SeekConsumerResponse> {
+        context.check_consumer(&request.name)?;
         // A position that moves back can only hold back trimming, which would free space.
         self.ensure_space()?;
         let operation =
@@ -104,6 +107,7 @@ impl Service {
         context: &RequestContext,
         request: RemoveConsumerRequest,
     ) -> Result<RemoveConsumerResponse> {
+        context.check_consumer(&request.name)?;
         let operation = Operation::Consumer(ConsumerOperation::Remove { name: request.name });
         self.shared.handle().propose_and_wait(operation, Some(context.deadline)).await?;
         Ok(RemoveConsumerResponse {})
@@ -115,8 +119,16 @@ impl Service {
         request: ListConsumersRequest,
     ) -> Result<ListConsumersResponse> {
         let state = self.read_consumers(context, request.consistency).await?;
+        let is_visible = |name: &str| {
+            context.remote.as_ref().is_none_or(|remote| remote.principal.grant.owns_consumer(name))
+        };
         Ok(ListConsumersResponse {
-            consumers: state.consumers.iter().map(|(name, index)| consumer(&state, name, *index)).collect(),
+            consumers: state
+                .consumers
+                .iter()
+                .filter(|(name, _)| is_visible(name))
+                .map(|(name, index)| consumer(&state, name, *index))
+                .collect(),
             first_index: state.first_index.0,
             last_index: state.last_index.0,
         })
@@ -127,6 +139,7 @@ impl Service {
         context: &RequestContext,
         request: GetConsumerRequest,
     ) -> Result<GetConsumerResponse> {
+        context.check_consumer(&request.name)?;
         let state = self.read_consumers(context, request.consistency).await?;
         let index =
             state.consumers.get(&request.name).ok_or_else(|| failure::unknown_consumer(&request.name))?;

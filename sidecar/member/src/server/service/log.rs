@@ -4,7 +4,9 @@ use super::read::consistency;
 use super::read::flow_control::{SLOW_READER_TIMEOUT, with_flow_control};
 use super::read::pages::{self, PAGE, PagePermit, PageReader};
 use super::read::subscription::{self, Subscription};
+use super::session_quota::Owner;
 use super::{RequestContext, ResponseStream, Service, trace_headers};
+use crate::clock;
 use crate::connections::ResponseMemory;
 use crate::driver::Handle;
 use crate::server::convert;
@@ -13,7 +15,8 @@ use futures::TryStreamExt;
 use std::sync::Arc;
 use synod_paxos::state_machine::Reply;
 use synod_paxos::value::{Identity, Operation, SessionOperation};
-use synod_paxos::{Index, SessionId};
+use synod_paxos::{Index, Rejection, SessionId};
+use synod_proto::v1::subscribe_request::Start;
 use synod_proto::v1::{
     AppendRequest, AppendResponse, CloseSessionRequest, CloseSessionResponse, Entry, OpenSessionRequest,
     OpenSessionResponse, ReadRequest, ReadResponse, Reason, SubscribeRequest, SubscribeResponse, TailRequest,
@@ -46,9 +49,18 @@ impl Service {
     /// Validates and admits an append.
     pub(in crate::server) async fn prepare_append(
         &self,
+        context: &RequestContext,
         handle: &Handle,
-        request: AppendRequest,
+        mut request: AppendRequest,
     ) -> Result<PreparedAppend> {
+        if let Some(remote) = &context.remote {
+            remote.scope_append(&mut request)?;
+            // The other half is reserved for the member's own pod.
+            let [(bytes_in_flight, limit), _] = handle.queue_usage();
+            if bytes_in_flight > limit / 2 {
+                return Err(failure::rejection(&Rejection::Backpressure).into());
+            }
+        }
         ensure_active(&self.shared)?;
         let operation = convert::append(request)?;
         match self.ensure_space() {
@@ -66,11 +78,14 @@ impl Service {
         request: AppendRequest,
     ) -> Result<AppendResponse> {
         let handle = self.shared.handle();
-        let operation =
-            match self.prepare_append(&handle, request).await.map_err(|failure| failure.of_append())? {
-                PreparedAppend::New(operation) => operation,
-                PreparedAppend::Duplicate(response) => return Ok(response),
-            };
+        let operation = match self
+            .prepare_append(context, &handle, request)
+            .await
+            .map_err(|failure| failure.of_append())?
+        {
+            PreparedAppend::New(operation) => operation,
+            PreparedAppend::Duplicate(response) => return Ok(response),
+        };
         let operation =
             trace_headers::inject(operation, context.trace.as_ref(), handle.summary().settings.as_ref());
         let outcome = handle.propose_and_wait(operation, Some(context.deadline)).await;
@@ -88,12 +103,20 @@ impl Service {
         context: &RequestContext,
         _: OpenSessionRequest,
     ) -> Result<OpenSessionResponse> {
+        let owner = context.grant().map_or(Owner::User(context.uid), |grant| Owner::Grant(grant.to_owned()));
         if let Some(settings) = &self.shared.handle().status().await?.status.settings {
-            self.sessions.may_open(context.uid, settings)?;
+            self.sessions.may_open(owner.clone(), settings)?;
         }
-        match self.execute(context, Operation::Session(SessionOperation::Open)).await? {
+        let operation = match &context.remote {
+            None => SessionOperation::Open,
+            Some(remote) => {
+                let random = clock::seed().map_err(|error| failure::rejected(Reason::Internal, error))?;
+                SessionOperation::OpenAs { session: remote.session_id(random) }
+            }
+        };
+        match self.execute(context, Operation::Session(operation)).await? {
             Reply::SessionOpened(session) => {
-                self.sessions.opened(context.uid, session);
+                self.sessions.opened(owner, session);
                 Ok(OpenSessionResponse { session: session.0 })
             }
             other => unreachable!("the core opened a session with {other:?}"),
@@ -106,6 +129,7 @@ impl Service {
         request: CloseSessionRequest,
     ) -> Result<CloseSessionResponse> {
         let session = SessionId(request.session);
+        context.remote.as_ref().map_or(Ok(()), |remote| remote.check_session(session))?;
         self.execute(context, Operation::Session(SessionOperation::Close { session })).await?;
         self.sessions.closed(session);
         Ok(CloseSessionResponse {})
@@ -117,7 +141,7 @@ impl Service {
         request: ReadRequest,
     ) -> Result<Page> {
         let ReadRequest { from, limit, max_bytes, reverse, consistency } = request;
-        let read_permit = self.read_permit()?;
+        let read_permit = self.read_permit(context)?;
         if from == 0 && !reverse {
             let message = "indexes begin at 1: read from 1 for the whole log";
             return Err(failure::rejected(Reason::Index, message).into());
@@ -160,7 +184,10 @@ impl Service {
         context: &RequestContext,
         request: SubscribeRequest,
     ) -> Result<ResponseStream<SubscribeResponse>> {
-        let permit = self.subscriber_permit()?;
+        if let Some(Start::Consumer(name)) = &request.start {
+            context.check_consumer(name)?;
+        }
+        let permit = self.subscriber_permit(context)?;
         let subscription =
             Subscription::begin(self.shared.clone(), request, permit, context.deadline).await?;
         let state = (subscription, context.trace.clone());
@@ -180,7 +207,7 @@ impl Service {
         context: &RequestContext,
         request: TailRequest,
     ) -> Result<TailResponse> {
-        let _permit = self.read_permit()?;
+        let _permit = self.read_permit(context)?;
         let (handle, last) =
             consistency::read_point(&self.shared, request.consistency, context.deadline).await?;
         Ok(TailResponse { last_index: last.0, first_index: handle.first_index().0 })

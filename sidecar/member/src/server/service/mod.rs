@@ -7,7 +7,9 @@ pub(super) mod checkpoints;
 pub(super) mod cluster;
 mod consumers;
 pub(super) mod log;
+mod permits;
 mod read;
+pub(super) mod scope;
 mod session_quota;
 mod trace_headers;
 
@@ -17,12 +19,13 @@ use crate::connections::Caller;
 use crate::shared::Shared;
 use crate::spans::Trace;
 use futures::Stream;
+use permits::{Permit, Permits};
+use scope::Remote;
 use session_quota::SessionQuotas;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use synod_proto::v1::Reason;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tonic::Extensions;
 
@@ -46,6 +49,8 @@ pub(super) struct RequestContext {
     trace: Option<Trace>,
     /// The client's user id, if the system reports it.
     uid: Option<u32>,
+    /// Set on the client port.
+    pub(super) remote: Option<Remote>,
 }
 
 impl RequestContext {
@@ -59,17 +64,28 @@ impl RequestContext {
             deadline: Instant::now() + timeout.map_or(DEFAULT_TIMEOUT, with_margin),
             trace: extensions.get().cloned(),
             uid: extensions.get().and_then(Caller::uid),
+            remote: extensions.get().cloned(),
         }
+    }
+
+    /// The name of a remote client's grant.
+    fn grant(&self) -> Option<&str> {
+        self.remote.as_ref().map(|remote| remote.principal.grant.name.as_str())
+    }
+
+    /// Fails unless the client may use this consumer.
+    fn check_consumer(&self, name: &str) -> Result<()> {
+        self.remote.as_ref().map_or(Ok(()), |remote| remote.check_consumer(name))
     }
 }
 
-/// The client API of one member. All its listeners share it, and therefore its limits.
+/// The client API of one member. All its listeners share it.
 pub(crate) struct Service {
     pub(super) shared: Arc<Shared>,
     checkpoints: Checkpoints,
-    subscribers: Arc<Semaphore>,
-    reads: Arc<Semaphore>,
-    fetches: Arc<Semaphore>,
+    subscribers: Permits,
+    reads: Permits,
+    fetches: Permits,
     sessions: SessionQuotas,
 }
 
@@ -79,9 +95,9 @@ impl Service {
         Service {
             shared: checkpoints.shared().clone(),
             checkpoints,
-            subscribers: Arc::new(Semaphore::new(MAX_SUBSCRIBERS)),
-            reads: Arc::new(Semaphore::new(MAX_READS)),
-            fetches: Arc::new(Semaphore::new(checkpoints::MAX_FETCHES)),
+            subscribers: Permits::new(MAX_SUBSCRIBERS),
+            reads: Permits::new(MAX_READS),
+            fetches: Permits::new(checkpoints::MAX_FETCHES),
             sessions: SessionQuotas::default(),
         }
     }
@@ -92,17 +108,18 @@ impl Service {
     }
 
     /// Acquires a permit to read or to wait for a read point.
-    fn read_permit(&self) -> Result<OwnedSemaphorePermit> {
-        self.reads.clone().try_acquire_owned().map_err(|_| {
-            let message = format!("{MAX_READS} reads are already in flight: read their responses, or retry");
+    fn read_permit(&self, context: &RequestContext) -> Result<Permit> {
+        self.reads.try_acquire(context.grant()).map_err(|limit| {
+            let message = format!("{limit} reads are already in flight: read their responses, or retry");
             failure::rejected(Reason::Backpressure, message).retry_after(failure::RETRY_BACKPRESSURE).into()
         })
     }
 
-    fn subscriber_permit(&self) -> Result<OwnedSemaphorePermit> {
-        self.subscribers.clone().try_acquire_owned().map_err(|_| {
-            let message =
-                format!("{MAX_SUBSCRIBERS} subscriptions and role watches are open already: close some, or use another member");
+    fn subscriber_permit(&self, context: &RequestContext) -> Result<Permit> {
+        self.subscribers.try_acquire(context.grant()).map_err(|limit| {
+            let message = format!(
+                "{limit} subscriptions and role watches are open already: close some, or use another member"
+            );
             failure::rejected(Reason::Subscribers, message).into()
         })
     }

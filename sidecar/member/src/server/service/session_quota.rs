@@ -14,17 +14,25 @@ const QUOTA_DIVISOR: u32 = 8;
 /// Smallest limit, for a small table.
 const MIN_QUOTA: u32 = 16;
 
+/// Whom a session counts for.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Owner {
+    /// A user of the socket; `None`: the system does not report it.
+    User(Option<u32>),
+    /// The remote clients with this grant.
+    Grant(String),
+}
+
 /// The sessions that users opened through this member, and when.
 #[derive(Debug, Default)]
 pub(super) struct SessionQuotas {
-    /// Sessions by user id; `None`: the system does not report the caller's user.
-    by_user: Mutex<HashMap<Option<u32>, BTreeMap<SessionId, Instant>>>,
+    by_user: Mutex<HashMap<Owner, BTreeMap<SessionId, Instant>>>,
 }
 
 impl SessionQuotas {
     /// Checks whether `user` may open one more session. Sessions that were opened longer ago than the idle
     /// limit do not count.
-    pub(super) fn may_open(&self, user: Option<u32>, settings: &Settings) -> Result<()> {
+    pub(super) fn may_open(&self, user: Owner, settings: &Settings) -> Result<()> {
         let quota = (settings.limits.session_rows / QUOTA_DIVISOR).max(MIN_QUOTA) as usize;
         let mut by_user = self.by_user.lock();
         let opened = by_user.entry(user).or_default();
@@ -33,13 +41,13 @@ impl SessionQuotas {
             return Ok(());
         }
         let message = format!(
-            "this user has opened {quota} sessions at this member, which is its quota: close some, or wait until they \
+            "this user or grant has opened {quota} sessions at this member, which is its quota: close some, or wait until they \
              expire"
         );
         Err(Box::new(failure::rejected(Reason::TooManySessions, message)))
     }
 
-    pub(super) fn opened(&self, user: Option<u32>, session: SessionId) {
+    pub(super) fn opened(&self, user: Owner, session: SessionId) {
         let mut by_user = self.by_user.lock();
         by_user.entry(user).or_default().insert(session, Instant::now());
     }
@@ -67,14 +75,15 @@ mod tests {
         settings.limits.session_rows = 160;
         let quotas = SessionQuotas::default();
         for session in 1..=20 {
-            assert!(quotas.may_open(Some(1_000), &settings).is_ok());
-            quotas.opened(Some(1_000), SessionId(session));
+            assert!(quotas.may_open(Owner::User(Some(1_000)), &settings).is_ok());
+            quotas.opened(Owner::User(Some(1_000)), SessionId(session));
         }
-        let rejected = quotas.may_open(Some(1_000), &settings).map_err(|failure| failure.reason());
+        let rejected =
+            quotas.may_open(Owner::User(Some(1_000)), &settings).map_err(|failure| failure.reason());
         assert_eq!(rejected, Err(Reason::TooManySessions));
-        assert!(quotas.may_open(Some(1_001), &settings).is_ok());
-        assert!(quotas.may_open(None, &settings).is_ok());
+        assert!(quotas.may_open(Owner::User(Some(1_001)), &settings).is_ok());
+        assert!(quotas.may_open(Owner::User(None), &settings).is_ok());
         quotas.closed(SessionId(2));
-        assert!(quotas.may_open(Some(1_000), &settings).is_ok());
+        assert!(quotas.may_open(Owner::User(Some(1_000)), &settings).is_ok());
     }
 }

@@ -6,6 +6,7 @@ use super::pages::{PAGE, PageReader};
 use super::time_search;
 use crate::driver::{Handle, Position, StatusSummary};
 use crate::server::failure::{self, Result, ensure_active};
+use crate::server::service::permits::Permit;
 use crate::shared::Shared;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use synod_proto::Timestamp;
 use synod_proto::v1::subscribe_request::{End, Start};
 use synod_proto::v1::subscribe_response::Event;
 use synod_proto::v1::{CaughtUp, Failure, Heartbeat, Reason, SubscribeRequest, SubscribeResponse};
-use tokio::sync::{OwnedSemaphorePermit, watch};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// Time without a message after which a stream sends a heartbeat.
@@ -33,7 +34,7 @@ pub(crate) struct Subscription {
     /// The last index at the start of the subscription; its delivery is reported once.
     catching_up: Option<Index>,
     next_heartbeat: Instant,
-    _permit: OwnedSemaphorePermit,
+    _permit: Permit,
 }
 
 /// A message, and the permit for its page.
@@ -52,7 +53,7 @@ impl Subscription {
     pub(crate) async fn begin(
         shared: Arc<Shared>,
         request: SubscribeRequest,
-        permit: OwnedSemaphorePermit,
+        permit: Permit,
         deadline: Instant,
     ) -> Result<Subscription> {
         ensure_active(&shared)?;

@@ -1,0 +1,126 @@
+//! The client ports of a dev cluster, and optionally their certificates and a token.
+
+use anyhow::{Context, ensure};
+use clap::Args;
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType};
+use serde_json::json;
+use std::fs::{self, DirBuilder};
+use std::net::SocketAddr;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use synod_member::access::Signer;
+
+/// The directory of the credentials, within the cluster's.
+const CREDENTIALS: &str = "access";
+/// Lifetime of the token, in seconds. Its key ends with the cluster anyway.
+const TOKEN_SECONDS: u64 = 365 * 24 * 3_600;
+
+#[derive(Clone, Debug, Args)]
+pub(super) struct RemoteOptions {
+    /// Also serve clients over TCP: member N on this address, at its port + N. For example 127.0.0.1:7402.
+    #[arg(long, value_name = "ADDRESS")]
+    listen: Option<SocketAddr>,
+    /// Use TLS and require a token there, as on Kubernetes. The CA, a token with all permissions and the grants are written
+    /// to DIR/access at each start.
+    #[arg(long, requires = "listen")]
+    auth: bool,
+    /// Allow --listen without --auth on an address other than loopback, as in docker compose: anyone who reaches it can read
+    /// and change the log.
+    #[arg(long, requires = "listen", conflicts_with = "auth")]
+    insecure: bool,
+}
+
+impl RemoteOptions {
+    /// Validates the options, and writes the credentials if they are needed.
+    pub(super) fn prepare(&self, dir: &Path, replicas: u8) -> anyhow::Result<()> {
+        let Some(address) = self.listen else { return Ok(()) };
+        let ports = address.port() > 0 && address.port().checked_add(u16::from(replicas) - 1).is_some();
+        ensure!(ports, "--listen needs {replicas} consecutive ports between 1 and 65535");
+        ensure!(
+            address.ip().is_loopback() || self.auth || self.insecure,
+            "anyone who reaches {address} could use the log: listen on 127.0.0.1, add --auth, or pass --insecure"
+        );
+        if !self.auth {
+            return Ok(());
+        }
+        let dir = dir.join(CREDENTIALS);
+        let created = DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(anyhow::Error::from);
+        let written = created
+            .and_then(|()| write_certificates(&dir, address, replicas))
+            .and_then(|()| write_token(&dir));
+        written.with_context(|| format!("cannot write the credentials to {}", dir.display()))
+    }
+
+    fn address(&self, number: usize) -> Option<SocketAddr> {
+        let first = self.listen?;
+        Some(SocketAddr::new(first.ip(), first.port().checked_add(u16::try_from(number).ok()?)?))
+    }
+
+    /// The environment that opens a member's client port.
+    pub(super) fn member_environment(&self, dir: &Path, number: usize) -> Vec<(&'static str, PathBuf)> {
+        let mut variables =
+            Vec::from_iter(self.address(number).map(|at| ("SYNOD_CLIENT_LISTEN", at.to_string().into())));
+        variables.extend(self.insecure.then(|| ("SYNOD_INSECURE", "true".into())));
+        if self.auth {
+            let dir = dir.join(CREDENTIALS);
+            variables.extend([("SYNOD_ACCESS_FILE", dir.join("access.json")), ("SYNOD_TLS_DIR", dir)]);
+        }
+        variables
+    }
+
+    /// Shell commands that point a client at the first member's port; empty if there is none.
+    pub(super) fn usage(&self, dir: &Path) -> String {
+        let Some(address) = self.listen else { return String::new() };
+        let host = if address.ip().is_unspecified() {
+            format!("localhost:{}", address.port())
+        } else {
+            address.to_string()
+        };
+        let dir = dir.join(CREDENTIALS);
+        let dir = dir.display();
+        let variables = match self.auth {
+            true => format!("https://{host} SYNOD_TOKEN_FILE={dir}/token SYNOD_CA_FILE={dir}/ca.crt"),
+            false => format!("http://{host}"),
+        };
+        format!("Or over TCP, instead of SYNOD_SOCKET:\n  export SYNOD_ENDPOINT={variables}\n\n")
+    }
+}
+
+fn write_certificates(dir: &Path, address: SocketAddr, replicas: u8) -> anyhow::Result<()> {
+    let mut params = CertificateParams::default();
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.distinguished_name.push(DnType::CommonName, "synod dev CA");
+    let ca = CertifiedIssuer::self_signed(params, KeyPair::generate()?)?;
+    fs::write(dir.join("ca.crt"), ca.pem())?;
+    for name in (0..replicas).map(|number| format!("dev-{number}")) {
+        let mut params = CertificateParams::new(["localhost".to_owned(), address.ip().to_string()])?;
+        let uri = format!("spiffe://synod.dev/ns/dev/cluster/dev/member/{name}");
+        params.subject_alt_names.push(SanType::URI(uri.try_into()?));
+        let key = KeyPair::generate()?;
+        fs::write(dir.join(format!("{name}.crt")), params.signed_by(&key, &ca)?.pem())?;
+        fs::write(dir.join(format!("{name}.key")), key.serialize_pem())?;
+    }
+    Ok(())
+}
+
+fn write_token(dir: &Path) -> anyhow::Result<()> {
+    let (signer, audience) = (Signer::generate()?, "synod.dev/dev/dev");
+    let expires = std::time::UNIX_EPOCH.elapsed()?.as_secs() + TOKEN_SECONDS;
+    fs::write(
+        dir.join("token"),
+        signer.sign(&json!({"iss": "synod-dev", "sub": "dev", "aud": audience, "exp": expires}))?,
+    )?;
+    fs::write(dir.join("jwks.json"), json!({"keys": [signer.jwk()]}).to_string())?;
+    let access = json!({
+        "version": "dev",
+        "audience": audience,
+        "issuers": [{"name": "dev", "issuer": "synod-dev", "jwksFile": dir.join("jwks.json").to_string_lossy()}],
+        "grants": [{
+            "name": "dev",
+            "subjects": [{"issuer": "dev", "subject": "dev"}],
+            "allow": ["read", "append", "consume", "checkpoint"],
+            "allConsumers": true,
+        }],
+    });
+    Ok(fs::write(dir.join("access.json"), format!("{access:#}\n"))?)
+}

@@ -1,0 +1,83 @@
+//! Keys from an OpenID Connect issuer over HTTPS: discovery, rotation, and an outage.
+
+use super::*;
+use crate::common::ca::LONG;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use std::sync::{Arc, Mutex};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpListener;
+
+/// Serves a discovery document and `keys`, and counts the requests for the keys.
+async fn serve(listener: TcpListener, (certificate, key): (String, String), keys: Arc<Mutex<(Value, u32)>>) {
+    let issuer = format!("https://{}", listener.local_addr().unwrap());
+    let chain = vec![CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap()];
+    let config = rustls::ServerConfig::builder().with_no_client_auth();
+    let config =
+        config.with_single_cert(chain, PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap()).unwrap();
+    let acceptor = tokio_rustls::TlsAcceptor::from(Arc::new(config));
+    loop {
+        let Ok(stream) = acceptor.accept(listener.accept().await.unwrap().0).await else { continue };
+        let (mut stream, mut head) = (BufReader::new(stream), String::new());
+        while !head.ends_with("\r\n\r\n") && stream.read_line(&mut head).await.is_ok_and(|bytes| bytes > 0) {}
+        let body = if head.starts_with("GET /.well-known/openid-configuration ") {
+            json!({"issuer": issuer, "jwks_uri": format!("{issuer}/keys")}).to_string()
+        } else {
+            let mut keys = keys.lock().unwrap();
+            keys.1 += 1;
+            json!({"keys": keys.0}).to_string()
+        };
+        let response = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+        drop(stream.write_all(response.as_bytes()).await);
+        drop(stream.shutdown().await);
+    }
+}
+
+#[tokio::test]
+#[ignore = "suite: process"]
+async fn rotated_keys_are_fetched_and_survive_a_restart() {
+    let mut secured = Secured::start(1, &[]).await;
+    let (address, mut ca) = (free_address(), Ca::new("issuer"));
+    ca.address = Some(address.ip());
+    let keys = Arc::new(Mutex::new((json!([secured.signer.jwk()]), 0)));
+    let server =
+        tokio::spawn(serve(TcpListener::bind(address).await.unwrap(), ca.pair("issuer", LONG), keys.clone()));
+    let mut claims = claims("app");
+    claims["iss"] = format!("https://{address}").into();
+    secured.issuer = json!({"name": "test", "issuer": claims["iss"], "caBundle": ca.pem});
+    secured.set_grants(&[grant("app", &ALL)]).await;
+    let old = secured.signer.sign(&claims).unwrap();
+    secured.log().append(with_token(&old, entry("old key"))).await.unwrap();
+
+    let rotated = Signer::generate().unwrap();
+    keys.lock().unwrap().0 = json!([{"kty": "unknown"}, rotated.jwk()]);
+    let new = rotated.sign(&claims).unwrap();
+    until("the new key is fetched", || async {
+        let appended = secured.log().append(with_token(&new, entry("new key"))).await;
+        appended.inspect_err(|status| {
+            assert_eq!(failure::<()>(Err(status.clone())).reason(), Reason::KeysUnavailable)
+        })
+    })
+    .await;
+    assert_eq!(keys.lock().unwrap().1, 2, "each request with an unknown key id caused a fetch");
+
+    server.abort();
+    secured.cluster.members[0].kill();
+    secured.cluster.members[0].start();
+    secured.cluster.members[0].ready().await;
+    secured.log().append(with_token(&new, entry("cached key"))).await.unwrap();
+    assert_eq!(secured.denial(&old).await, Reason::KeysUnavailable);
+}
+
+/// Most cloud providers use RS256. The key and the token are from OpenSSL.
+#[tokio::test]
+async fn rs256_is_accepted() {
+    let fixture: Value = serde_json::from_str(include_str!("rs256.json")).unwrap();
+    let mut secured = Secured::start(1, &[]).await;
+    secured.write("rsa.json", &json!({"keys": [fixture["key"]]}).to_string());
+    secured.issuer["jwksFile"] = json!(secured.path("rsa.json"));
+    secured.set_grants(&[grant("app", &ALL)]).await;
+    let token = fixture["token"].as_str().unwrap();
+    secured.log().append(with_token(token, entry("x"))).await.unwrap();
+    assert_eq!(secured.denial(&format!("{}AAAA", &token[..token.len() - 4])).await, Reason::Unauthenticated);
+}

@@ -1,0 +1,193 @@
+//! The proxy between an SDK and real members.
+
+use super::*;
+use crate::common::{command, read_all};
+use rustix::process::Signal;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use synod_client::Consistency;
+use synod_client::wire::channel;
+use synod_proto::v1::subscribe_request::Start;
+use synod_proto::v1::{Outcome, SubscribeRequest, SubscribeResponse};
+
+/// Appends the numbers from 1, in batches of 8 in flight, until `stop` is set. Returns how many it appended.
+async fn append_until(client: Client, stop: Arc<AtomicBool>) -> u64 {
+    let mut count = 0;
+    while !stop.load(Ordering::Relaxed) {
+        let appends = (count + 1..=count + 8).map(|number: u64| client.append(number.to_string()));
+        for appended in futures::future::join_all(appends).await {
+            count += 1;
+            assert_eq!(appended.unwrap().first_index, count);
+        }
+    }
+    count
+}
+
+/// A subscription through the proxy that gets no entries, and that no SDK resumes.
+async fn plain_stream(secured: &Secured) -> tonic::Streaming<SubscribeResponse> {
+    let request = SubscribeRequest { start: Some(Start::From(u64::MAX)), end: None };
+    LogClient::new(channel(&secured.path("proxy.sock")).unwrap())
+        .subscribe(request)
+        .await
+        .unwrap()
+        .into_inner()
+}
+
+/// A writer and a subscriber behind the proxy, which must never see an error, a gap or a duplicate.
+struct Load {
+    stop: Arc<AtomicBool>,
+    writer: tokio::task::JoinHandle<u64>,
+    entries: synod_client::Subscription,
+    received: u64,
+}
+
+impl Load {
+    async fn start(secured: &Secured) -> Load {
+        let (client, stop) = (secured.proxied_client(), Arc::<AtomicBool>::default());
+        let entries = client.subscribe(1).await.unwrap();
+        Load { writer: tokio::spawn(append_until(client, stop.clone())), stop, entries, received: 0 }
+    }
+
+    async fn receive_through(&mut self, index: u64) {
+        while self.received < index {
+            let entry = tokio::time::timeout(crate::common::TIMEOUT, self.entries.recv())
+                .await
+                .unwrap()
+                .unwrap()
+                .unwrap();
+            self.received += 1;
+            assert_eq!((entry.index, entry.payload), (self.received, self.received.to_string().into()));
+        }
+    }
+
+    /// Waits for entries that are appended after now.
+    async fn advance(&mut self, secured: &Secured) {
+        let tail = secured.proxied_client().tail(Consistency::Linearizable).await.unwrap();
+        self.receive_through(tail + 9).await;
+    }
+
+    async fn verify(mut self, secured: &Secured) {
+        self.stop.store(true, Ordering::Relaxed);
+        let count = (&mut self.writer).await.unwrap();
+        self.receive_through(count).await;
+        assert_eq!(read_all(&secured.proxied_client()).await.len() as u64, count);
+    }
+}
+
+#[tokio::test]
+async fn requests_fail_with_the_cause_until_the_proxy_can_connect() {
+    let secured = Secured::start(1, &[grant("app", &ALL)]).await;
+    let _proxy = secured.spawn_proxy();
+    assert!(
+        command(&["proxy", "--wait", "--socket", secured.path("proxy.sock").to_str().unwrap()])
+            .status
+            .success()
+    );
+    let append =
+        async || LogClient::new(channel(&secured.path("proxy.sock")).unwrap()).append(entry("x")).await;
+    let endpoint = format!("https://{}", secured.ports[0]);
+    for (file, content, reason, expected) in [
+        ("unrelated", String::new(), Reason::Unreachable, "synod.dev/log"),
+        ("endpoint", "shop".to_owned(), Reason::Unreachable, "not an endpoint"),
+        ("endpoint", format!("https://{}", free_address()), Reason::Unreachable, "cannot read its token"),
+        ("token", "a.b.c".to_owned(), Reason::Unreachable, "cannot read the log's CA"),
+        ("proxy-ca.crt", Ca::new("other").pem, Reason::Unreachable, "refused"),
+        ("endpoint", endpoint, Reason::Unreachable, "invalid peer certificate"),
+        ("proxy-ca.crt", secured.ca.pem.clone(), Reason::Unauthenticated, "not a signed JWT"),
+        ("token", "a\r\nx: y".to_owned(), Reason::Unauthenticated, "one token only"),
+        ("token", secured.token("stranger"), Reason::PermissionDenied, "has no grant"),
+    ] {
+        secured.write(file, &content);
+        let failure = failure(append().await);
+        assert_eq!((failure.reason(), failure.outcome()), (reason, Outcome::NotAppended), "{failure:?}");
+        assert!(failure.message.contains(expected), "{expected}: {failure:?}");
+    }
+    secured.write("token", &secured.token("app"));
+    assert_eq!(append().await.unwrap().get_ref().first_index, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn token_rotation_fails_no_request() {
+    let secured = Secured::start(1, &[grant("app", &ALL)]).await;
+    let rotate = || {
+        let mut claims = claims("app");
+        claims["exp"] = (now() + 4).into();
+        secured.write("token", &secured.signer.sign(&claims).unwrap());
+    };
+    let _proxy = secured.proxy("app");
+    rotate();
+    let mut load = Load::start(&secured).await;
+    // A tunnel does not outlive its token, although its requests carry none.
+    let mut plain = plain_stream(&secured).await;
+    let rotating = async {
+        loop {
+            tokio::time::sleep(Duration::from_millis(200)).await;
+            rotate();
+        }
+    };
+    let running = async {
+        let end = now() + 9;
+        while now() < end {
+            load.advance(&secured).await;
+        }
+        load.verify(&secured).await;
+    };
+    tokio::select! {
+        () = rotating => {}
+        () = running => {}
+    }
+    plain.message().await.unwrap();
+    assert_eq!(failure(plain.message().await).reason(), Reason::TokenExpired);
+}
+
+/// `SYNOD_PROXY_KILLS` sets the number of kills.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn killed_proxies_and_members_lose_and_duplicate_nothing() {
+    let kills: usize = std::env::var("SYNOD_PROXY_KILLS").map_or(12, |kills| kills.parse().unwrap());
+    let mut secured = Secured::start(3, &[grant("app", &ALL)]).await;
+    let mut proxy = secured.proxy("app");
+    let mut load = Load::start(&secured).await;
+    for kill in 0..kills {
+        load.advance(&secured).await;
+        if kill % 2 == 0 {
+            proxy.kill().await.unwrap();
+            proxy = secured.spawn_proxy();
+        } else {
+            let member = &mut secured.cluster.members[kill / 2 % 3];
+            member.kill();
+            member.start();
+            member.ready().await;
+        }
+    }
+    load.verify(&secured).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "suite: process"]
+async fn clients_leave_a_member_without_a_leader() {
+    let secured = Secured::start(3, &[grant("app", &ALL)]).await;
+    let _proxy = secured.proxy("app");
+    secured.write_endpoint([0]);
+    let mut load = Load::start(&secured).await;
+    load.advance(&secured).await;
+    let mut plain = plain_stream(&secured).await;
+    secured.cluster.members[1..].iter().for_each(crate::common::Member::pause);
+    let ended = loop {
+        if let ended @ Err(_) = plain.message().await {
+            break failure(ended);
+        }
+    };
+    assert_eq!(ended.reason(), Reason::NoLeader);
+    // In the second pass it accepts again, since no member is better: reads that need no leader still work.
+    secured.proxied_client().tail(Consistency::Sequential).await.unwrap();
+    // A member that does not respond at all delays a connection, but does not prevent it.
+    secured.cluster.members[1].signal(Signal::CONT);
+    secured.write_endpoint(0..3);
+    for _ in 0..4 {
+        load.advance(&secured).await;
+    }
+    load.verify(&secured).await;
+}

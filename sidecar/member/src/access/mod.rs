@@ -1,0 +1,321 @@
+//! Authentication and authorization of remote clients (docs: remote-access.md).
+//!
+//! A client presents a JWT, which is verified locally against the keys of its issuer. The access file maps the token's
+//! issuer and subject to a grant. The file is reloaded while the member runs, and every check uses its current content.
+
+mod keys;
+mod policy;
+mod signer;
+mod token;
+
+pub(crate) use policy::{Grant, Permission};
+pub use signer::Signer;
+pub(crate) use token::fuzz as fuzz_token;
+
+use keys::KeySet;
+use parking_lot::Mutex;
+use policy::{AccessFile, Subject};
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use std::collections::HashMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+use synod_proto::v1::{Failure, Reason};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+/// Interval between checks of the access file.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
+/// Longest time for which a token counts as valid without being verified again.
+const MAX_TOKEN_LIFETIME: Duration = Duration::from_secs(365 * 24 * 3_600);
+/// Largest number of denials that are logged per second, so that a client cannot flood the log. All are counted.
+const MAX_LOGGED_DENIALS: u32 = 20;
+
+/// Counters of remote clients. The label `grant` is empty for a client that has none.
+#[derive(Clone, Debug, Default)]
+pub struct AccessMetrics {
+    /// Authorized requests, by grant.
+    pub requests: Family<[(&'static str, String); 1], Counter>,
+    /// Denied requests and tunnels, by grant and reason.
+    pub denials: Family<[(&'static str, String); 2], Counter>,
+    /// Failed attempts to fetch an issuer's keys.
+    pub key_fetch_failures: Counter,
+}
+
+/// What a verified token proves.
+#[derive(Debug)]
+pub(crate) struct Credential {
+    subject: Subject,
+    /// The `iss` that the issuer was configured with.
+    configured_issuer: Option<String>,
+    audience: String,
+    pub(crate) expires: Instant,
+}
+
+/// The access file, indexed for lookups. The default allows nothing.
+#[derive(Debug, Default)]
+struct Policy {
+    version: String,
+    audience: String,
+    issuers: Vec<Arc<KeySet>>,
+    grants: HashMap<Subject, Arc<Grant>>,
+    /// The grant of every client, if the member runs without authentication.
+    anonymous: Option<Arc<Grant>>,
+}
+
+impl Policy {
+    fn grant(&self, credential: &Credential) -> Option<&Arc<Grant>> {
+        let is_trusted = |keys: &Arc<KeySet>| {
+            keys.config.name == credential.subject.issuer
+                && keys.config.issuer == credential.configured_issuer
+        };
+        let is_current = credential.audience == self.audience && self.issuers.iter().any(is_trusted);
+        self.anonymous.as_ref().or_else(|| self.grants.get(&credential.subject).filter(|_| is_current))
+    }
+}
+
+/// The access control of one member.
+#[derive(Debug)]
+pub(crate) struct Access {
+    policy: watch::Sender<Arc<Policy>>,
+    metrics: AccessMetrics,
+    /// The start of the current second, and the denials logged in it.
+    logged_denials: Mutex<(Instant, u32)>,
+}
+
+impl Access {
+    /// Denies everything until [`Access::reload`] has loaded a file.
+    pub(crate) fn new(metrics: AccessMetrics) -> Access {
+        Access { policy: watch::Sender::default(), metrics, logged_denials: Mutex::new((Instant::now(), 0)) }
+    }
+
+    /// Gives every client all permissions, without a token.
+    pub(crate) fn allow_anonymous(&self) {
+        let anonymous = Some(Arc::new(Grant::anonymous()));
+        self.policy.send_replace(Arc::new(Policy { anonymous, ..Policy::default() }));
+    }
+
+    /// The `version` of the access file in use; empty if there is none.
+    pub(crate) fn version(&self) -> String {
+        self.policy.borrow().version.clone()
+    }
+
+    /// Verifies a bearer token.
+    ///
+    /// # Errors
+    /// `UNAUTHENTICATED`, or `KEYS_UNAVAILABLE` if the token may be signed by a key that this member has not fetched yet.
+    pub(crate) async fn authenticate(&self, token: Option<&[u8]>) -> Result<Credential, Box<Failure>> {
+        let policy = self.policy.borrow().clone();
+        let (subject, configured_issuer, lifetime) = match policy.anonymous {
+            Some(_) => (Subject::default(), None, MAX_TOKEN_LIFETIME),
+            None => {
+                let verified = token::verify(token, &policy.issuers, &policy.audience).await?;
+                let subject = Subject { issuer: verified.issuer.name.clone(), subject: verified.subject };
+                (subject, verified.issuer.issuer.clone(), verified.lifetime)
+            }
+        };
+        let expires = Instant::now() + lifetime.min(MAX_TOKEN_LIFETIME);
+        Ok(Credential { subject, configured_issuer, audience: policy.audience.clone(), expires })
+    }
+
+    /// The client that a credential identifies now.
+    ///
+    /// # Errors
+    /// `TOKEN_EXPIRED`, or `PERMISSION_DENIED` if it has no grant.
+    pub(crate) fn principal(
+        self: &Arc<Self>,
+        credential: Arc<Credential>,
+    ) -> Result<Principal, Box<Failure>> {
+        let grant = self.current_grant(&credential)?;
+        Ok(Principal { access: self.clone(), credential, grant })
+    }
+
+    fn current_grant(&self, credential: &Credential) -> Result<Arc<Grant>, Box<Failure>> {
+        if Instant::now() >= credential.expires {
+            return Err(token_expired().into());
+        }
+        self.policy.borrow().grant(credential).cloned().ok_or_else(|| {
+            let message = format!(
+                "{} has no grant for this log: add it to spec.access.grants; a new grant takes up to two minutes to arrive",
+                credential.subject
+            );
+            Failure::new(Reason::PermissionDenied, message).into()
+        })
+    }
+
+    /// Counts and logs a denial. Its message names the client, if that is known; it never contains the token.
+    pub(crate) fn record_denial(&self, grant: &str, request: &str, source: &str, failure: &Failure) {
+        let reason = failure.reason().word();
+        self.metrics
+            .denials
+            .get_or_create(&[("grant", grant.to_owned()), ("reason", reason.to_owned())])
+            .inc();
+        let mut logged = self.logged_denials.lock();
+        if logged.0.elapsed() >= Duration::from_secs(1) {
+            *logged = (Instant::now(), 0);
+        }
+        if logged.1 < MAX_LOGGED_DENIALS {
+            logged.1 += 1;
+            tracing::warn!(
+                grant,
+                request,
+                source,
+                reason,
+                detail = failure.message,
+                "denied a remote request"
+            );
+        }
+    }
+
+    /// Loads `content`, the bytes of the access file; `None`: the file does not exist, and nobody has access.
+    fn load(&self, content: Option<&[u8]>, cache_dir: &Path) -> Result<(), String> {
+        let Some(file) = content.map(AccessFile::parse).transpose()? else {
+            self.policy.send_replace(Arc::default());
+            return Ok(());
+        };
+        let previous = self.policy.borrow().clone();
+        let issuers = file.issuers.into_iter().map(|config| {
+            let unchanged = previous.issuers.iter().find(|keys| keys.config == config).cloned();
+            unchanged.unwrap_or_else(|| {
+                Arc::new(KeySet::open(config, cache_dir, self.metrics.key_fetch_failures.clone()))
+            })
+        });
+        let grants = file.grants.into_iter().map(Arc::new);
+        let grants = grants.flat_map(|grant| {
+            grant.subjects.clone().into_iter().map(move |subject| (subject, grant.clone()))
+        });
+        tracing::info!(version = file.version, "loaded the access file");
+        self.policy.send_replace(Arc::new(Policy {
+            version: file.version,
+            audience: file.audience,
+            issuers: issuers.collect(),
+            grants: grants.collect(),
+            anonymous: None,
+        }));
+        Ok(())
+    }
+
+    /// Loads the access file if it differs from `seen`, the previous result of reading it. An invalid file changes nothing.
+    pub(crate) async fn reload(self: &Arc<Self>, source: &mut AccessSource) {
+        let content = match tokio::fs::read(&source.file).await {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+            read => read.map(Some).map_err(|error| error.to_string()),
+        };
+        if source.seen.as_ref() == Some(&content) {
+            return;
+        }
+        source.seen = Some(content.clone());
+        let (access, cache_dir) = (self.clone(), source.cache_dir.clone());
+        let loaded = tokio::task::spawn_blocking(move || access.load(content?.as_deref(), &cache_dir)).await;
+        if let Ok(Err(error)) = loaded {
+            tracing::error!(file = %source.file.display(), error, "cannot load the access file; the previous grants stay in use");
+        }
+    }
+
+    /// Keeps the grants and the issuers' keys up to date. Never returns.
+    pub(crate) async fn watch(self: Arc<Self>, mut source: AccessSource) {
+        // Separate loops, so that an unreachable issuer does not delay a revocation.
+        let grants = async {
+            loop {
+                tokio::time::sleep(RELOAD_INTERVAL).await;
+                self.reload(&mut source).await;
+            }
+        };
+        let keys = async {
+            loop {
+                let policy = self.policy.borrow().clone();
+                futures::future::join_all(policy.issuers.iter().map(|keys| keys.refresh_if_due())).await;
+                tokio::time::sleep(RELOAD_INTERVAL).await;
+            }
+        };
+        tokio::join!(grants, keys);
+    }
+}
+
+/// Where the grants come from.
+#[derive(Debug)]
+pub(crate) struct AccessSource {
+    file: PathBuf,
+    /// Where the issuers' keys are cached, so that a member can restart while an issuer is down.
+    cache_dir: PathBuf,
+    seen: Option<Result<Option<Vec<u8>>, String>>,
+}
+
+impl AccessSource {
+    pub(crate) fn new(file: &Path, data_dir: &Path) -> AccessSource {
+        AccessSource { file: file.to_owned(), cache_dir: data_dir.join("jwks"), seen: None }
+    }
+}
+
+/// The retryable error that ends requests when their token expires.
+pub(crate) fn token_expired() -> Failure {
+    Failure::new(
+        Reason::TokenExpired,
+        "the token of this request or connection expires: retry with a current one",
+    )
+}
+
+/// An authenticated remote client, and the grant that it had when its request began.
+#[derive(Clone, Debug)]
+pub(crate) struct Principal {
+    access: Arc<Access>,
+    pub(crate) credential: Arc<Credential>,
+    pub(crate) grant: Arc<Grant>,
+}
+
+impl Principal {
+    /// Checks the token's expiry and the current grants. `None` needs a grant, but no particular permission.
+    pub(crate) fn check(&self, permission: Option<Permission>) -> Result<(), Box<Failure>> {
+        let grant = self.access.current_grant(&self.credential)?;
+        match permission {
+            // Keys, sessions and quotas are scoped by the grant, so a request cannot move to another one.
+            _ if grant.name != self.grant.name => {
+                Err(self.denial("was moved to another grant: send the request again"))
+            }
+            Some(permission) if !grant.allow.contains(&permission) => {
+                Err(self
+                    .denial(&format!("lacks the permission `{permission}`: add it to the grant's `allow`")))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// As [`Principal::check`], and records a denial of `request`.
+    pub(crate) fn require(&self, request: &str, permission: Option<Permission>) -> Result<(), Box<Failure>> {
+        self.check(permission).inspect_err(|failure| self.record(request, failure))
+    }
+
+    /// Denies `request` and records that. `why` continues a sentence that begins with the client's name.
+    pub(crate) fn deny(&self, request: &str, why: &str) -> Box<Failure> {
+        let failure = self.denial(why);
+        self.record(request, &failure);
+        failure
+    }
+
+    fn denial(&self, why: &str) -> Box<Failure> {
+        let message = format!("{} (grant {}) {why}", self.credential.subject, self.grant.name);
+        Failure::new(Reason::PermissionDenied, message).into()
+    }
+
+    fn record(&self, request: &str, failure: &Failure) {
+        self.access.record_denial(&self.grant.name, request, &self.credential.subject.subject, failure);
+    }
+
+    /// Counts an authorized request.
+    pub(crate) fn count_request(&self) {
+        self.access.metrics.requests.get_or_create(&[("grant", self.grant.name.clone())]).inc();
+    }
+
+    /// Resolves with the reason as soon as [`Principal::check`] fails.
+    pub(crate) async fn revoked(self, permission: Option<Permission>) -> Box<Failure> {
+        let mut policy = self.access.policy.subscribe();
+        loop {
+            if let Err(failure) = self.check(permission) {
+                return failure;
+            }
+            // `self` keeps the sender alive.
+            drop(tokio::time::timeout_at(self.credential.expires, policy.changed()).await);
+        }
+    }
+}

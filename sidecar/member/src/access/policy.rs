@@ -1,0 +1,201 @@
+//! The access file: issuers and grants, as JSON (docs: remote-access.md, "The access file").
+//!
+//! Unknown fields are errors: one from a later version may be a restriction, which must not be ignored.
+
+use serde::Deserialize;
+use std::collections::{BTreeSet, HashSet};
+use std::fmt;
+use std::path::PathBuf;
+
+/// Largest number of grants.
+const MAX_GRANTS: usize = 256;
+/// Largest number of issuers.
+const MAX_ISSUERS: usize = 16;
+/// Longest name of a grant, in bytes.
+const MAX_NAME_BYTES: usize = 63;
+
+/// What a grant can allow.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, strum::Display)]
+#[serde(rename_all = "lowercase")]
+#[strum(serialize_all = "lowercase")]
+pub(crate) enum Permission {
+    /// Entries, checkpoints and the status.
+    Read,
+    /// Appends and sessions.
+    Append,
+    /// The grant's own consumers.
+    Consume,
+    /// Saving checkpoints. It is separate because a checkpoint replaces the application's state and lets the log be trimmed.
+    Checkpoint,
+}
+
+/// An identity: the `sub` of a token, and the name of its issuer in the file.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Subject {
+    pub(super) issuer: String,
+    pub(super) subject: String,
+}
+
+impl fmt::Display for Subject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.issuer.is_empty() {
+            true => f.write_str("an anonymous client"),
+            false => write!(f, "{:?} of issuer {}", self.subject, self.issuer),
+        }
+    }
+}
+
+/// The permissions of some subjects.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub(crate) struct Grant {
+    /// Scopes idempotency keys, sessions, consumers and quotas.
+    pub(crate) name: String,
+    pub(super) subjects: Vec<Subject>,
+    pub(crate) allow: BTreeSet<Permission>,
+    /// Whether `consume` covers every consumer, and not only those named `NAME/...`.
+    #[serde(default)]
+    all_consumers: bool,
+}
+
+impl Grant {
+    pub(super) fn anonymous() -> Grant {
+        let allow =
+            [Permission::Read, Permission::Append, Permission::Consume, Permission::Checkpoint].into();
+        Grant { name: "anonymous".to_owned(), subjects: Vec::new(), allow, all_consumers: true }
+    }
+
+    /// Whether the consumer with this name belongs to the grant.
+    pub(crate) fn owns_consumer(&self, name: &str) -> bool {
+        self.all_consumers || name.strip_prefix(&self.name).is_some_and(|rest| rest.starts_with('/'))
+    }
+}
+
+/// A trusted issuer of tokens, and where its keys are.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields, rename_all = "camelCase")]
+pub(super) struct Issuer {
+    /// The name by which grants refer to it.
+    pub(super) name: String,
+    /// The `iss` of its tokens; by default that of the token in `token_file`.
+    pub(super) issuer: Option<String>,
+    /// The HTTPS address of its JWKS. Without this and `jwks_file`, OpenID Connect discovery at `issuer` finds it.
+    pub(super) jwks_url: Option<String>,
+    /// A file with its JWKS.
+    pub(super) jwks_file: Option<PathBuf>,
+    /// A file with the CAs of its server. Without this and `ca_bundle`, the public CAs are trusted.
+    pub(super) ca_file: Option<PathBuf>,
+    /// The same in the access file itself, as PEM.
+    pub(super) ca_bundle: Option<String>,
+    /// A file with the bearer token for `jwks_url`.
+    pub(super) token_file: Option<PathBuf>,
+}
+
+/// The content of the file.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct AccessFile {
+    /// Any text; the status reports it.
+    pub(super) version: String,
+    /// What the `aud` of a token must contain.
+    pub(super) audience: String,
+    pub(super) issuers: Vec<Issuer>,
+    pub(super) grants: Vec<Grant>,
+}
+
+impl AccessFile {
+    /// Parses and validates a file. The error says what to change.
+    pub(super) fn parse(bytes: &[u8]) -> Result<AccessFile, String> {
+        let file: AccessFile = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
+        if file.audience.is_empty() {
+            return Err("audience is empty: tokens for any service would be accepted".to_owned());
+        }
+        if file.grants.len() > MAX_GRANTS || file.issuers.len() > MAX_ISSUERS {
+            return Err(format!("at most {MAX_GRANTS} grants and {MAX_ISSUERS} issuers are allowed"));
+        }
+        let issuers = unique_names("issuer", file.issuers.iter().map(|issuer| issuer.name.as_str()))?;
+        unique_names("grant", file.grants.iter().map(|grant| grant.name.as_str()))?;
+        for Issuer { name, issuer, jwks_url, token_file, .. } in &file.issuers {
+            if issuer.is_none() && token_file.is_none() {
+                return Err(format!("issuer {name} needs `issuer` or `tokenFile`"));
+            }
+            // A discovery document could otherwise send the token anywhere.
+            if token_file.is_some() && jwks_url.is_none() {
+                return Err(format!("issuer {name} has `tokenFile`, which needs `jwksUrl`"));
+            }
+        }
+        let mut subjects = HashSet::new();
+        for subject in file.grants.iter().flat_map(|grant| &grant.subjects) {
+            if !issuers.contains(subject.issuer.as_str()) {
+                return Err(format!("issuer {:?} of a grant is not among `issuers`", subject.issuer));
+            }
+            if !subjects.insert(subject) {
+                return Err(format!("{subject} is listed twice: a subject can have only one grant"));
+            }
+        }
+        Ok(file)
+    }
+}
+
+fn unique_names<'a>(kind: &str, names: impl Iterator<Item = &'a str>) -> Result<HashSet<&'a str>, String> {
+    let mut unique = HashSet::new();
+    for name in names {
+        let is_valid = name.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'));
+        if !is_valid || !(1..=MAX_NAME_BYTES).contains(&name.len()) {
+            return Err(format!(
+                "{kind} name {name:?} must have 1 to {MAX_NAME_BYTES} characters of a-z, 0-9 and '-'"
+            ));
+        }
+        if !unique.insert(name) {
+            return Err(format!("there are two {kind}s named {name}"));
+        }
+    }
+    Ok(unique)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::{Value, json};
+
+    fn valid() -> Value {
+        json!({
+            "version": "1",
+            "audience": "synod.dev/prod/shop",
+            "issuers": [{"name": "corp", "issuer": "https://id.example"}],
+            "grants": [
+                {"name": "bill", "subjects": [{"issuer": "corp", "subject": "a"}], "allow": ["consume"]},
+                {"name": "billing", "subjects": [{"issuer": "corp", "subject": "b"}], "allow": ["consume"]},
+            ],
+        })
+    }
+
+    #[test]
+    fn consumer_prefix_ends_at_the_slash() {
+        let file = AccessFile::parse(valid().to_string().as_bytes()).unwrap();
+        let owned =
+            ["bill/x", "billing/x", "bill", "x/bill/", ""].map(|name| file.grants[0].owns_consumer(name));
+        assert_eq!(owned, [true, false, false, false, false]);
+    }
+
+    #[test]
+    fn invalid_files_are_rejected() {
+        for (pointer, value, expected) in [
+            ("/audience", json!(""), "audience is empty"),
+            ("/grants/1/name", json!("bill"), "two grants"),
+            ("/grants/1/name", json!("bill/x"), "characters of a-z"),
+            ("/grants/1/subjects/0/subject", json!("a"), "only one grant"),
+            ("/grants/1/subjects/0/issuer", json!("other"), "not among"),
+            ("/grants/1/allow/0", json!("admin"), "unknown variant"),
+            ("/issuers/0", json!({"name": "corp"}), "needs `issuer`"),
+            ("/issuers/0", json!({"name": "corp", "tokenFile": "/t"}), "needs `jwksUrl`"),
+            ("/issuers/0", json!({"name": "corp", "issuer": "x", "only": 1}), "unknown field"),
+        ] {
+            let mut file = valid();
+            *file.pointer_mut(pointer).unwrap() = value;
+            let error = AccessFile::parse(file.to_string().as_bytes()).unwrap_err();
+            assert!(error.contains(expected), "{pointer}: {error}");
+        }
+    }
+}

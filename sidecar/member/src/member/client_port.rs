@@ -1,0 +1,57 @@
+//! Opens the port for remote clients.
+
+use super::{Member, Services, StartError};
+use crate::access::AccessSource;
+use crate::connections::{self, Budgets, HttpApi, Incoming, ServeOptions};
+use crate::server::client_port::{enforce, gates};
+use crate::server::metric_labels::observer;
+use crate::server::{failure, listen};
+use crate::tls::Tls;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use tonic::service::Routes;
+use tracing::Instrument;
+
+/// Settings of the port for remote clients. It uses TLS if the member has certificates.
+#[derive(Clone, Debug)]
+pub struct ClientPort {
+    /// The listen address.
+    pub address: SocketAddr,
+    /// The file with issuers and grants; `None`: every client has all permissions, without a token.
+    pub access_file: Option<PathBuf>,
+}
+
+impl Member {
+    /// Serves the client API, and nothing else, on the client port if there is one.
+    pub(super) async fn serve_client_port(
+        &mut self,
+        routes: Routes,
+        http_api: HttpApi,
+        tls: Option<Tls>,
+        services: &Services,
+    ) -> Result<(), StartError> {
+        let Some(ClientPort { address, access_file }) = &self.config.client_port else { return Ok(()) };
+        let (shared, access) = (self.shared.clone(), self.shared.access().clone());
+        if let Some(file) = access_file {
+            let mut source = AccessSource::new(file, &self.config.data_dir);
+            access.reload(&mut source).await;
+            self.tasks.push(tokio::spawn(access.watch(source).in_current_span()));
+        } else {
+            access.allow_anonymous();
+        }
+        let incoming =
+            Incoming::for_clients(listen::tcp(*address).await?, services.listener_limits.client, tls);
+        let options = ServeOptions {
+            // Not the sockets' budgets, so that remote clients cannot starve the member's own pod.
+            budgets: Budgets::new(failure::rejection_status, &services.socket_metrics),
+            allowed: Vec::new(),
+            http_api: Some(HttpApi { routes: enforce(http_api.routes, true), ..http_api }),
+            observer: observer(&services.requests),
+            gates: Some(gates(shared.clone())),
+        };
+        self.servers.push(tokio::spawn(async move {
+            connections::serve(enforce(routes, false), incoming, options, shared.stopped()).await;
+        }));
+        Ok(())
+    }
+}
