@@ -33,7 +33,7 @@ const MASKED: &[&str] = &[
 ];
 
 /// Traces of past events that only rules outside the search read. The incarnation of a member, and what peers
-/// remember of it, must not be listed: a start that waits forevery voter may depend on a write of one.
+/// remember of it, must not be listed: a start that waits for every voter may depend on a write of one.
 const TRACES: &[&str] = &[
     // A timer.
     "waiting_since",

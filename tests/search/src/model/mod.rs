@@ -207,7 +207,7 @@ impl Model {
         }
         let number = |depth| self.cache.number(member.print(depth));
         let Reductions { traces, quiet, .. } = self.bounds.reductions;
-        // Its own votes under its current ballot: it votes foreverything that it proposes.
+        // Its own votes under its current ballot: it votes for everything that it proposes.
         let own = facts.votes.iter().filter(|((_, under), _)| Some(*under) == facts.proposes);
         let spent = own.clone().any(|((slot, _), _)| slot.0 >= self.bounds.slots);
         let starts = |value: &Bytes| match Value::decode(value.clone()) {

@@ -137,7 +137,7 @@ impl Director {
         members.into_iter().try_for_each(|id| self.space_action(id, action.clone()))
     }
 
-    /// Whether there is a leader, and `holds` forevery active member of its configuration.
+    /// Whether there is a leader, and `holds` for every active member of its configuration.
     fn all_members(&self, holds: impl Fn(MemberId) -> bool) -> bool {
         let is_active =
             |id: &MemberId| self.world.node(*id).is_some_and(|n| *n.member_state() == MemberState::Active);
