@@ -47,7 +47,8 @@
 //!
 //! # Completed searches
 //!
-//! Number of states. With `quiet` the order of the search changes it by a few in ten thousand, because
+//! Number of states. These were counted before members recorded a peer's incarnation with its first message, which
+//! about doubles them: one round each with one crash now has 123,552. With `quiet` the order of the search changes it by a few in ten thousand, because
 //! members that count as equal may differ above the bound.
 //!
 //! | case | without reductions | with them |

@@ -12,8 +12,8 @@ use synod_paxos::messages::{Counters, PreVote, PreVoteReply, ViewId};
 use synod_paxos::status::Role;
 use synod_paxos::value::{Append, Operation};
 use synod_paxos::{
-    AdminCommand, Ballot, ClusterId, DurableState, Incoming, Input, Instant, MemberId, Message, Node, Output,
-    RequestId, Row, Slot, Storage, Write, WriteBatch, WriteCounter,
+    AdminCommand, Ballot, ClusterId, DurableState, Incarnation, Incoming, Input, Instant, MemberId, Message,
+    Node, Output, RequestId, Row, Slot, Storage, Write, WriteBatch, WriteCounter,
 };
 
 /// The cluster of every search.
@@ -171,6 +171,8 @@ pub struct Member {
     now: Instant,
     boots: u64,
     requests: u64,
+    /// The newest incarnation with which each peer has sent a Hello or a Welcome.
+    incarnations: BTreeMap<MemberId, Incarnation>,
     /// Messages that were sent since this was last emptied.
     pub sent: Vec<Incoming>,
 }
@@ -191,6 +193,7 @@ impl Member {
             now: Instant(0),
             boots: 0,
             requests: 0,
+            incarnations: BTreeMap::new(),
             sent: Vec::new(),
         };
         let mut events = Vec::new();
@@ -211,7 +214,10 @@ impl Member {
             Event::Connected(peer) => self.input(Input::PeerConnected(*peer)),
             Event::Message(mail) => {
                 let mut incoming = mail.incoming().clone();
-                if !matches!(incoming.message, Message::Hello(_) | Message::Welcome(_)) {
+                if matches!(incoming.message, Message::Hello(_) | Message::Welcome(_)) {
+                    let newest = self.incarnations.entry(incoming.from).or_default();
+                    *newest = incoming.counters.incarnation.max(*newest);
+                } else {
                     incoming.counters = self.known_counters(incoming.from);
                 }
                 self.input(Input::Message(incoming));
@@ -290,11 +296,13 @@ impl Member {
         }
     }
 
-    /// Returns the newest known incarnation of a peer, since a response of an earlier one would be dropped.
+    /// Returns the newest known incarnation of a peer, since a message of an earlier one would be dropped. The core's
+    /// status does not have it: a handshake alone does not make the core remember a peer.
     fn known_counters(&self, peer: MemberId) -> Counters {
-        let status = self.node.status(self.now);
-        let cache = status.peers.iter().find(|p| p.member == peer);
-        cache.map(|p| Counters { incarnation: p.incarnation, ..Counters::default() }).unwrap_or_default()
+        Counters {
+            incarnation: self.incarnations.get(&peer).copied().unwrap_or_default(),
+            ..Counters::default()
+        }
     }
 
     fn input(&mut self, input: Input) {
@@ -347,6 +355,7 @@ impl Member {
         let mut print = Fingerprint::to(depth);
         print.masked(&self.node);
         print.masked(&self.disk.state);
+        print.masked(&self.incarnations);
         for row in self.disk.state.rows.values() {
             print.masked(row);
             print.bytes(&row.value);
