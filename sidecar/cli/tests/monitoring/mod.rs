@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::process::Command;
 
-use crate::common::ca::Ca;
-use crate::common::{Cluster, free_address};
+use crate::common::free_address;
+use crate::remote::{Secured, entry, grant, with_token};
 use live::{Prometheus, dashboard, document, get, metrics_in, programs, root};
 use synod_client::AppendOptions;
 
@@ -66,18 +66,15 @@ fn the_dashboard_shows_what_the_guide_names() {
     assert!(named.len() > 30 && hidden.is_empty(), "{hidden:?} of {}", named.len());
 }
 
-/// A member with everything that has metrics: certificates, calls that end well and badly, and a consumer.
+/// A member with everything that has metrics: certificates, requests that succeed and fail, a consumer, and a remote client.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "suite: process"]
 async fn a_member_exports_what_the_page_the_alerts_and_the_dashboard_name() {
-    let (ca, dir) = (Ca::new("aaaa"), tempfile::tempdir().unwrap());
-    let cluster = Cluster::prepared(1, |member| {
-        ca.write(dir.path(), &member.name);
-        member.extra.push(format!("--tls-dir={}", dir.path().display()));
-    })
-    .await;
-    cluster.form().await;
-    let member = &cluster.members[0];
+    let dir = tempfile::tempdir().unwrap();
+    let secured = Secured::start(1, &[grant("billing", &["append"])]).await;
+    secured.log().append(with_token(&secured.token("billing"), entry("remote"))).await.unwrap();
+    secured.denial("invalid").await;
+    let member = &secured.cluster.members[0];
     let client = member.client();
     client.consumers().register("billing").await.unwrap();
     let address = free_address();

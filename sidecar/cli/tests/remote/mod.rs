@@ -34,11 +34,11 @@ fn claims(subject: &str) -> Value {
 }
 
 /// A grant for the subject of the same name.
-fn grant(name: &str, allow: &[&str]) -> Value {
+pub(crate) fn grant(name: &str, allow: &[&str]) -> Value {
     json!({"name": name, "subjects": [{"issuer": "test", "subject": name}], "allow": allow})
 }
 
-fn with_token<T>(token: &str, message: T) -> Request<T> {
+pub(crate) fn with_token<T>(token: &str, message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.metadata_mut().insert("authorization", format!("Bearer {token}").parse().unwrap());
     request
@@ -49,13 +49,13 @@ fn failure<T: std::fmt::Debug>(result: Result<T, Status>) -> Failure {
     Failure::from_status(&status).unwrap_or_else(|| panic!("no reason: {status:?}"))
 }
 
-fn entry(payload: &'static str) -> AppendRequest {
+pub(crate) fn entry(payload: &'static str) -> AppendRequest {
     AppendRequest { entries: vec![payload.into()], ..AppendRequest::default() }
 }
 
 /// A cluster whose members have client ports with TLS and tokens.
-struct Secured {
-    cluster: Cluster,
+pub(crate) struct Secured {
+    pub(crate) cluster: Cluster,
     ports: Vec<SocketAddr>,
     ca: Ca,
     signer: Signer,
@@ -63,7 +63,7 @@ struct Secured {
 }
 
 impl Secured {
-    async fn start(count: usize, grants: &[Value]) -> Secured {
+    pub(crate) async fn start(count: usize, grants: &[Value]) -> Secured {
         let (mut ca, mut ports, signer) = (Ca::new("remote"), Vec::new(), Signer::generate().unwrap());
         let cluster = Cluster::prepared(count, |member| {
             let (dir, port) = (member.data_dir.parent().unwrap(), free_address());
@@ -113,7 +113,7 @@ impl Secured {
         }
     }
 
-    fn token(&self, subject: &str) -> String {
+    pub(crate) fn token(&self, subject: &str) -> String {
         self.signer.sign(&claims(subject)).unwrap()
     }
 
@@ -127,12 +127,12 @@ impl Secured {
             .connect_lazy()
     }
 
-    fn log(&self) -> LogClient<Channel> {
+    pub(crate) fn log(&self) -> LogClient<Channel> {
         LogClient::new(self.channel())
     }
 
     /// The reason for which an append with this token fails.
-    async fn denial(&self, token: &str) -> Reason {
+    pub(crate) async fn denial(&self, token: &str) -> Reason {
         failure(self.log().append(with_token(token, entry("denied"))).await).reason()
     }
 
