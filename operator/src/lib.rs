@@ -34,13 +34,11 @@ pub mod crd;
 pub mod dereference;
 pub mod election;
 pub mod error;
-#[cfg(any(test, feature = "mutants"))]
-pub mod fake_api;
+
 pub mod http;
 pub mod installation;
 mod lock;
-#[cfg(test)]
-mod looped;
+
 pub mod manifests;
 pub mod members;
 pub mod metrics;

@@ -151,7 +151,7 @@ pub struct PvcTemplate {
 }
 
 /// The StatefulSet.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct SetFacts {
     /// Its UID.
     pub uid: String,

@@ -353,7 +353,7 @@ mod tests {
     /// What members showed about an older CA says nothing about the newest one.
     #[test]
     fn members_are_judged_by_the_newest_ca_only() {
-        let world = crate::plan::tests::world::World::formed(3);
+        let world = crate::plan::tests::fixture::World::formed(3);
         let (old, new) = (ca(), ca());
         let pair = || crate::tls::Pair { certificate: String::new(), key: String::new() };
         let asked = |ca: &String| {

@@ -1,6 +1,8 @@
 //! The API server: objects by path, versions and generations, preconditions, as much of server-side apply as
 //! one field manager beside manual edits needs, graceful deletion, and evictions that respect the budget.
 
+pub mod patch;
+
 use std::collections::BTreeMap;
 use std::ops::{Bound, Deref};
 use std::sync::{Arc, OnceLock};
@@ -8,7 +10,8 @@ use std::sync::{Arc, OnceLock};
 use kube::api::ObjectMeta;
 use serde_json::{Value, json};
 use synod_operator::build::content_hash;
-use synod_operator::fake_api::{
+
+use patch::{
     begin, check_strategy, check_version, goes_with, is_held, lay_over, merge_patch, note_creation, split,
     takes_over,
 };

@@ -5,16 +5,17 @@ mod disks;
 mod profile;
 
 use serde_json::{Value, json};
-use synod_operator::fake_api::merge_patch;
+
 use synod_operator::names::MemberId;
 
+use crate::api::patch::merge_patch;
 use crate::api::{CLUSTER, CONFIG_MAP, PODS, SET};
 use crate::faults::Fault;
 use crate::rules::Rules;
 use crate::world::{World, uid};
 
 pub use advice::follow_advice;
-pub use disks::BY_HAND;
+pub use disks::{BY_HAND, declare};
 use disks::{going, members_on};
 use profile::template;
 pub use profile::{Profile, first_spec, manners};

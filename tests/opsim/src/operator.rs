@@ -38,10 +38,8 @@ pub enum Call {
     Api(Request, oneshot::Sender<Result<(u16, Vec<u8>), String>>),
     /// To a member.
     Ask {
-        /// The pod in which the operator expects the member.
-        pod: String,
-        /// The address that it dials.
-        ip: String,
+        /// The pod, its address, and the credentials.
+        target: Box<Target>,
         /// The request.
         ask: MemberRequest,
         /// Receives the answer.
@@ -88,8 +86,8 @@ impl Members for Given {
         ask: MemberRequest,
     ) -> BoxFuture<'a, Result<MemberResponse, MemberError>> {
         let (reply, answer) = oneshot::channel();
-        let (pod, ip) = (target.pod.clone(), target.ip.clone());
-        lock(&self.queue).push_back(Call::Ask { pod, ip, ask, reply });
+
+        lock(&self.queue).push_back(Call::Ask { target: Box::new(target.clone()), ask, reply });
         Box::pin(async move { answer.await.unwrap_or(Err(MemberError::Malformed("cut off".into()))) })
     }
 }
@@ -206,6 +204,14 @@ impl Operator {
         self.reconcile =
             Some(Box::pin(async move { reconcile(&context, crate::api::NAMESPACE, "demo").await }));
         (self.seen, self.due, self.again) = (Some(seen), None, false);
+    }
+
+    /// Starts a reconcile of a PaxosRecovery.
+    pub fn begin_recovery(&mut self, name: &'static str) {
+        let context = Arc::clone(&self.context);
+        self.reconcile = Some(Box::pin(async move {
+            synod_operator::recovery::reconcile(&context, crate::api::NAMESPACE, name).await
+        }));
     }
 
     /// Continues the reconcile until its next call or its end.

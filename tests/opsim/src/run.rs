@@ -4,14 +4,15 @@
 mod incidents;
 mod peace;
 mod policies;
+mod scenario;
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use synod_operator::fake_api::rejection;
 use synod_operator::members::{MemberError, MemberRequest};
 use synod_sim::random::Random;
 
+use crate::api::patch::rejection;
 use crate::api::{CLUSTER, Objects, Request, Server};
 use crate::director::{self, Director, Profile};
 use crate::faults::{Fault, FaultCounts};
@@ -20,6 +21,8 @@ use crate::operator::{Call, Clock, Operator, Seen, Turn};
 use crate::rules::{Rules, Violation};
 use crate::trace::{Trace, short, shown};
 use crate::world::World;
+
+pub use scenario::Scenario;
 
 /// Number of caches that are kept, one per second.
 const CACHES: usize = 12;
@@ -63,11 +66,13 @@ struct Run {
 
 /// Runs a seed. With `keep`, its trace is kept for reading.
 pub fn run(seed: u64, keep: bool) -> Outcome {
-    let runtime = tokio::runtime::Builder::new_current_thread().build();
-    match runtime {
-        Ok(runtime) => runtime.block_on(live(seed, keep)),
-        Err(error) => unreachable!("a runtime of one thread needs nothing: {error}"),
-    }
+    runtime().block_on(live(seed, keep))
+}
+
+fn runtime() -> tokio::runtime::Runtime {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
+    runtime
+        .unwrap_or_else(|error| unreachable!("a single-threaded runtime without I/O always starts: {error}"))
 }
 
 async fn live(seed: u64, keep: bool) -> Outcome {
@@ -81,24 +86,12 @@ async fn live(seed: u64, keep: bool) -> Outcome {
     world.members.takes_force = millis(force);
     world.members.takes_retirement = millis(retirement);
     world.members.takes_catch_up = millis(catch_up);
-    let clock = Arc::new(Mutex::new(Clock { now: world.now, ids: 0 }));
+
     let mut trace = Trace::new(keep, world.now);
     trace.line(world.now, || format!("seed {seed}: {profile:?} {manners:?} {spec}"));
     world.make_cluster(spec);
     let start = world.now;
-    let mut run = Run {
-        operators: (0..profile.operators).map(|_| Operator::new(&clock, &world.server, start)).collect(),
-        rules: Rules::since(start),
-        director: Director::new(profile),
-        caches: VecDeque::new(),
-        chaos: true,
-        calls: 0,
-        looks: 0,
-        next_tick: start,
-        world,
-        clock,
-        trace,
-    };
+    let mut run = Run::new(world, profile, trace);
     run.live_until(start + profile.seconds * 1_000, false).await;
     run.chaos = false;
     let mut destroyed = false;
@@ -129,6 +122,25 @@ async fn live(seed: u64, keep: bool) -> Outcome {
 }
 
 impl Run {
+    fn new(world: World, profile: Profile, trace: Trace) -> Run {
+        let clock = Arc::new(Mutex::new(Clock { now: world.now, ids: 0 }));
+        Run {
+            operators: (0..profile.operators)
+                .map(|_| Operator::new(&clock, &world.server, world.now))
+                .collect(),
+            rules: Rules::since(world.now),
+            director: Director::new(profile),
+            caches: VecDeque::new(),
+            chaos: true,
+            calls: 0,
+            looks: 0,
+            next_tick: world.now,
+            world,
+            clock,
+            trace,
+        }
+    }
+
     /// Continues until `end`, or until a rule is broken; with `whole`, until everything matches the spec.
     async fn live_until(&mut self, end: i64, whole: bool) {
         while self.world.now < end && self.rules.broken.is_none() {
@@ -323,10 +335,10 @@ impl Run {
                 let answer = if lost { Err("the connection was cut".to_owned()) } else { Ok(answer) };
                 let _ = reply.send(answer);
             }
-            Call::Ask { pod, ip, ask, reply } => {
-                let answer = self.ask(i, &seen, &pod, &ip, &ask);
+            Call::Ask { target, ask, reply } => {
+                let answer = self.ask(i, &seen, &target.pod, &target.ip, &ask);
                 let answer = match lost {
-                    true => Err(MemberError::Unreachable { address: pod, why: "cut".into() }),
+                    true => Err(MemberError::Unreachable { address: target.pod, why: "cut".into() }),
                     false => answer,
                 };
                 let _ = reply.send(answer);

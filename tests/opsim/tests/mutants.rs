@@ -17,7 +17,7 @@ const OPERATOR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../operator");
 enum Check {
     /// A seed of the simulator.
     Seed(u64),
-    /// A unit test of the operator, by its full name.
+    /// A unit test of the operator or a scenario, by its full name.
     Test(&'static str),
 }
 
@@ -77,7 +77,8 @@ fn code(folder: &Path) -> String {
 
 #[test]
 fn every_mutant_has_one_row_and_a_hook() {
-    let (table, code) = (table(), code(&Path::new(OPERATOR).join("src")));
+    let (table, operator) = (table(), Path::new(OPERATOR));
+    let code = code(&operator.join("src")) + &code(&operator.join("../tests/opsim/tests/scenarios"));
     for mutant in Mutant::ALL {
         let rows = table.iter().filter(|row| row.mutant == *mutant).count();
         assert_eq!(rows, 1, "rows of {} in mutants.txt: name one seed or test that kills it", mutant.name());
@@ -87,7 +88,7 @@ fn every_mutant_has_one_row_and_a_hook() {
     for row in &table {
         if let Check::Test(test) = row.check {
             let function = format!("fn {}()", test.rsplit("::").next().unwrap_or(test));
-            assert!(code.contains(&function), "mutants.txt names {test}, which the operator does not have");
+            assert!(code.contains(&function), "mutants.txt names {test}, which does not exist");
         }
     }
 }
@@ -122,7 +123,8 @@ fn failure(unit_tests: &Path, check: Check, mutant: Option<Mutant>) -> Option<&'
             guarded(seed).violation.map(|violation| violation.rule)
         }
         Check::Test(name) => {
-            let mut test = Command::new(unit_tests);
+            let this = std::env::current_exe().expect("the test executable has a path");
+            let mut test = Command::new(if name.starts_with("scenarios::") { &this } else { unit_tests });
             test.args(["--exact", name]).current_dir(OPERATOR).env_remove("SYNOD_MUTANT");
             test.envs(mutant.map(|mutant| ("SYNOD_MUTANT", mutant.name())));
             let output = test.output().expect("the unit tests start");

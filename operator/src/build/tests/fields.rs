@@ -10,7 +10,7 @@ use crate::crd::{
     AppNetworkPolicy, Budget, ClientService, CustomMetadata, PaxosCluster, PaxosClusterSpec, PodSecurity,
     Retention, Sidecar, TlsMode, Tracing, WhenDeleted,
 };
-use crate::plan::tests::world::{World, desired};
+use crate::plan::tests::fixture::{World, desired};
 
 type Change = fn(&mut PaxosClusterSpec);
 
@@ -18,7 +18,7 @@ type Change = fn(&mut PaxosClusterSpec);
 const ELSEWHERE: [(&str, &str); 6] = [
     ("storage.autoGrow.at", "volumes_grow_by_themselves_before_they_are_full"),
     ("storage.autoGrow.max", "volumes_grow_by_themselves_before_they_are_full"),
-    ("storage.whenScaled", "f3_seven_three_five_with_kept_disks_mints_new_ids"),
+    ("storage.whenScaled", "retained_disks_rejoin_with_new_ids"),
     ("storage.replaceLost.policy", "o4_manual_and_what_the_leader_hears_are_never_lost"),
     (
         "storage.replaceLost.after",
@@ -122,7 +122,7 @@ fn o25_no_field_of_the_schema_is_without_a_test() {
     let tested: BTreeSet<String> = tested.chain(ELSEWHERE.iter().map(|(f, _)| (*f).to_owned())).collect();
     assert_eq!(leaves, tested);
     let tests = [
-        include_str!("../../plan/tests/courses.rs"),
+        include_str!("../../../../tests/opsim/tests/scenarios/membership.rs"),
         include_str!("../../plan/tests/losses.rs"),
         include_str!("../../plan/tests/volumes.rs"),
         include_str!("../../status/tests/mod.rs"),

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::crd::{AppNetworkPolicy, ClientService, PaxosClusterSpec, PodSecurity, TlsMode};
-use crate::plan::tests::world::desired;
+use crate::plan::tests::fixture::desired;
 
 fn template(value: Value) -> impl FnOnce(&mut PaxosClusterSpec) {
     move |spec| spec.template = value.as_object().cloned()

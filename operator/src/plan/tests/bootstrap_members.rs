@@ -1,72 +1,45 @@
 //! Bootstrap members that are lost before the log is formed.
 
-use super::world::{World, desired};
+use super::fixture::{LOG, World};
 use crate::names::MemberId;
 use crate::observation::MemberState;
-use crate::plan::GateKind;
+use crate::plan::{GateKind, Step};
 
 /// O6: the disk of a bootstrap member is lost after the list was recorded and before all bootstrap members confirmed it.
 #[test]
-fn o6_a_bootstrap_member_lost_before_the_forming_is_noticed() {
-    for told in [0, 1, 2] {
-        let mut world = World::new(desired(3, |_| {}));
-        while world.o.status.bootstrap.is_none() {
-            world.steps(1);
+fn bootstrap_restarts_after_losing_a_minority() {
+    for (initialized, then) in [(0, "record 3 members"), (1, "renew 0"), (2, "renew 0")] {
+        let mut world = World::bootstrapping(3);
+        for ordinal in 0..initialized {
+            let report = world.report(ordinal);
+            (report.state, report.cluster) = (MemberState::Joining, Some(LOG));
         }
-        let first = world.o.status.cluster_id.clone().unwrap();
-        for ordinal in 0..told {
-            let report = world.o.reports.get_mut(&ordinal).unwrap();
-            (report.state, report.cluster) = (MemberState::Joining, Some(super::world::LOG));
-        }
-        let lost = world.o.reports[&2].member;
-        world.o.pvcs.remove(&2);
-        world.restart(2);
-        let fresh = super::world::report(MemberId(777), None);
-        world.o.reports.insert(2, fresh);
+        world.wipe(2);
         world.o.fresh_id = uuid::Uuid::from_u128(99);
-        world.settle();
-        let course = world.course();
-        assert_eq!(course.iter().filter(|s| s.starts_with("renew")).count(), told as usize, "{course:?}");
-        assert!(world.config().get(lost).is_none() && world.config().get(MemberId(777)).is_some());
-        assert_ne!(world.o.status.cluster_id.clone().unwrap(), first, "a new list has a new id");
-        assert_eq!(world.config().voters().count(), 3);
+        let step = world.next().step;
+        let Some(Step::RecordBootstrap { cluster, members, .. }) = step else { panic!("{step:?}") };
+        assert!(members.is_empty() && cluster != LOG, "the list is abandoned, and its id with it");
+        world.o.status.bootstrap.as_mut().unwrap().members.clear();
+        assert_eq!(world.step(), then);
     }
 }
 
 /// The same while volumes change places: the new disk is not where the lost one was. Found by the simulator's seed 4725.
 #[test]
-fn o6_a_bootstrap_member_is_lost_wherever_the_new_disk_is() {
-    let mut world = World::new(desired(3, |_| {}));
-    while world.o.status.bootstrap.is_none() {
-        world.steps(1);
-    }
-    let moved = world.o.reports[&2].clone();
-    world.o.reports.insert(0, moved);
-    world.o.reports.insert(2, super::world::report(MemberId(777), None));
-    world.o.fresh_id = uuid::Uuid::from_u128(99);
-    world.settle();
-    assert!(world.config().get(MemberId(777)).is_some(), "{:?}", world.taken);
-    assert_eq!(world.config().voters().count(), 3);
+fn bootstrap_restarts_when_the_new_disk_is_at_another_ordinal() {
+    let mut world = World::bootstrapping(3);
+    world.o.reports.insert(0, world.o.reports[&2].clone());
+    world.wipe(2);
+    assert_eq!(world.step(), "record 0 members");
 }
 
 /// Most bootstrap members are lost before the remaining one confirmed the list: they may have
 /// chosen entries without it.
 #[test]
-fn o6_most_bootstrap_members_lost_is_for_a_person_to_decide() {
+fn bootstrap_waits_for_the_user_after_losing_a_majority() {
     for (n, lost) in [(3, 1..3), (5, 2..5), (1, 0..1)] {
-        let mut world = World::new(desired(n, |_| {}));
-        while world.o.status.bootstrap.is_none() {
-            world.steps(1);
-        }
-        for ordinal in lost.clone() {
-            let fresh = super::world::report(MemberId(777 + u64::from(ordinal)), None);
-            world.o.reports.insert(ordinal, fresh);
-        }
-        world.o.fresh_id = uuid::Uuid::from_u128(99);
-        world.settle();
-        let course = world.course();
-        assert!(course.iter().all(|s| !s.starts_with("renew")), "{course:?}");
-        assert_eq!(course.iter().filter(|s| **s == "record").count(), 1, "{course:?}");
+        let mut world = World::bootstrapping(n);
+        lost.for_each(|ordinal| world.wipe(ordinal));
         let gate = world.next().gate.unwrap();
         assert_eq!(gate.kind, GateKind::BootstrapAgreement);
         assert!(gate.message.contains("bring their volumes back"), "{}", gate.message);
@@ -75,19 +48,13 @@ fn o6_most_bootstrap_members_lost_is_for_a_person_to_decide() {
 
 /// A bootstrap member is lost after others confirmed the list: the log may have entries, so no new one is formed.
 #[test]
-fn o6_once_anybody_confirmed_a_lost_bootstrap_member_is_replaced_like_any_member() {
+fn member_lost_after_confirmation_is_replaced() {
     let mut world = World::formed(3);
-    world.o.status.bootstrap = serde_json::from_value(serde_json::json!({ "members":
-        world.o.reports.iter().map(|(o, r)| serde_json::json!({
-            "pod": world.desired.name.pod(*o), "memberId": r.member.to_string(),
-        })).collect::<Vec<_>>()
-    }))
-    .unwrap();
-    let fresh = super::world::report(MemberId(777), None);
-    world.o.reports.insert(2, fresh);
-    world.settle();
-    assert_eq!(world.course(), ["confirm", "remove 2", "join 2", "add 2", "promote 2"]);
-    assert_eq!(world.o.status.cluster_id.as_deref(), Some(super::world::LOG.to_string().as_str()));
+    world.o.status.bootstrap.as_mut().unwrap().done = false;
+    world.wipe(2);
+    assert_eq!(world.step(), "confirm");
+    world.o.status.bootstrap.as_mut().unwrap().done = true;
+    assert_eq!(world.step(), "remove 2");
 }
 
 /// The same during an election: the other two may have chosen entries, so the bootstrap must not start again.
@@ -96,8 +63,37 @@ fn a_confirmed_bootstrap_is_not_restarted_while_there_is_no_leader() {
     let mut world = World::formed(3);
     world.o.status.bootstrap.as_mut().unwrap().done = false;
     world.o.reports.values_mut().for_each(|report| (report.leads, report.leader) = (false, None));
-    world.o.reports.insert(2, super::world::report(MemberId(777), None));
+    world.o.reports.insert(2, super::fixture::report(MemberId(777), None));
     let plan = world.next();
     assert_eq!(plan.step, None);
     assert_eq!(plan.gate.unwrap().kind, GateKind::PodsStarting);
+}
+
+#[test]
+fn pvcs_are_annotated_before_members_are_initialized() {
+    assert_eq!(World::empty(3).step(), "record 3 members");
+    let mut world = World::bootstrapping(3);
+    assert!(matches!(world.plan().step, Some(Step::Tighten { .. })));
+    assert_eq!(world.step(), "initialize [0, 1, 2]");
+    assert!(world.o.pvcs.values().all(|pvc| pvc.cluster == Some(LOG)));
+}
+
+/// The PaxosCluster is deleted and created again before any member was initialized.
+#[test]
+fn interrupted_bootstrap_resumes_from_pvc_annotations() {
+    let mut world = World::bootstrapping(3);
+    world.next();
+    world.o.status = Default::default();
+    assert_eq!(world.step(), "adopt");
+    world.o.status.cluster_id = Some(LOG.to_string());
+    assert_eq!(world.step(), "record 3 members");
+}
+
+#[test]
+fn corrected_image_reaches_pods_before_the_bootstrap() {
+    let mut world = World::empty(3);
+    (0..3).for_each(|ordinal| world.fail_pod(ordinal, crate::observation::TroubleKind::Image));
+    assert_eq!(world.gate(), Some(GateKind::PodsStarting));
+    world.new_revision("good");
+    assert_eq!(world.step(), "delete pod 0");
 }

@@ -1,6 +1,6 @@
 //! The disruption budget without a quorum. docs: decisions/0122.
 
-use super::world::World;
+use super::fixture::World;
 
 /// A pod that the budget does not count can be evicted freely, so the view of a partitioned leader must not decide.
 #[test]
@@ -8,7 +8,7 @@ fn without_a_healthy_quorum_the_budget_covers_every_voter_and_allows_nothing() {
     let mut world = World::formed(3);
     world.cut(2);
     world.next();
-    world.o.reports.get_mut(&0).unwrap().peers.iter_mut().for_each(|peer| peer.connected = false);
+    world.report(0).peers.iter_mut().for_each(|peer| peer.connected = false);
     world.next();
     assert!(world.o.pods.values().all(|pod| pod.counted));
     assert_eq!(world.o.budget, Some(3));

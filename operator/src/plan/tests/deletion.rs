@@ -1,6 +1,6 @@
 //! A PaxosCluster that is deleted, and what becomes of its volumes. docs: operator-rules.md, rule 14.
 
-use super::world::{World, desired};
+use super::fixture::World;
 use crate::crd::WhenDeleted;
 use crate::plan::{Plan, PvcChange, Step};
 
@@ -20,7 +20,7 @@ fn o1_pvcs_follow_when_deleted_once_the_cluster_is_being_deleted() {
     let states: [State; 5] = [
         ("hibernated", |w| {
             w.want(0);
-            w.settle();
+            w.scale(0);
         }),
         ("paused", |w| w.desired.spec.paused = true),
         ("without a quorum", |w| (0..3).for_each(|o| w.silence(o))),
@@ -29,10 +29,11 @@ fn o1_pvcs_follow_when_deleted_once_the_cluster_is_being_deleted() {
     ];
     for (what, bring) in states {
         for (decided, owned) in [(WhenDeleted::Retain, false), (WhenDeleted::Delete, true)] {
-            let mut world = World::new(desired(3, |s| s.storage.when_deleted = WhenDeleted::Delete));
+            let mut world = World::formed(3);
+            world.desired.spec.storage.when_deleted = WhenDeleted::Delete;
             assert_eq!(world.plan().finalizer, Some(true), "the deletion waits for the operator");
-            world.settle();
-            assert!(world.o.held && world.o.pvcs.values().all(|c| !c.owned));
+            assert_eq!(owning(&world.plan()), []);
+            world.o.held = true;
             bring(&mut world);
             world.o.deleting = true;
             world.desired.spec.storage.when_deleted = decided;
@@ -46,9 +47,9 @@ fn o1_pvcs_follow_when_deleted_once_the_cluster_is_being_deleted() {
 /// `kubectl delete --cascade=orphan`: the pods run on, and need their volumes.
 #[test]
 fn o1_pvcs_stay_with_pods_that_outlive_the_cluster() {
-    let mut world = World::new(desired(3, |s| s.storage.when_deleted = WhenDeleted::Delete));
-    world.settle();
-    (world.o.deleting, world.o.orphans) = (true, true);
+    let mut world = World::formed(3);
+    world.desired.spec.storage.when_deleted = WhenDeleted::Delete;
+    (world.o.held, world.o.deleting, world.o.orphans) = (true, true, true);
     let plan = world.plan();
     assert_eq!((owning(&plan), plan.finalizer), (Vec::new(), Some(false)));
 }
@@ -57,7 +58,7 @@ fn o1_pvcs_stay_with_pods_that_outlive_the_cluster() {
 #[test]
 fn o1_pvcs_that_have_an_owner_lose_it_until_the_deletion() {
     let mut world = World::formed(3);
-    world.o.pvcs.get_mut(&1).unwrap().owned = true;
+    world.pvc(1).owned = true;
     let plan = world.plan();
     assert_eq!((owning(&plan), plan.finalizer), (vec![(1, false)], None));
 }
@@ -65,9 +66,10 @@ fn o1_pvcs_that_have_an_owner_lose_it_until_the_deletion() {
 #[test]
 fn o1_retired_pvcs_follow_when_deleted_too() {
     let mut world = World::formed(3);
-    world.desired.spec.storage.when_scaled = crate::crd::WhenScaled::Retain;
-    world.want(1);
-    world.settle();
+    world.want(2);
+    world.deconfigure(2);
+    world.scale(2);
+    world.pvc(2).retired = Some("m".into());
     world.desired.spec.storage.when_deleted = WhenDeleted::Delete;
     world.o.deleting = true;
     assert_eq!(owning(&world.plan()), [(0, true), (1, true), (2, true)]);

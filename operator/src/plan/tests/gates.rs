@@ -1,26 +1,19 @@
 //! Cases in which nothing is done, and the reasons.
 
-use serde_json::json;
-
-use super::world::{LOG, World, desired, nothing, report};
+use super::fixture::{LOG, World, desired, nothing, report};
 use crate::names::{ClusterId, MemberId};
 use crate::observation::{Config, ConfigMember, MemberState, PvcFacts, Removed, Trouble, TroubleKind};
 use crate::plan::{GateKind, Step, plan};
 use crate::settings::{InForce, Settings};
-
-/// What the next plan waits for.
-pub(super) fn gate(world: &mut World) -> Option<GateKind> {
-    world.next().gate.map(|g| g.kind)
-}
 
 #[test]
 fn paused_and_deleting_do_nothing() {
     let mut world = World::formed(3);
     world.want(5);
     world.desired.spec.paused = true;
-    assert_eq!((gate(&mut world), world.next().step), (Some(GateKind::Paused), None));
+    assert_eq!(world.gate(), Some(GateKind::Paused));
     world.o.deleting = true;
-    assert_eq!((gate(&mut world), world.next().step), (Some(GateKind::Deleting), None));
+    assert_eq!(world.gate(), Some(GateKind::Deleting));
 }
 
 /// docs: operator-rules.md, rule 4, as a table: PVCs (ordinal, cluster, retired), whether the status names
@@ -74,14 +67,14 @@ fn rule_4_missing_voters_are_looked_for_on_kept_disks() {
     let mut world = World::formed(3);
     let kept = PvcFacts { volume: Some("pv".into()), retired: Some("m".into()), ..PvcFacts::default() };
     world.o.pvcs.insert(3, kept);
-    let first = world.o.reports.get_mut(&0).unwrap();
+    let first = world.report(0);
     (first.leads, first.leader, first.peers) = (false, None, Vec::new());
     world.o.reports.insert(1, report(MemberId(998), None));
     world.o.reports.insert(2, report(MemberId(999), None));
     assert_eq!(world.next().step, Some(Step::Scale { from: 3, to: 4 }));
     // A pod that does not answer may have one of them.
     world.silence(2);
-    assert_eq!((gate(&mut world), world.next().step), (Some(GateKind::QuorumLost), None));
+    assert_eq!(world.gate(), Some(GateKind::QuorumLost));
 }
 
 #[test]
@@ -104,9 +97,10 @@ fn rule_5_disks_of_several_clusters_stall() {
         let cluster = Some(ClusterId(u128::to_be_bytes(cluster)));
         o.pvcs.insert(ordinal, PvcFacts { member: Some(MemberId(1)), cluster, ..PvcFacts::default() });
     }
-    let mut world = World::new(desired(3, |_| {}));
-    world.o = o;
-    world.scale(3);
+    let mut world = World::empty(3);
+    for (ordinal, pvc) in o.pvcs {
+        world.report(ordinal).cluster = pvc.cluster;
+    }
     let end = world.next();
     assert_eq!(end.gate.map(|g| g.kind), Some(GateKind::ForeignDisks));
     assert_eq!(end.step, None);
@@ -120,17 +114,7 @@ fn rule_5_a_disk_with_a_life_is_never_initialised() {
         let empty = report(MemberId(500 + u64::from(ordinal)), None);
         world.o.reports.insert(ordinal, empty);
     }
-    for _ in 0..5 {
-        let plan = world.plan();
-        assert!(
-            !matches!(plan.step, Some(Step::Initialize { .. } | Step::RecordBootstrap { .. })),
-            "{plan:?}"
-        );
-        if let Some(step @ Step::Tighten { .. }) = &plan.step {
-            world.take(step, &plan);
-        }
-    }
-    assert_eq!(gate(&mut world), Some(GateKind::QuorumLost));
+    assert_eq!(world.gate(), Some(GateKind::QuorumLost));
 }
 
 /// A hibernated set already has a template: an invalid one in the spec must not keep it from waking.
@@ -138,8 +122,7 @@ fn rule_5_a_disk_with_a_life_is_never_initialised() {
 fn rule_12_a_fault_does_not_keep_a_sleeping_set_down() {
     use crate::validate::{Fault, Invalid, Part};
     let mut world = World::formed(3);
-    world.want(0);
-    world.settle();
+    world.scale(0);
     world.desired.faults.push(Fault { part: Part::Template, why: Invalid::Template("bad".into()) });
     world.want(3);
     assert_eq!(world.next().step, Some(Step::Scale { from: 0, to: 3 }));
@@ -173,10 +156,7 @@ fn f5_a_low_ordinal_that_does_not_start_holds_nobody_up() {
 /// know the list and the settings, so that they can start over. Found by the simulator's seed 20182.
 #[test]
 fn rule_5_an_interrupted_formation_goes_on_by_the_list_that_bootstrap_members_know() {
-    let mut world = World::new(desired(3, |_| {}));
-    while world.o.status.bootstrap.is_none() {
-        world.steps(1);
-    }
+    let mut world = World::bootstrapping(3);
     world.next();
     let told = Settings { leases: true, ..world.desired.settings };
     let list: Vec<(u32, MemberId)> = world.o.reports.iter().map(|(o, r)| (*o, r.member)).collect();
@@ -187,7 +167,7 @@ fn rule_5_an_interrupted_formation_goes_on_by_the_list_that_bootstrap_members_kn
     };
     let config = Config { version: 1, members: list.iter().map(member).collect() };
     for ordinal in [0, 1] {
-        let bootstrap_member = world.o.reports.get_mut(&ordinal).unwrap();
+        let bootstrap_member = world.report(ordinal);
         (bootstrap_member.state, bootstrap_member.cluster) = (MemberState::Joining, Some(LOG));
         (bootstrap_member.config, bootstrap_member.settings) =
             (Some(config.clone()), Some(InForce { version: 1, values: told }));
@@ -198,24 +178,22 @@ fn rule_5_an_interrupted_formation_goes_on_by_the_list_that_bootstrap_members_kn
     let plan = world.next();
     let recorded = Step::RecordBootstrap { cluster: LOG, members: list, settings: Some(told) };
     assert_eq!(plan.step, Some(recorded.clone()));
-    world.take(&recorded, &plan);
+    world.o.status =
+        crate::status::compose(&world.desired, &world.o, &plan, &crate::apply::Outcome::Done, &[]);
     world.o.fresh_id = uuid::Uuid::from_u128(8);
     let over = world.next().step;
     assert!(matches!(&over, Some(Step::RecordBootstrap { members, .. }) if members.is_empty()), "{over:?}");
     // Where one of them has heard from all, the log may hold entries.
     formed.reports.get_mut(&1).unwrap().state = MemberState::Recovering;
     world.o = formed;
-    assert_eq!((gate(&mut world), world.next().step), (Some(GateKind::QuorumLost), None));
+    assert_eq!(world.gate(), Some(GateKind::QuorumLost));
 }
 
 /// Its PVC gets no mark any more, but the log is formed all the same.
 #[test]
 fn rule_5_a_bootstrap_member_whose_pvc_goes_is_told() {
-    let mut world = World::new(desired(3, |_| {}));
-    while world.o.status.bootstrap.is_none() {
-        world.steps(1);
-    }
-    world.o.pvcs.get_mut(&1).unwrap().deleting = true;
+    let mut world = World::bootstrapping(3);
+    world.pvc(1).deleting = true;
     let plan = world.next();
     assert!(matches!(plan.step, Some(Step::Initialize { .. })), "{plan:?}");
 }
@@ -224,19 +202,19 @@ fn rule_5_a_bootstrap_member_whose_pvc_goes_is_told() {
 fn rule_3_one_change_at_a_time() {
     let mut world = World::formed(3);
     world.want(5);
-    let leader = world.o.reports.get_mut(&0).unwrap();
+    let leader = world.report(0);
     leader.in_force = false;
-    assert_eq!(gate(&mut world), Some(GateKind::ChangePending));
-    let leader = world.o.reports.get_mut(&0).unwrap();
+    assert_eq!(world.gate(), Some(GateKind::ChangePending));
+    let leader = world.report(0);
     leader.in_force = true;
     let version = leader.config.as_ref().unwrap().version;
     leader.removed = vec![Removed { member: MemberId(9), version, retired: false }];
-    assert_eq!(gate(&mut world), Some(GateKind::Retiring));
+    assert_eq!(world.gate(), Some(GateKind::Retiring));
     // An older change removed it, and its disk is gone: there is nothing left to wait for.
-    world.o.reports.get_mut(&0).unwrap().removed[0].version = 0;
-    assert_eq!(gate(&mut world), None);
+    world.report(0).removed[0].version = 0;
+    assert_eq!(world.gate(), None);
     world.o.pvcs.insert(9, PvcFacts { member: Some(MemberId(9)), ..PvcFacts::default() });
-    assert_eq!(gate(&mut world), Some(GateKind::Retiring));
+    assert_eq!(world.gate(), Some(GateKind::Retiring));
 }
 
 #[test]
@@ -251,7 +229,7 @@ fn rule_3_no_removal_at_the_price_of_the_quorum() {
     world.silence(0);
     world.silence(1);
     world.want(4);
-    assert_eq!(gate(&mut world), Some(GateKind::QuorumAtRisk));
+    assert_eq!(world.gate(), Some(GateKind::QuorumAtRisk));
 }
 
 #[test]
@@ -259,7 +237,7 @@ fn rule_9_nobody_restarts_while_another_is_not_ready() {
     let mut world = World::formed(3);
     world.new_revision("r2");
     world.silence(1);
-    assert_eq!((gate(&mut world), world.next().step), (Some(GateKind::MembersNotReady), None));
+    assert_eq!(world.gate(), Some(GateKind::MembersNotReady));
 }
 
 /// A pod without a place in the log is never ready, and gets one only after the roll. Found by the simulator's seed
@@ -270,12 +248,12 @@ fn rule_9_a_pod_whose_member_is_not_admitted_holds_up_no_roll() {
     world.want(4);
     world.scale(4);
     world.new_revision("r2");
-    let pod = world.o.pods.get_mut(&3).unwrap();
+    let pod = world.pod(3);
     (pod.revision, pod.ready) = ("r2".into(), false);
     assert!(matches!(world.next().step, Some(Step::Evict { ordinal: 2, .. })));
     let trouble = Trouble { kind: TroubleKind::Crash, message: "it ended".into() };
-    world.o.pods.get_mut(&3).unwrap().trouble = Some(trouble);
-    assert_eq!((gate(&mut world), world.next().step), (Some(GateKind::MembersNotReady), None));
+    world.pod(3).trouble = Some(trouble);
+    assert_eq!(world.gate(), Some(GateKind::MembersNotReady));
 }
 
 /// The log was made smaller after a new disk had begun to follow it, and before it was added. Its PVC was kept as
@@ -286,17 +264,17 @@ fn rule_7_a_kept_disk_that_never_had_a_part_is_added() {
     world.want(4);
     world.scale(4);
     let config = world.config().clone();
-    let follower = world.o.reports.get_mut(&3).unwrap();
+    let follower = world.report(3);
     (follower.state, follower.cluster, follower.config) = (MemberState::Active, Some(LOG), Some(config));
-    let (member, pvc) = (follower.member, world.o.pvcs.get_mut(&3).unwrap());
+    let (member, pvc) = (follower.member, world.pvc(3));
     (pvc.member, pvc.cluster, pvc.retired) = (Some(member), Some(LOG), Some(member.to_string()));
     assert!(matches!(world.next().step, Some(Step::AddLearner(change)) if change.member == member));
     assert_eq!(world.o.pvcs[&3].retired, None);
     // A removed member knows that it was one, until it learns of its removal.
-    world.o.pvcs.get_mut(&3).unwrap().retired = Some(member.to_string());
+    world.pvc(3).retired = Some(member.to_string());
     let known = ConfigMember { member, name: "demo-3".into(), voter: true };
-    world.o.reports.get_mut(&3).unwrap().config.as_mut().unwrap().members.push(known);
-    assert_eq!((gate(&mut world), world.next().step), (Some(GateKind::MembersNotReady), None));
+    world.report(3).config.as_mut().unwrap().members.push(known);
+    assert_eq!(world.gate(), Some(GateKind::MembersNotReady));
 }
 
 #[test]
@@ -304,46 +282,34 @@ fn rule_9_a_revision_is_not_judged_before_the_controller_saw_it() {
     let mut world = World::formed(3);
     world.new_revision("r2");
     world.o.set.as_mut().unwrap().generation = 2;
-    assert_eq!(gate(&mut world), Some(GateKind::RevisionUnknown));
+    assert_eq!(world.gate(), Some(GateKind::RevisionUnknown));
 }
 
 #[test]
 fn rule_9_a_bad_application_stops_at_its_first_pod() {
     let mut world = World::formed(3);
     world.new_revision("r2");
-    while !world.taken.iter().any(|s| s.starts_with("evict")) {
-        let plan = world.plan();
-        world.take(plan.step.as_ref().unwrap(), &plan);
-    }
+    world.pod(2).revision = "r2".into();
     // Its member participates, but its application does not start.
-    world.o.pods.get_mut(&2).unwrap().ready = false;
-    assert_eq!((gate(&mut world), world.next().step), (Some(GateKind::MembersNotReady), None));
+    world.pod(2).ready = false;
+    assert_eq!(world.gate(), Some(GateKind::MembersNotReady));
 }
 
 #[test]
 fn f4_a_restart_in_the_middle_of_growing_starts_nobody_else() {
     let mut world = World::formed(1);
     world.want(3);
-    let plan = world.next();
-    world.take(plan.step.as_ref().unwrap(), &plan);
+    world.scale(2);
     world.silence(0);
     assert_eq!(world.next().step, None);
-    assert_eq!(world.o.set.as_ref().unwrap().replicas, 2);
+    assert_eq!(world.next().size, 2);
 }
 
 #[test]
 fn f5_a_learner_that_never_catches_up_does_not_block_a_roll_for_ever() {
-    let mut world = World::formed(3);
-    world.want(4);
-    while !world.taken.iter().any(|s| s.starts_with("add")) {
-        let plan = world.plan();
-        world.take(plan.step.as_ref().unwrap(), &plan);
-    }
-    let learner = world.o.reports[&3].member;
-    for report in world.o.reports.values_mut() {
-        report.peers.iter_mut().filter(|p| p.member == learner).for_each(|p| p.caught_up = false);
-    }
-    assert_eq!(gate(&mut world), Some(GateKind::CatchingUp));
+    let mut world = World::with_learner();
+    world.lag(3);
+    assert_eq!(world.gate(), Some(GateKind::CatchingUp));
     // The user reduces the size: the member is removed without any wait.
     world.want(3);
     let plan = world.next();
@@ -367,28 +333,17 @@ fn a_stuck_gate_past_its_deadline_yields_to_what_lowers_no_voter() {
     world.new_revision("r2");
     world.silence(1);
     world.want(4);
-    assert_eq!(gate(&mut world), Some(GateKind::MembersNotReady));
-    let started = "1970-01-01T00:00:00Z";
-    world.o.status.operation = serde_json::from_value(
-        json!({ "id": "x", "type": "Roll", "member": "demo-1", "startedAt": started }),
-    )
-    .unwrap();
+    assert_eq!(world.gate(), Some(GateKind::MembersNotReady));
+    world.start_operation(crate::crd::OperationType::Roll, 1, 601);
     assert_eq!(world.next().step, Some(Step::Scale { from: 3, to: 4 }));
 }
 
 #[test]
-fn a_repeat_of_a_change_has_the_same_operation_id() {
+fn retried_change_keeps_its_operation_id() {
     let mut world = World::formed(3);
     world.want(2);
-    let removal = |world: &mut World| loop {
-        let plan = world.plan();
-        match plan.step.clone() {
-            Some(Step::RemoveMember(change)) => return change,
-            Some(step) => world.take(&step, &plan),
-            None => panic!("{plan:?}"),
-        }
-    };
-    let first = removal(&mut world);
-    assert_eq!(removal(&mut world), first);
-    assert_eq!(world.o.reports[&2].state, MemberState::Active);
+    let first = world.next().step;
+    assert!(matches!(first, Some(Step::RemoveMember(_))));
+    world.o.fresh_id = uuid::Uuid::from_u128(8);
+    assert_eq!(world.next().step, first);
 }

@@ -2,7 +2,7 @@
 
 use k8s_openapi::jiff::SignedDuration;
 
-use super::world::World;
+use super::fixture::World;
 use crate::apply::Outcome;
 use crate::plan::{GateKind, Step, View};
 use crate::status;
@@ -29,8 +29,8 @@ fn a_leader_without_a_pod_is_relieved_at_once_and_can_be_replaced() {
     let plan = world.next();
     assert!(matches!(plan.step, Some(Step::TakeLeadership { ordinal: 0, .. })), "{plan:?}");
     world.o.replace.insert(old);
-    world.steps(4);
-    assert!(world.config().get(old).is_none(), "{:?}", world.taken);
+    world.lead(0);
+    assert_eq!(world.step(), "remove 2");
 }
 
 /// With one of three voters down, or with two in all, the hidden leader is needed for the quorum: there is one.
@@ -55,7 +55,7 @@ fn who_does_not_follow_a_hidden_leader_is_not_counted() {
     let mut world = World::formed(3);
     world.cut(2);
     let ballot = world.o.reports[&1].ballot;
-    let cut = world.o.reports.get_mut(&2).unwrap();
+    let cut = world.report(2);
     (cut.leader, cut.ballot) = (None, ballot);
     let alone = cut.member;
     world.hide_leader(0, false);
@@ -80,9 +80,9 @@ fn the_pod_of_a_hidden_leader_is_not_deleted_by_force() {
 fn a_full_or_late_member_does_not_take_over() {
     let mut world = World::formed(5);
     world.hide_leader(0, true);
-    world.o.reports.get_mut(&1).unwrap().room = crate::observation::DiskSpace::Full;
-    world.o.reports.get_mut(&2).unwrap().chosen_through = 7;
-    world.o.reports.get_mut(&3).unwrap().chosen_through = 900;
+    world.report(1).room = crate::observation::DiskSpace::Full;
+    world.report(2).chosen_through = 7;
+    world.report(3).chosen_through = 900;
     let plan = world.next();
     assert!(matches!(plan.step, Some(Step::TakeLeadership { ordinal: 3, .. })), "{plan:?}");
 }
@@ -108,7 +108,7 @@ fn a_leader_without_a_quorum_is_not_relied_on() {
     world.lead(4);
     world.hide_leader(4, false);
     for ordinal in [0, 1, 2] {
-        world.o.reports.get_mut(&ordinal).unwrap().leader = None;
+        world.report(ordinal).leader = None;
     }
     assert_eq!(pass(&mut world, 60).0, "False");
     assert!(world.next().step.is_none());

@@ -3,8 +3,7 @@
 
 use k8s_openapi::jiff::SignedDuration;
 
-use super::gates::gate;
-use super::world::{World, desired};
+use super::fixture::{World, desired};
 use crate::crd::ReplacePolicy;
 use crate::names::MemberId;
 use crate::observation::{MemberState, Trouble, TroubleKind};
@@ -20,7 +19,7 @@ fn pass(world: &mut World, seconds: i64) {
 
 /// O2: the disk of a member is corrupt, its pod crash-loops, and a person requests a replacement.
 #[test]
-fn o2_replacing_by_hand_carries_through_to_a_new_voter_in_every_policy() {
+fn declared_loss_is_replaced_under_every_policy() {
     for policy in [ReplacePolicy::NodeGone, ReplacePolicy::Manual] {
         for with_nodes in [true, false] {
             let mut world = World::formed(3);
@@ -28,73 +27,17 @@ fn o2_replacing_by_hand_carries_through_to_a_new_voter_in_every_policy() {
             if with_nodes {
                 world.with_nodes();
             }
-            let old = world.corrupt(2);
-            world.settle();
-            assert_eq!(world.course(), [""; 0], "nothing by itself: its disk is there");
+            let old = world.o.reports[&2].member;
+            world.silence(2);
+            assert_eq!(world.step(), "none", "its disk is still there");
             world.o.replace.insert(old);
-            world.settle();
-            let course = ["remove 2", "delete claim 2", "delete pod 2", "join 2", "add 2", "promote 2"];
-            assert_eq!(world.course(), course, "{policy:?} {with_nodes}");
-            assert_eq!(world.config().voters().count(), 3);
-            assert!(world.config().get(old).is_none());
+            assert_eq!(world.step(), "remove 2");
+            world.deconfigure(2);
+            assert_eq!(world.step(), "delete pvc 2");
+            world.pvc(2).deleting = true;
+            assert_eq!(world.step(), "delete pod 2");
         }
     }
-}
-
-/// Requests to replace all members come while the first is carried out. Each gets a new disk, one after the other.
-#[test]
-fn every_member_that_a_person_names_gets_a_new_disk() {
-    let mut world = World::formed(3);
-    let old: Vec<_> = (0..3).map(|ordinal| world.o.reports[&ordinal].member).collect();
-    let disks: Vec<_> = (0..3).map(|ordinal| world.o.pvcs[&ordinal].uid.clone()).collect();
-    for member in &old {
-        world.o.replace.insert(*member);
-        world.steps(1);
-    }
-    world.settle();
-    for ordinal in 0..3 {
-        assert!(world.config().get(old[ordinal as usize]).is_none(), "{:?}", world.course());
-        assert_ne!(world.o.pvcs[&ordinal].uid, disks[ordinal as usize], "a disk stayed");
-    }
-    assert_eq!(world.config().voters().count(), 3);
-}
-
-#[test]
-fn o2_a_member_that_is_declared_lost_and_answers_is_replaced_too() {
-    let mut world = World::formed(3);
-    world.lead(1);
-    let old = world.o.reports[&1].member;
-    world.o.replace.insert(old);
-    world.settle();
-    let course =
-        ["transfer 1->0", "remove 1", "delete claim 1", "delete pod 1", "join 1", "add 1", "promote 1"];
-    assert_eq!(world.course(), course);
-    assert_eq!(world.config().voters().count(), 3);
-}
-
-/// Shrinking to one while the remaining member has an empty disk: it gets its vote back before
-/// the others are removed.
-#[test]
-fn the_member_that_stays_votes_before_the_last_of_the_others_leaves() {
-    let mut world = World::formed(2);
-    world.o.pvcs.get_mut(&0).unwrap().deleting = true;
-    world.want(1);
-    world.settle();
-    assert_eq!(world.config().voters().count(), 1, "{:?}", world.taken);
-    assert_eq!(world.o.set.as_ref().unwrap().replicas, 1, "{:?}", world.taken);
-    assert_eq!(world.course().last(), Some(&"delete claim 1"));
-}
-
-/// All PVCs are being deleted while the cluster shrinks to one: first the remaining copy gets a new disk.
-#[test]
-fn o33_shrinking_to_one_with_every_pvc_going_keeps_the_log() {
-    let mut world = World::formed(3);
-    world.want(1);
-    world.o.pvcs.values_mut().for_each(|c| c.deleting = true);
-    let end = world.settle();
-    assert_eq!(end.gate, None, "{:?}", world.taken);
-    assert_eq!(world.config().voters().count(), 1);
-    assert!(!world.goes(0), "{:?}", world.taken);
 }
 
 /// The PVC was made while the cluster was paused, and its disk was swapped for one that had been rolled back.
@@ -102,12 +45,14 @@ fn o33_shrinking_to_one_with_every_pvc_going_keeps_the_log() {
 #[test]
 fn a_disk_that_is_fenced_before_its_pvc_is_marked_is_not_left_behind() {
     let mut world = World::formed(4);
-    let pvc = world.o.pvcs.get_mut(&3).unwrap();
+    let pvc = world.pvc(3);
     (pvc.member, pvc.cluster) = (None, None);
     world.stick(3, MemberState::Fenced(String::new()));
     world.want(3);
-    world.settle();
-    assert_eq!(world.o.pvcs.len(), 3, "{:?}", world.taken);
+    assert_eq!(world.step(), "remove 3");
+    world.deconfigure(3);
+    world.scale(3);
+    assert_eq!(world.step(), "delete pvc 3");
 }
 
 /// O4: a vanished Node object alone deletes nothing; it takes time, and a volume that is bound to that node.
@@ -122,10 +67,7 @@ fn o4_a_volume_bound_to_a_vanished_node_is_given_up_after_the_time_that_was_set(
     }
     pass(&mut world, 60);
     pass(&mut world, 1);
-    world.settle();
-    let course = ["remove 2", "delete claim 2", "delete pod 2", "join 2", "add 2", "promote 2"];
-    assert_eq!(world.course(), course);
-    assert_eq!(world.config().voters().count(), 3);
+    assert_eq!(world.step(), "remove 2");
 }
 
 #[test]
@@ -134,10 +76,11 @@ fn o4_a_member_that_answers_again_starts_its_clock_anew() {
     world.with_nodes();
     world.lose_node(2, true);
     pass(&mut world, 400);
-    world.o.pvcs.get_mut(&2).unwrap().stranded = false;
-    world.restart(2);
+    world.pvc(2).stranded = false;
+    world.o.reports.insert(2, super::fixture::report(MemberId(103), Some(super::fixture::LOG)));
+    world.lead(0);
     pass(&mut world, 1);
-    world.o.pvcs.get_mut(&2).unwrap().stranded = true;
+    world.pvc(2).stranded = true;
     world.silence(2);
     pass(&mut world, 200);
     assert_eq!(world.next().step, None);
@@ -191,7 +134,7 @@ fn o4_a_volume_that_other_nodes_can_use_is_kept_and_its_pod_comes_back_elsewhere
     }] {
         let mut world = World::formed(3);
         world.with_nodes();
-        let uid = world.o.pvcs[&2].uid.clone();
+
         lose(&mut world);
         let plan = world.next();
         let Some(Step::DeletePod { ordinal: 2, force: true, .. }) = plan.step else { panic!("{plan:?}") };
@@ -200,43 +143,21 @@ fn o4_a_volume_that_other_nodes_can_use_is_kept_and_its_pod_comes_back_elsewhere
         let plan = world.next();
         assert!(matches!(plan.step, Some(Step::DeletePod { ordinal: 2, force: true, .. })), "{plan:?}");
         pass(&mut world, 4000);
-        assert_eq!(world.o.pvcs[&2].uid, uid);
-        assert!(
-            !world.taken.iter().any(|s| s.contains("claim") || s.contains("remove")),
-            "{:?}",
-            world.taken
-        );
+        assert_eq!(world.step(), "delete pod 2", "the PVC and the member stay");
     }
-}
-
-/// O33: PVCs that someone deleted are kept by their pods, and replaced one at a time
-/// before any pod restarts.
-#[test]
-fn o33_pvcs_that_are_being_deleted_are_replaced_in_order() {
-    let mut world = World::formed(3);
-    let before: Vec<MemberId> = world.o.reports.values().map(|r| r.member).collect();
-    for pvc in world.o.pvcs.values_mut() {
-        pvc.deleting = true;
-    }
-    world.new_revision("r2");
-    world.settle();
-    assert_eq!(world.config().voters().count(), 3);
-    assert!(before.iter().all(|old| world.config().get(*old).is_none()));
-    assert!(world.o.pvcs.values().all(|c| !c.deleting));
-    assert_eq!(world.course()[..6], ["remove 1", "delete pod 1", "join 1", "add 1", "promote 1", "remove 2"]);
 }
 
 #[test]
 fn o33_no_pod_is_stopped_whose_disk_would_go_with_it() {
     let mut world = World::formed(3);
-    world.o.pvcs.get_mut(&1).unwrap().deleting = true;
+    world.pvc(1).deleting = true;
     world.want(0);
-    assert_eq!((gate(&mut world), world.next().step), (Some(GateKind::ClaimTerminating), None));
+    assert_eq!(world.gate(), Some(GateKind::ClaimTerminating));
     // It is the only copy, so other members must be added first.
     let mut world = World::formed(1);
-    world.o.pvcs.get_mut(&0).unwrap().deleting = true;
+    world.pvc(0).deleting = true;
     world.new_revision("r2");
-    assert_eq!((gate(&mut world), world.next().step), (Some(GateKind::QuorumAtRisk), None));
+    assert_eq!(world.gate(), Some(GateKind::QuorumAtRisk));
 }
 
 /// O18: a voter that answers the operator but is cut off from its peers does not count for a live quorum.
@@ -245,15 +166,11 @@ fn o18_live_is_what_the_leader_hears() {
     let mut world = World::formed(3);
     world.cut(1);
     world.want(2);
-    assert_eq!(
-        gate(&mut world),
-        Some(GateKind::QuorumAtRisk),
-        "0 would be alone with a voter it does not hear"
-    );
+    assert_eq!(world.gate(), Some(GateKind::QuorumAtRisk), "0 would be alone with a voter it does not hear");
     let mut world = World::formed(3);
     world.cut(1);
     world.new_revision("r2");
-    assert_eq!((gate(&mut world), world.next().step), (Some(GateKind::MembersNotReady), None));
+    assert_eq!(world.gate(), Some(GateKind::MembersNotReady));
 }
 
 /// A voter that is connected but whose disk hangs does not count for a live quorum: appends would need it.
@@ -268,11 +185,8 @@ fn a_voter_that_hangs_is_no_part_of_a_live_quorum() {
         let mut world = World::formed(3);
         hang(&mut world);
         world.want(2);
-        assert_eq!((gate(&mut world), world.next().step), (Some(GateKind::QuorumAtRisk), None));
+        assert_eq!(world.gate(), Some(GateKind::QuorumAtRisk));
         assert!(!world.o.pods[&1].counted, "nor does the budget count it");
-        world.keep_up();
-        world.settle();
-        assert_eq!(world.config().voters().count(), 2, "{:?}", world.taken);
     }
     // A fenced member is itself replaced, and never at the cost of one that works.
     let mut world = World::formed(3);
@@ -287,14 +201,14 @@ fn a_voter_that_hangs_is_no_part_of_a_live_quorum() {
 fn a_dead_member_that_is_declared_lost_waits_for_no_other_pod() {
     let mut world = World::formed(3);
     world.want(4);
-    while !world.o.pods.contains_key(&3) {
-        world.steps(1);
-    }
+    world.scale(4);
     world.silence(3);
-    world.o.replace = [world.corrupt(2)].into();
-    world.settle();
-    assert!(world.course().contains(&"remove 2"), "{:?}", world.taken);
-    assert!(world.course().contains(&"promote 2"), "{:?}", world.taken);
+    world.o.replace = [world.o.reports[&2].member].into();
+    world.silence(2);
+    assert_eq!(world.step(), "remove 2");
+    world.deconfigure(2);
+    world.wipe(2);
+    assert_eq!(world.step(), "join 2");
 }
 
 /// A pod with a problem is kept as long as its member participates, according to itself or to the leader.
@@ -306,13 +220,13 @@ fn a_pod_whose_member_takes_part_is_not_deleted() {
     let mut world = World::formed(3);
     world.cut(1);
     world.new_revision("r2");
-    world.o.pods.get_mut(&1).unwrap().trouble = trouble();
+    world.pod(1).trouble = trouble();
     assert!(!deletes(&world.next()), "{:?}", world.next());
     // The leader reaches it, but it does not answer.
     let mut world = World::formed(3);
     let report = world.o.reports.remove(&1).unwrap();
     world.new_revision("r2");
-    world.o.pods.get_mut(&1).unwrap().trouble = trouble();
+    world.pod(1).trouble = trouble();
     assert!(!deletes(&world.next()), "{:?}", world.next());
     world.o.reports.insert(1, report);
     world.silence(1);
@@ -339,38 +253,28 @@ fn o9_a_voter_that_is_cut_off_does_not_count_in_the_budget() {
 
 /// O17: a class that is stuck past its deadline gives way for every step, not for one step per deadline.
 #[test]
-fn o17_a_stuck_class_yields_until_its_gate_opens() {
+fn overdue_phase_yields_for_every_step() {
     let mut world = World::formed(3);
-    world.corrupt(1);
+    world.silence(1);
     world.new_revision("r2");
     world.want(5);
+    world.next();
     pass(&mut world, 700);
-    assert_eq!(world.plan().gate, None);
-    for _ in 0..20 {
-        pass(&mut world, 1);
-        world.steps(1);
-    }
-    assert_eq!(world.config().voters().count(), 5, "{:?}", world.taken);
-    assert!(!world.taken.iter().any(|s| s.starts_with("evict")), "{:?}", world.taken);
+    assert_eq!(world.step(), "scale 4");
+    pass(&mut world, 1);
+    world.scale(4);
+    assert_eq!(world.step(), "join 3");
 }
 
 #[test]
 fn o17_a_learner_that_lags_behind_holds_up_no_roll() {
-    let mut world = World::formed(3);
-    world.want(4);
-    while !world.taken.iter().any(|s| s.starts_with("add")) {
-        world.steps(1);
-    }
-    world.want(4);
-    let learner = world.o.reports[&3].member;
-    for report in world.o.reports.values_mut() {
-        report.peers.iter_mut().filter(|p| p.member == learner).for_each(|p| p.caught_up = false);
-    }
+    let mut world = World::with_learner();
+    world.lag(3);
     world.new_revision("r2");
     let plan = world.next();
     assert!(matches!(plan.step, Some(Step::Evict { .. })), "{plan:?}");
     // Its own pod is restarted first, and is not ready before it has caught up.
-    let pod = world.o.pods.get_mut(&3).unwrap();
+    let pod = world.pod(3);
     (pod.revision, pod.ready) = ("r2".into(), false);
     let plan = world.next();
     assert!(matches!(plan.step, Some(Step::Evict { ordinal: 2, .. })), "{plan:?}");
@@ -380,19 +284,17 @@ fn o17_a_learner_that_lags_behind_holds_up_no_roll() {
 #[test]
 fn o31_a_pod_of_the_new_revision_is_trusted_after_a_while() {
     let template = serde_json::json!({ "spec": { "containers": [{ "name": "a", "image": "a" }] } });
-    let mut world = World::new(desired(3, |s| s.template = template.as_object().cloned()));
-    world.settle();
+    let mut world = World::formed(3);
+    world.desired = desired(3, |s| s.template = template.as_object().cloned());
     world.new_revision("r2");
-    while !world.taken.iter().any(|s| s.starts_with("evict")) {
-        world.steps(1);
-    }
-    world.o.pods.get_mut(&2).unwrap().ready_since = Some(world.o.now);
+    world.pod(2).revision = "r2".into();
+    world.pod(2).ready_since = Some(world.o.now);
     world.o.now += SignedDuration::from_secs(9);
-    assert_eq!(gate(&mut world), Some(GateKind::MembersNotReady));
+    assert_eq!(world.gate(), Some(GateKind::MembersNotReady));
     world.o.now += SignedDuration::from_secs(1);
     assert!(matches!(world.next().step, Some(Step::Evict { ordinal: 1, .. })));
     // The clock of a node that is ahead does not stop the roll.
-    world.o.pods.get_mut(&2).unwrap().ready_since = Some(world.o.now + SignedDuration::from_hours(1));
+    world.pod(2).ready_since = Some(world.o.now + SignedDuration::from_hours(1));
     assert!(matches!(world.next().step, Some(Step::Evict { ordinal: 1, .. })));
 }
 
@@ -443,9 +345,8 @@ fn a_disk_lost_before_its_member_was_added_is_replaced() {
     let mut world = World::formed(3);
     world.want(4);
     world.scale(4);
-    world.o.reports.get_mut(&3).unwrap().state = MemberState::Fenced(String::new());
-    world.settle();
-    assert_eq!(world.course(), ["delete claim 3", "delete pod 3", "join 3", "add 3", "promote 3"]);
+    world.report(3).state = MemberState::Fenced(String::new());
+    assert_eq!(world.step(), "delete pvc 3");
 }
 
 /// The PVC names no member and its pod does not answer the operator, so no replacement begins. The leader says that
@@ -457,7 +358,7 @@ fn a_roll_does_not_restart_a_voter_whose_pvc_is_being_deleted() {
     world.unmark(2);
     world.new_revision("r2");
     assert!(matches!(world.next().step, Some(Step::Evict { ordinal: 2, .. })), "{:?}", world.next());
-    world.o.pvcs.get_mut(&2).unwrap().deleting = true;
+    world.pvc(2).deleting = true;
     let plan = world.next();
     assert_eq!(plan.step, None);
     assert_eq!(plan.gate.unwrap().kind, GateKind::ClaimTerminating);

@@ -9,9 +9,9 @@ mod gates;
 mod leading;
 mod learners;
 mod losses;
-mod random;
+
+pub(crate) mod fixture;
 mod rejections;
 mod swapped;
 mod unhindered;
 mod volumes;
-pub(crate) mod world;

@@ -2,10 +2,10 @@
 
 use k8s_openapi::jiff::SignedDuration;
 
-use super::gates::gate;
-use super::world::World;
+use super::fixture::World;
 use crate::apply::Outcome;
-use crate::observation::{Trouble, TroubleKind, Write};
+use crate::crd::OperationType;
+use crate::observation::{TroubleKind, Write};
 use crate::plan::{GateKind, Step};
 use crate::status;
 
@@ -20,8 +20,7 @@ fn rejecting(members: u32, writes: &[Write]) -> World {
 fn a_rejected_size_is_waited_for() {
     let mut world = rejecting(3, &[Write::Size]);
     world.want(5);
-    world.settle();
-    let plan = world.plan();
+    let plan = world.next();
     assert_eq!((plan.size, plan.gate.map(|gate| gate.kind)), (3, Some(GateKind::Refused)));
 }
 
@@ -31,17 +30,14 @@ fn a_rejected_size_holds_up_no_roll() {
     let mut world = rejecting(1, &[Write::Size]);
     world.want(3);
     world.new_revision("r2");
-    world.settle();
-    assert_eq!(world.o.pods[&0].revision, "r2");
+    assert_eq!(world.step(), "evict 0");
 }
 
 #[test]
 fn a_rejected_label_holds_up_no_member() {
-    let mut world = rejecting(3, &[Write::Label(3)]);
-    world.want(5);
-    assert_eq!(world.settle().gate, None);
-    assert!(world.votes(3) && world.votes(4), "{:?}", world.taken);
-    assert_eq!((world.o.pods[&3].counted, world.o.pods[&4].counted), (false, true));
+    let mut world = World::with_learner();
+    world.o.rejected.insert(Write::Label(3), String::new());
+    assert_eq!((world.step().as_str(), world.pod(3).role.clone()), ("promote 3", None));
 }
 
 /// O9: otherwise a drain could take one of the two voters that are left.
@@ -49,10 +45,10 @@ fn a_rejected_label_holds_up_no_member() {
 fn the_budget_makes_up_for_a_pod_that_it_should_not_count() {
     let mut world = rejecting(3, &[Write::Label(2)]);
     world.cut(2);
-    world.settle();
+    world.next();
     assert_eq!((world.o.pods[&2].counted, world.o.budget), (true, Some(3)));
     world.o.rejected.clear();
-    world.settle();
+    world.next();
     assert_eq!((world.o.pods[&2].counted, world.o.budget), (false, Some(2)));
 }
 
@@ -60,7 +56,7 @@ fn the_budget_makes_up_for_a_pod_that_it_should_not_count() {
 fn the_budget_is_not_lowered_while_no_leader_answers() {
     let mut world = rejecting(3, &[Write::Label(2)]);
     world.cut(2);
-    world.settle();
+    world.next();
     world.hide_leader(0, false);
     assert_eq!(world.plan().budget, Some(3));
 }
@@ -70,7 +66,7 @@ fn a_voter_stays_if_neither_its_label_nor_the_budget_can_be_written() {
     let mut world = rejecting(5, &[Write::Label(4)]);
     world.want(4);
     world.o.budget_rejected = true;
-    assert_eq!(gate(&mut world), Some(GateKind::Refused));
+    assert_eq!(world.gate(), Some(GateKind::Refused));
     world.o.budget_rejected = false;
     assert!(matches!(world.next().step, Some(Step::RemoveMember(_))));
     assert_eq!(world.o.budget, Some(4));
@@ -86,79 +82,64 @@ fn a_log_hibernates_although_a_pvc_is_rejected() {
 #[test]
 fn a_damaged_disk_that_may_not_be_deleted_holds_up_no_other_replacement() {
     let mut world = World::formed(5);
-    let member = world.corrupt(1);
-    world.o.replace.insert(member);
-    world.next();
-    world.steps(1);
-    assert!(matches!(world.next().step, Some(Step::DeleteClaim { ordinal: 1, .. })), "{:?}", world.taken);
+    world.o.replace.insert(world.o.reports[&1].member);
+    world.silence(1);
+    world.deconfigure(1);
+    world.start_operation(OperationType::Replace, 1, 0);
+    assert_eq!(world.step(), "delete pvc 1");
     world.o.rejected.insert(Write::Pvc(1), String::new());
-    world.empty(3);
-    world.settle();
-    assert!(world.votes(3), "{:?}", world.taken);
+    world.wipe(3);
+    assert_eq!(world.step(), "remove 3");
 }
 
 #[test]
 fn pvcs_that_may_not_be_deleted_hold_up_no_shrinking_and_no_roll() {
-    let mut world = World::formed(5);
-    world.want(3);
-    world.new_revision("r2");
-    for _ in 0..100 {
-        match world.next().step {
-            Some(Step::DeleteClaim { ordinal, .. }) => {
-                world.o.rejected.insert(Write::Pvc(ordinal), String::new());
-            }
-            _ => world.steps(1),
-        }
+    for (wanted, step) in [(3, "remove 3"), (4, "evict 3")] {
+        let mut world = World::formed(5);
+        world.want(wanted);
+        world.new_revision("r2");
+        world.deconfigure(4);
+        world.scale(4);
+        assert_eq!(world.step(), "delete pvc 4");
+        world.o.rejected.insert(Write::Pvc(4), String::new());
+        assert_eq!(world.step(), step);
     }
-    assert_eq!((world.o.pods.len(), world.o.pvcs.len()), (3, 5), "{:?}", world.taken);
-    assert!(world.o.pods.values().all(|pod| pod.revision == "r2"), "{:?}", world.taken);
-    world.o.rejected.clear();
-    world.settle();
-    assert_eq!(world.o.pvcs.len(), 3);
 }
 
 #[test]
 fn a_disk_whose_pvc_cannot_be_marked_gets_no_member_and_others_are_replaced() {
     let mut world = rejecting(5, &[Write::Pvc(1)]);
-    world.empty(1);
-    world.empty(3);
-    // Not by `settle`, which would blame the plan for two empty disks at once.
-    for _ in 0..10 {
-        let plan = world.next();
-        plan.step.iter().for_each(|step| world.take(step, &plan));
-    }
-    assert_eq!(world.settle().gate.map(|gate| gate.kind), Some(GateKind::Refused));
-    assert!(world.votes(3) && world.o.reports[&1].cluster.is_none(), "{:?}", world.taken);
-    world.o.rejected.clear();
-    world.settle();
-    assert!(world.votes(1), "{:?}", world.taken);
+    world.deconfigure(1);
+    world.wipe(1);
+    assert_eq!(world.gate(), Some(GateKind::Refused));
+    world.wipe(3);
+    assert_eq!(world.step(), "remove 3");
+    world.deconfigure(3);
+    assert_eq!(world.step(), "join 3");
 }
 
 /// The PVC would then name a removed member, and would be deleted as soon as its pod is silent.
 #[test]
 fn a_member_is_not_removed_while_the_pvc_of_another_one_names_it() {
     let mut world = rejecting(5, &[Write::Pvc(1)]);
-    world.o.pvcs.get_mut(&1).unwrap().member = Some(world.o.reports[&4].member);
+    world.pvc(1).member = Some(world.o.reports[&4].member);
     world.want(4);
-    assert_eq!(gate(&mut world), Some(GateKind::Refused));
+    assert_eq!(world.gate(), Some(GateKind::Refused));
 }
 
 #[test]
 fn a_broken_pod_that_may_not_be_deleted_holds_up_no_replacement() {
     let mut world = rejecting(5, &[Write::Stop(4)]);
-    world.silence(4);
-    let trouble = Trouble { kind: TroubleKind::Unschedulable, message: String::new() };
-    world.o.pods.get_mut(&4).unwrap().trouble = Some(trouble);
+    world.fail_pod(4, TroubleKind::Unschedulable);
     world.new_revision("r2");
-    world.empty(2);
-    for _ in 0..20 {
-        // After each step the rejection expires, and the deletion is rejected again.
-        world.steps(1);
-        let rejected = std::mem::take(&mut world.o.rejected);
-        let status = status::compose(&world.desired, &world.o, &world.plan(), &Outcome::Deferred, &[]);
-        (world.o.status.operation, world.o.rejected) = (status.operation, rejected);
-    }
-    assert!(world.votes(2) && world.o.pods[&4].revision != "r2", "{:?}", world.taken);
+    world.wipe(2);
+    assert_eq!(world.step(), "remove 2");
+
+    // The rejection expires and the deletion is rejected again: the replacement keeps its record.
+    world.start_operation(OperationType::Replace, 2, 0);
+    world.o.rejected.clear();
+    let status = status::compose(&world.desired, &world.o, &world.plan(), &Outcome::Deferred, &[]);
+    assert_eq!(status.operation, world.o.status.operation);
 }
 
 #[test]
@@ -166,8 +147,7 @@ fn a_rejected_eviction_holds_up_no_growth() {
     let mut world = rejecting(3, &[Write::Stop(2)]);
     world.new_revision("r2");
     world.want(5);
-    assert_eq!(world.settle().gate.map(|gate| gate.kind), Some(GateKind::Refused));
-    assert!(world.votes(4), "{:?}", world.taken);
+    assert_eq!(world.step(), "scale 4");
 }
 
 /// Rule 12. A budget may never allow the eviction: somebody else's, or one that lacks the label of a voter.

@@ -1,12 +1,8 @@
 //! Volumes that were swapped by hand, and PVCs without marks.
 
-use super::world::World;
+use super::fixture::World;
 use crate::names::MemberId;
 use crate::plan::{GateKind, Step};
-
-fn gate(world: &mut World) -> Option<GateKind> {
-    world.next().gate.map(|g| g.kind)
-}
 
 /// Someone scaled the set by hand, and volumes were swapped: the pod that now has a member's disk stays, even
 /// while labels are written first.
@@ -27,12 +23,9 @@ fn a_size_by_hand_is_put_back_no_further_than_to_a_member() {
 fn a_voter_whose_ordinal_another_member_has_is_taken_out() {
     let mut world = World::formed(3);
     let gone = world.o.reports[&2].member;
-    let other = super::world::report(MemberId(999), Some(super::world::LOG));
-    world.o.reports.insert(2, other);
-    world.join_config(MemberId(999), 2);
-    world.settle();
-    assert!(world.config().get(gone).is_none(), "{:?}", world.taken);
-    assert_eq!(world.config().voters().count(), 3);
+    world.wipe(2);
+    world.configure(2, false);
+    assert!(matches!(world.next().step, Some(Step::RemoveMember(change)) if change.member == gone));
 }
 
 /// F6: two volumes were swapped, and one of the two pods is not running yet: its disk is intact. Its PVC was
@@ -61,14 +54,13 @@ fn an_empty_disk_says_nothing_of_the_member_before_beside_an_unknown_disk() {
     for known in [false, true] {
         let mut world = World::formed(5);
         world.lead(1);
-        let there = world.o.reports[&2].member;
-        world.o.reports.insert(2, super::world::report(MemberId(777), None));
+
+        world.o.reports.insert(2, super::fixture::report(MemberId(777), None));
         world.silence(0);
         if !known {
             world.unmark(0);
         }
-        world.settle();
-        assert_eq!(world.config().get(there).is_none(), known, "{:?}", world.taken);
+        assert_eq!(world.step() == "remove 2", known);
     }
 }
 
@@ -77,7 +69,7 @@ fn an_empty_disk_says_nothing_of_the_member_before_beside_an_unknown_disk() {
 #[test]
 fn a_new_member_is_not_taken_for_that_of_the_pvc_before() {
     let mut world = World::formed(3);
-    let pvc = world.o.pvcs.get_mut(&2).unwrap();
+    let pvc = world.pvc(2);
     (pvc.deleting, pvc.member) = (true, Some(MemberId(777)));
     let plan = world.plan();
     assert!(
@@ -91,20 +83,16 @@ fn a_new_member_is_not_taken_for_that_of_the_pvc_before() {
 fn a_silent_disk_is_not_shrunk_away_while_a_configured_member_is_silent() {
     let mut world = World::formed(5);
     world.want(4);
-    while !world.taken.iter().any(|t| t == "remove 4") {
-        world.steps(1);
-    }
+    world.deconfigure(4);
     let missing = world.o.reports[&2].member;
     for ordinal in [2, 4] {
         world.silence(ordinal);
         world.unmark(ordinal);
     }
-    assert_eq!(gate(&mut world), Some(GateKind::MembersNotReady));
+    assert_eq!(world.gate(), Some(GateKind::MembersNotReady));
     // The member is still at its own ordinal.
-    world.o.pvcs.get_mut(&2).unwrap().member = Some(missing);
-    world.restart(2);
-    world.settle();
-    assert_eq!(world.o.set.as_ref().unwrap().replicas, 4);
+    world.pvc(2).member = Some(missing);
+    assert_eq!(world.step(), "scale 4");
 }
 
 /// The volumes of 0 and 4 were swapped. The leader hears the member that is at 4 now, but the operator does not. Found by
@@ -113,9 +101,7 @@ fn a_silent_disk_is_not_shrunk_away_while_a_configured_member_is_silent() {
 fn a_pod_is_not_shrunk_away_with_a_member_that_only_the_leader_hears() {
     let mut world = World::formed(5);
     world.want(4);
-    while !world.taken.iter().any(|t| t == "remove 4") {
-        world.steps(1);
-    }
+    world.deconfigure(4);
     let (first, last) = (world.o.reports.remove(&0).unwrap(), world.o.reports.remove(&4).unwrap());
     world.o.reports.insert(0, last);
     world.unmark(0);
@@ -130,7 +116,7 @@ fn a_pod_is_not_shrunk_away_with_a_member_that_only_the_leader_hears() {
         .iter_mut()
         .for_each(|p| p.connected |= p.member == first.member);
     assert_eq!(world.next().size, 5);
-    assert_eq!(gate(&mut world), Some(GateKind::MembersNotReady));
+    assert_eq!(world.gate(), Some(GateKind::MembersNotReady));
 }
 
 /// The PVC of 4 is being deleted, and 3 and 4 are silent. If the PVCs were recreated, the member that was
@@ -139,7 +125,7 @@ fn a_pod_is_not_shrunk_away_with_a_member_that_only_the_leader_hears() {
 fn a_silent_member_is_not_taken_for_that_of_a_going_pvc_beside_an_unknown_disk() {
     for known in [false, true] {
         let mut world = World::formed(5);
-        world.o.pvcs.get_mut(&4).unwrap().deleting = true;
+        world.pvc(4).deleting = true;
         for ordinal in [3, 4] {
             world.silence(ordinal);
             if !known {

@@ -4,41 +4,27 @@ use std::collections::BTreeSet;
 
 use k8s_openapi::jiff::SignedDuration;
 
-use super::gates::gate;
-use super::world::{World, report};
+use super::fixture::{World, report};
+use crate::crd::OperationType;
 use crate::names::{ClusterId, MemberId};
-use crate::observation::{DiskSpace, MemberState, PodFacts, Trouble, TroubleKind};
+use crate::observation::{DiskSpace, MemberState, PodFacts, PvcFacts, TroubleKind};
 use crate::plan::{GateKind, Step, View, repair};
 use crate::status;
 
 /// With two voters, each restart stops the appends. If a third one is wanted, it comes first, unless no node can run it.
 #[test]
 fn a_log_that_grows_is_rolled_once_it_can_spare_a_voter() {
-    let grows = || {
-        let mut world = World::formed(2);
-        world.want(3);
-        world.new_revision("r2");
-        world
-    };
-    let mut world = grows();
-    world.settle();
-    let first = |what: &str| world.taken.iter().position(|step| step.starts_with(what)).unwrap();
-    assert!(first("promote") < first("evict"), "{:?}", world.taken);
-
-    let mut world = grows();
-    world.steps(1);
-    assert!(world.o.pods.contains_key(&2), "{:?}", world.taken);
+    let mut world = World::formed(2);
+    world.want(3);
+    world.new_revision("r2");
+    assert_eq!(world.step(), "scale 3");
+    world.scale(3);
+    assert_eq!(world.step(), "join 2");
     world.silence(2);
-    let pod = world.o.pods.get_mut(&2).unwrap();
-    (pod.node, pod.ip) = (None, None);
-    assert_eq!(gate(&mut world), Some(GateKind::PodsStarting));
-    world.steps(1);
-    let plan = world.next();
-    let outcome = crate::apply::Outcome::Nothing;
-    world.o.status.operation = status::compose(&world.desired, &world.o, &plan, &outcome, &[]).operation;
-    world.o.now += SignedDuration::from_secs(world.desired.deadline_seconds + 1);
-    world.steps(3);
-    assert!(world.taken.contains(&"evict 1".to_owned()), "{:?}", world.taken);
+    (world.pod(2).node, world.pod(2).ip) = (None, None);
+    assert_eq!(world.gate(), Some(GateKind::PodsStarting));
+    world.start_operation(OperationType::Grow, 2, 601);
+    assert_eq!(world.step(), "evict 1");
 }
 
 /// A template names a Secret that does not exist, so that no container ever runs. Correcting the name must be enough.
@@ -46,11 +32,11 @@ fn a_log_that_grows_is_rolled_once_it_can_spare_a_voter() {
 fn a_pod_that_never_ran_gets_the_corrected_template() {
     let mut world = World::formed(3);
     world.silence(2);
-    world.o.pods.get_mut(&2).unwrap().ip = None;
+    world.pod(2).ip = None;
     world.new_revision("r2");
     assert_eq!(world.next().step, None, "its node has restarted");
     let made = world.o.now;
-    let pod = world.o.pods.get_mut(&2).unwrap();
+    let pod = world.pod(2);
     (pod.began, pod.created) = (false, Some(made));
     assert_eq!(world.next().step, None, "it has just been made");
     world.o.now += SignedDuration::from_secs(61);
@@ -61,9 +47,9 @@ fn a_pod_that_never_ran_gets_the_corrected_template() {
 #[test]
 fn a_pod_that_cannot_end_holds_up_no_other_member() {
     let mut world = World::formed(5);
-    world.desired.spec.storage.when_scaled = crate::crd::WhenScaled::Retain;
-    world.want(4);
-    world.settle();
+    world.deconfigure(4);
+    world.scale(4);
+    world.pvc(4).retired = Some("m".into());
     world.want(3);
     let ends = |seconds| PodFacts {
         deleting: true,
@@ -72,7 +58,7 @@ fn a_pod_that_cannot_end_holds_up_no_other_member() {
     };
     let (late, lost) = (ends(59), ends(61));
     world.o.pods.insert(4, late);
-    assert_eq!(gate(&mut world), Some(GateKind::PodsStopping));
+    assert_eq!(world.gate(), Some(GateKind::PodsStopping));
     world.o.pods.insert(4, lost);
     assert!(matches!(world.next().step, Some(Step::RemoveMember(change)) if change.ordinal == 3));
     world.want(4);
@@ -84,11 +70,11 @@ fn a_pod_that_cannot_end_holds_up_no_other_member() {
 #[test]
 fn leadership_goes_to_a_member_with_space() {
     let mut world = World::formed(3);
-    world.o.reports.get_mut(&1).unwrap().room = DiskSpace::Full;
+    world.report(1).room = DiskSpace::Full;
     let successor =
         |world: &World| View::new(&world.desired, &world.o).successor(0).map(|(ordinal, _)| ordinal);
     assert_eq!(successor(&world), Some(2));
-    world.o.reports.get_mut(&2).unwrap().room = DiskSpace::Full;
+    world.report(2).room = DiskSpace::Full;
     assert_eq!(successor(&world), Some(1), "as long as there is one");
 }
 
@@ -97,7 +83,7 @@ fn leadership_goes_to_a_member_with_space() {
 fn members_of_pods_that_are_being_deleted_still_take_appends() {
     let mut world = World::formed(3);
     for ordinal in [1, 2] {
-        world.o.pods.get_mut(&ordinal).unwrap().deleting = true;
+        world.pod(ordinal).deleting = true;
     }
     let plan = world.plan();
     assert!(!matches!(plan.step, Some(Step::Evict { .. } | Step::DeletePod { .. })), "{plan:?}");
@@ -110,7 +96,7 @@ fn members_of_pods_that_are_being_deleted_still_take_appends() {
 #[test]
 fn a_member_that_cannot_be_spared_is_replaced_once_there_are_others() {
     let mut world = World::formed(1);
-    world.o.pvcs.get_mut(&0).unwrap().deleting = true;
+    world.pvc(0).deleting = true;
     let plan = world.next();
     assert!(plan.gate.as_ref().is_some_and(|g| g.message.contains("raise spec.replicas")), "{plan:?}");
     world.want(3);
@@ -128,14 +114,14 @@ fn a_member_that_its_template_cut_off_gets_the_corrected_one() {
     for heard in [false, true] {
         let mut world = World::formed(3);
         world.cut(2);
-        world.o.reports.get_mut(&2).unwrap().leader = None;
+        world.report(2).leader = None;
         if !heard {
             world.silence(2);
         }
         world.new_revision("r2");
         let alone = |world: &World| repair::cut_off(&View::new(&world.desired, &world.o));
         assert_eq!(alone(&world), BTreeSet::new(), "it may still start");
-        world.o.pods.get_mut(&2).unwrap().idle = true;
+        world.pod(2).idle = true;
         assert_eq!(world.next().step, None, "a moment without a leader is no reason");
         world.o.cut_off = alone(&world);
         let step = world.next().step;
@@ -149,8 +135,8 @@ fn a_member_that_its_template_cut_off_gets_the_corrected_one() {
 fn members_that_their_template_cut_off_from_each_other_get_the_corrected_one() {
     let mut world = World::formed(3);
     for ordinal in 0..3 {
-        world.o.pods.get_mut(&ordinal).unwrap().idle = true;
-        let report = world.o.reports.get_mut(&ordinal).unwrap();
+        world.pod(ordinal).idle = true;
+        let report = world.report(ordinal);
         (report.leads, report.leader, report.ready, report.state) =
             (false, None, false, MemberState::Recovering);
     }
@@ -167,46 +153,20 @@ fn members_that_their_template_cut_off_from_each_other_get_the_corrected_one() {
 /// Each member has a node of its own. One node is lost permanently, and a person makes the log smaller for that reason.
 #[test]
 fn a_replacement_without_a_place_does_not_keep_a_log_from_being_made_smaller() {
-    let mut world = World::formed(5);
-    let lost = world.corrupt(1);
-    world.o.replace.insert(lost);
-    world.steps(4);
-    world.silence(1);
-    let pod = world.o.pods.get_mut(&1).unwrap();
-    (pod.node, pod.ip) = (None, None);
-    let plan = world.next();
-    assert_eq!(plan.gate.as_ref().map(|gate| gate.kind), Some(GateKind::PodsStarting), "{:?}", world.taken);
-    let outcome = crate::apply::Outcome::Nothing;
-    world.o.status.operation = status::compose(&world.desired, &world.o, &plan, &outcome, &[]).operation;
-    world.want(3);
-    assert_eq!(world.next().step, None, "a pod that only starts is waited for");
-    let trouble = Trouble { kind: TroubleKind::Unschedulable, message: "no node takes the pod".into() };
-    world.o.pods.get_mut(&1).unwrap().trouble = Some(trouble);
-    // A second member that is to be replaced changes nothing.
-    world.o.replace.insert(world.o.reports[&2].member);
-    world.taken.clear();
-    world.steps(4);
-    assert_eq!(world.course(), ["remove 4", "scale 4", "delete claim 4"]);
-    // Now there is a place for it, and it votes before the next one leaves.
-    world.restart(1);
-    world.settle();
-    assert!(
-        world.taken.iter().position(|s| s == "promote 1") < world.taken.iter().position(|s| s == "remove 3")
-    );
-    assert_eq!(world.config().voters().count(), 3, "{:?}", world.taken);
-    // No more than one may leave for this: of three voters two are wanted, and one of them does not vote yet.
-    let mut world = World::formed(3);
-    let lost = world.corrupt(1);
-    world.o.replace.insert(lost);
-    world.steps(4);
-    world.silence(1);
-    let outcome = crate::apply::Outcome::Nothing;
-    let plan = world.next();
-    world.o.status.operation = status::compose(&world.desired, &world.o, &plan, &outcome, &[]).operation;
-    world.want(2);
-    let trouble = Trouble { kind: TroubleKind::Unschedulable, message: "no node takes the pod".into() };
-    world.o.pods.get_mut(&1).unwrap().trouble = Some(trouble);
-    assert_eq!(world.next().step, None);
+    // Of three voters none may leave, since the new member does not vote yet.
+    for (size, wanted, step) in [(5, 3, "remove 4"), (3, 2, "none")] {
+        let mut world = World::formed(size);
+        world.deconfigure(1);
+        world.silence(1);
+        *world.pvc(1) = PvcFacts::default();
+        (world.pod(1).node, world.pod(1).ip) = (None, None);
+        world.start_operation(OperationType::Replace, 1, 0);
+        world.want(wanted);
+        assert_eq!(world.gate(), Some(GateKind::PodsStarting), "a pod that is only starting is awaited");
+        world.fail_pod(1, TroubleKind::Unschedulable);
+        world.o.replace.insert(world.o.reports[&2].member);
+        assert_eq!(world.step(), step);
+    }
 }
 
 /// A template adds a label that a NetworkPolicy selects, so that only the operator cannot reach the member. Nothing else
@@ -216,14 +176,14 @@ fn a_voter_that_only_the_operator_cannot_reach_is_rolled_too() {
     let mut world = World::formed(3);
     let member = world.o.reports[&2].member;
     world.silence(2);
-    world.o.pods.get_mut(&2).unwrap().ready = true;
+    world.pod(2).ready = true;
     for report in world.o.reports.values_mut() {
         report.peers.iter_mut().filter(|p| p.member == member).for_each(|p| p.connected = true);
     }
     assert_eq!(world.next().step, None);
     world.o.set.as_mut().unwrap().update_revision = "r2".into();
     for ordinal in [0, 1] {
-        world.o.pods.get_mut(&ordinal).unwrap().revision = "r2".into();
+        world.pod(ordinal).revision = "r2".into();
     }
     let step = world.next().step;
     assert!(matches!(step, Some(Step::Evict { ordinal: 2, .. })), "{step:?}");
@@ -231,7 +191,7 @@ fn a_voter_that_only_the_operator_cannot_reach_is_rolled_too() {
     world.new_revision("r3");
     let step = world.next().step;
     assert!(matches!(step, Some(Step::Evict { ordinal: 2, .. })), "{step:?}");
-    world.o.pods.get_mut(&2).unwrap().revision = "r3".into();
+    world.pod(2).revision = "r3".into();
     assert_eq!(world.next().step, None);
 }
 
@@ -244,9 +204,9 @@ fn a_member_that_waits_for_a_quorum_is_not_restarted() {
     for ordinal in [1, 2] {
         world.silence(ordinal);
     }
-    let first = world.o.reports.get_mut(&0).unwrap();
+    let first = world.report(0);
     (first.leads, first.leader, first.ready, first.state) = (false, None, false, MemberState::Recovering);
-    let pod = world.o.pods.get_mut(&0).unwrap();
+    let pod = world.pod(0);
     (pod.ready, pod.idle) = (false, true);
     assert_eq!(repair::cut_off(&View::new(&world.desired, &world.o)), BTreeSet::new());
     let plan = world.next();
@@ -259,14 +219,13 @@ fn a_disk_of_another_log_goes_once_its_pvc_is_deleted() {
     for retired in [None, Some("7".to_owned())] {
         let mut world = World::formed(2);
         world.want(3);
-        world.steps(1);
+        world.scale(3);
         let other = Some(ClusterId(9_u128.to_be_bytes()));
         world.o.reports.insert(2, report(MemberId(7), other));
-        let pvc = world.o.pvcs.get_mut(&2).unwrap();
+        let pvc = world.pvc(2);
         (pvc.member, pvc.cluster, pvc.retired) = (Some(MemberId(7)), other, retired);
-        assert_eq!(gate(&mut world), Some(GateKind::ForeignDisks));
-        world.o.pvcs.get_mut(&2).unwrap().deleting = true;
-        world.settle();
-        assert_eq!(world.config().voters().count(), 3, "{:?}", world.taken);
+        assert_eq!(world.gate(), Some(GateKind::ForeignDisks));
+        world.pvc(2).deleting = true;
+        assert_eq!(world.step(), "delete pod 2");
     }
 }

@@ -2,9 +2,9 @@
 
 use k8s_openapi::jiff::SignedDuration;
 
-use super::world::{World, desired};
+use super::fixture::{World, desired};
 use crate::crd::AutoGrow;
-use crate::plan::{GateKind, Step};
+use crate::plan::{GateKind, PvcChange, Step};
 
 /// O11: a full disk may be the reason why the quorum is lost.
 #[test]
@@ -18,8 +18,7 @@ fn o11_pvcs_grow_without_a_quorum_and_not_while_paused() {
     world.desired.spec.paused = true;
     assert_eq!(world.plan().pvcs, []);
     world.desired.spec.paused = false;
-    world.settle();
-    assert!(world.o.pvcs.values().all(|c| c.requested == 20 << 30));
+    assert_eq!(requested(&mut world), [20 << 10; 3]);
     assert_eq!(world.next().gate.map(|gate| gate.kind), Some(GateKind::QuorumLost));
 }
 
@@ -37,14 +36,14 @@ fn o11_a_pvc_that_waits_for_a_restart_gets_one_by_the_rules_of_a_roll() {
     for ordinal in [2, 1] {
         let plan = world.next();
         assert!(matches!(plan.step, Some(Step::Evict { ordinal: o, .. }) if o == ordinal), "{plan:?}");
-        world.o.pods.get_mut(&ordinal).unwrap().created = Some(world.o.now);
+        world.pod(ordinal).created = Some(world.o.now);
     }
     let plan = world.next();
     assert!(
         matches!(plan.step, Some(Step::TransferLeader { from: 0, .. })),
         "the leader comes last: {plan:?}"
     );
-    world.o.pods.get_mut(&0).unwrap().created = Some(world.o.now);
+    world.pod(0).created = Some(world.o.now);
     world.o.now = since + SignedDuration::from_hours(1);
     assert_eq!(world.next().step, None, "each pod restarts once");
 }
@@ -59,8 +58,12 @@ fn fill(world: &mut World, ordinal: u32, percent: u64) {
     report.free_bytes = report.disk_bytes - report.disk_bytes / 100 * percent;
 }
 
+/// Applies the planned resizes, and returns the requested sizes in MiB.
 fn requested(world: &mut World) -> Vec<u64> {
-    world.settle();
+    for patch in world.plan().pvcs {
+        let PvcChange::Resize(size) = &patch.change else { panic!("{patch:?}") };
+        world.pvc(patch.ordinal).requested = crate::validate::parse_quantity(size).unwrap();
+    }
     world.o.pvcs.values().map(|pvc| pvc.requested >> 20).collect()
 }
 
@@ -95,7 +98,7 @@ fn volumes_that_grow_by_themselves_stay_alike() {
         world.desired = desired(3, |spec| {
             spec.storage.auto_grow = grows.then(|| AutoGrow { at: "80%".into(), max: "20Gi".into() });
         });
-        world.o.pvcs.get_mut(&2).unwrap().requested = 15 << 30;
+        world.pvc(2).requested = 15 << 30;
         let expected = if grows { [15 << 10; 3] } else { [10 << 10, 10 << 10, 15 << 10] };
         assert_eq!(requested(&mut world), expected);
     }
@@ -108,8 +111,8 @@ fn pvcs_follow_any_size() {
     world.desired = desired(3, |spec| {
         spec.storage.auto_grow = Some(AutoGrow { at: "80%".into(), max: "100Gi".into() });
     });
-    world.o.pvcs.get_mut(&1).unwrap().requested = 20_000_000_000;
-    world.settle();
+    world.pvc(1).requested = 20_000_000_000;
+    requested(&mut world);
     assert!(world.o.pvcs.values().all(|pvc| pvc.requested == 20_000_000_000), "{:?}", world.o.pvcs);
     assert_eq!(world.plan().pvcs, []);
 }
@@ -126,8 +129,8 @@ fn volumes_grow_for_members_that_wait_for_space() {
     world.desired = desired(3, |spec| spec.storage.size = "15Gi".into());
     assert_eq!(requested(&mut world), [15 << 10; 3]);
     let since = world.o.now - SignedDuration::from_mins(4);
-    world.o.pvcs.get_mut(&2).unwrap().grows_since = Some(since);
+    world.pvc(2).grows_since = Some(since);
     world.o.pods.values_mut().for_each(|pod| pod.created = None);
-    let step = world.plan().step;
+    let step = world.next().step;
     assert!(matches!(step, Some(Step::DeletePod { ordinal: 2, force: false, .. })), "{step:?}");
 }

@@ -3,7 +3,7 @@
 use super::*;
 use crate::crd::ClusterRef;
 use crate::observation::ConfigMember;
-use crate::plan::tests::world;
+use crate::plan::tests::fixture;
 
 const OLD: ClusterId = ClusterId(7_u128.to_be_bytes());
 const NEW: ClusterId = ClusterId(8_u128.to_be_bytes());
@@ -13,14 +13,14 @@ const DIGEST: &str = "00c0ffee00c0ffee";
 fn member(id: u64, chosen_through: u64) -> Report {
     let voter = |id: u64| ConfigMember { member: MemberId(id), name: format!("demo-{id}"), voter: true };
     let config = Some(Config { version: 1, members: (1..=3).map(voter).collect() });
-    Report { config, chosen_through, ..world::report(MemberId(id), Some(OLD)) }
+    Report { config, chosen_through, ..fixture::report(MemberId(id), Some(OLD)) }
 }
 
 /// One of three members is left: number 1, in pod demo-0.
 fn facts() -> Facts {
     let reports = BTreeMap::from([
         ("demo-0".to_owned(), member(1, 9)),
-        ("demo-1".to_owned(), world::report(MemberId(50), None)),
+        ("demo-1".to_owned(), fixture::report(MemberId(50), None)),
     ]);
     let silent = BTreeMap::from([("demo-2".to_owned(), "its volume is gone".to_owned())]);
     Facts {

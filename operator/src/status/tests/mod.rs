@@ -4,7 +4,7 @@ use k8s_openapi::jiff::{SignedDuration, Timestamp};
 
 use super::*;
 use crate::observation::{DiskSpace, Trouble, TroubleKind};
-use crate::plan::tests::world::{World, desired};
+use crate::plan::tests::fixture::{World, desired};
 
 fn of(world: &World) -> PaxosClusterStatus {
     compose(&world.desired, &world.o, &world.plan(), &Outcome::Nothing, &[])
@@ -57,7 +57,7 @@ fn a_voter_that_is_only_connected_takes_no_appends() {
         ("True", "QuorumAvailable"),
         "the leader says that it keeps up"
     );
-    let leader = world.o.reports.get_mut(&0).unwrap();
+    let leader = world.report(0);
     leader.peers.iter_mut().filter(|p| p.member == silent).for_each(|p| p.caught_up = false);
     assert_eq!(says(&of(&world), "Available"), ("False", "QuorumLost"));
 }
@@ -80,7 +80,7 @@ fn changing_settings_is_told_until_the_members_report_them() {
     assert_eq!(says(&status, "Ready"), ("False", "Configuring"));
     let ready = status.conditions.iter().find(|c| c.type_ == "Ready").unwrap();
     assert!(ready.message.contains("leases on"), "{}", ready.message);
-    world.settle();
+    world.report(0).settings.as_mut().unwrap().values.leases = true;
     assert_eq!(says(&of(&world), "Ready"), ("True", "AsDesired"));
 }
 
@@ -115,7 +115,7 @@ fn an_image_that_does_not_exist_is_named_at_once_and_stalls_after_the_deadline()
     world.o.status = of(&world);
     world.silence(2);
     let trouble = Trouble { kind: TroubleKind::Image, message: "cannot get image nope:1".into() };
-    world.o.pods.get_mut(&2).unwrap().trouble = Some(trouble);
+    world.pod(2).trouble = Some(trouble);
     let status = of(&world);
     assert_eq!(says(&status, "Stalled"), ("False", "NotStalled"));
     assert_eq!(says(&status, "Ready"), ("False", "ImagePullFailed"));
@@ -158,20 +158,17 @@ fn voters_that_start_do_not_make_a_log_available() {
 
 /// A new log has nothing to lose: `QuorumLost` would alarm everybody who creates one.
 #[test]
-fn a_log_that_is_formed_has_lost_no_quorum() {
-    let mut world = World::new(desired(3, |_| {}));
-    for _ in 0..40 {
-        assert_ne!(says(&of(&world), "Available").1, "QuorumLost", "{:?}", world.plan());
-        world.steps(1);
+fn new_log_is_not_reported_as_quorum_lost() {
+    for world in [World::empty(3), World::bootstrapping(3)] {
+        assert_eq!(says(&of(&world), "Available"), ("False", "NotBootstrapped"));
     }
-    assert_eq!(says(&of(&world), "Available"), ("True", "QuorumAvailable"));
 }
 
 /// O10: a full disk at one voter is Degraded; if appends are rejected, the log is not Available.
 #[test]
 fn o10_full_disks_are_told() {
     let mut world = World::formed(3);
-    let room = |world: &mut World, ordinal: u32, room| world.o.reports.get_mut(&ordinal).unwrap().room = room;
+    let room = |world: &mut World, ordinal: u32, room| world.report(ordinal).room = room;
     room(&mut world, 1, DiskSpace::Low);
     assert_eq!(says(&of(&world), "Degraded"), ("True", "DiskLow"));
     assert_eq!(says(&of(&world), "Available").0, "True");
@@ -196,16 +193,15 @@ fn o11_ready_waits_for_the_capacity() {
     let mut world = World::formed(3);
     world.desired = desired(3, |spec| spec.storage.size = "20Gi".into());
     assert_eq!(says(&of(&world), "Ready"), ("False", "Resizing"), "the claim does not ask for it yet");
-    world.settle();
-    world.o.pvcs.values_mut().for_each(|c| c.capacity = 10 << 30);
+    world.o.pvcs.values_mut().for_each(|c| (c.requested, c.capacity) = (20 << 30, 10 << 30));
     assert_eq!(says(&of(&world), "Ready"), ("False", "Resizing"));
     let since = world.o.now - SignedDuration::from_mins(4);
-    world.o.pvcs.get_mut(&1).unwrap().grows_since = Some(since);
-    world.o.pods.get_mut(&1).unwrap().created = Some(since);
+    world.pvc(1).grows_since = Some(since);
+    world.pod(1).created = Some(since);
     let status = of(&world);
     let told = &status.conditions.iter().find(|c| c.type_ == "Ready").unwrap().message;
     assert!(told.contains("data-demo-1 has 10240 MiB of 20480 MiB (see the Events of pod demo-1)"), "{told}");
-    world.o.pvcs.get_mut(&1).unwrap().grows_since = None;
+    world.pvc(1).grows_since = None;
     world.o.pvcs.values_mut().for_each(|c| c.capacity = 20 << 30);
     assert_eq!(says(&of(&world), "Ready"), ("True", "AsDesired"));
 }
@@ -213,7 +209,7 @@ fn o11_ready_waits_for_the_capacity() {
 #[test]
 fn o33_pvcs_that_are_being_deleted_are_told() {
     let mut world = World::formed(3);
-    world.o.pvcs.get_mut(&1).unwrap().deleting = true;
+    world.pvc(1).deleting = true;
     let status = of(&world);
     assert_eq!(says(&status, "Degraded"), ("True", "ClaimTerminating"));
     let degraded = status.conditions.iter().find(|c| c.type_ == "Degraded").unwrap();
@@ -253,7 +249,8 @@ fn voters_on_one_node_are_reported() {
 fn hibernation_is_its_own_state() {
     let mut world = World::formed(3);
     world.want(0);
-    world.settle();
+    world.scale(0);
+    world.next();
     let status = of(&world);
     assert_eq!(says(&status, "Available"), ("False", "Hibernated"));
     assert_eq!(says(&status, "Ready"), ("True", "Hibernated"), "it is as the spec says");
@@ -316,7 +313,7 @@ fn positions_alone_are_written_every_thirty_seconds() {
 fn a_full_disk_beside_a_voter_that_is_down_is_not_available() {
     let mut world = World::formed(3);
     world.silence(2);
-    world.o.reports.get_mut(&1).unwrap().room = DiskSpace::Full;
+    world.report(1).room = DiskSpace::Full;
     assert_eq!(says(&of(&world), "Available"), ("False", "DiskFull"));
 }
 
@@ -350,10 +347,10 @@ fn members_that_wait_for_space_are_no_lost_quorum() {
 #[test]
 fn disks_that_hang_are_told() {
     let mut world = World::formed(3);
-    world.o.reports.get_mut(&1).unwrap().disk_hangs = true;
+    world.report(1).disk_hangs = true;
     assert_eq!(says(&of(&world), "Available"), ("True", "QuorumAvailable"));
     assert_eq!(says(&of(&world), "Degraded"), ("True", "DiskHangs"));
-    world.o.reports.get_mut(&2).unwrap().disk_hangs = true;
+    world.report(2).disk_hangs = true;
     assert_eq!(says(&of(&world), "Available"), ("False", "DiskHangs"));
     assert_eq!(says(&of(&world), "Ready"), ("False", "DiskHangs"));
 }
@@ -363,7 +360,7 @@ fn disks_that_hang_are_told() {
 fn a_disk_that_hangs_beside_a_voter_that_starts_is_not_available() {
     let mut world = World::formed(3);
     world.stick(1, MemberState::Recovering);
-    world.o.reports.get_mut(&2).unwrap().disk_hangs = true;
+    world.report(2).disk_hangs = true;
     assert_eq!(says(&of(&world), "Available"), ("False", "DiskHangs"));
 }
 

@@ -138,7 +138,7 @@ pub(super) fn going(world: &World) -> BTreeSet<MemberId> {
 }
 
 /// A person asks for the replacement of a member, as `kubectl synod replace` does: earlier requests stay.
-pub(super) fn declare(world: &mut World, member: MemberId) {
+pub fn declare(world: &mut World, member: MemberId) {
     let declared = world.declared().into_iter().chain([member]);
     let listed: Vec<String> = declared.map(|m| m.to_string()).collect();
     let annotation = json!({ ANNOTATION_REPLACE: listed.join(",") });

@@ -6,7 +6,7 @@ use synod_sim::random::Random;
 use crate::world::Manners;
 
 /// The characteristics of a seed.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Profile {
     /// Number of operators that run at the same time.
     pub operators: usize,

@@ -7,9 +7,10 @@ use synod_operator::observation::{
 };
 use synod_operator::plan::Change;
 use synod_operator::settings::InForce;
+use synod_proto::admin::v1::PlanRecoveryResponse;
 use tonic::Code;
 
-use super::{Chosen, Disk, Genesis, Gone, Log, Members, known_config};
+use super::{Chosen, Disk, Genesis, Gone, Log, Members, Process, known_config};
 
 impl Members {
     /// The answer of the member at an address.
@@ -60,11 +61,31 @@ impl Members {
                 log.settings = InForce { version: version + 1, values: *settings };
             }
             MemberRequest::Transfer { cluster, to } => self.transfer(&uid, *cluster, *to)?,
-            MemberRequest::Renew(member, _) => self.renew(now, &uid, *member)?,
-            // The simulator has no recoveries: a lost quorum stays lost there.
-            MemberRequest::PlanRecovery { .. } | MemberRequest::Recover { .. } => {}
+            MemberRequest::Renew(member, left) => self.renew(now, &uid, *member, *left)?,
+            MemberRequest::PlanRecovery { cluster, survivors } => {
+                return Ok(self.plan_recovery(*cluster, survivors));
+            }
+            MemberRequest::Recover { new, .. } => self.recover(now, &uid, *new),
         }
         Ok(MemberResponse::Done)
+    }
+
+    fn plan_recovery(&self, cluster: ClusterId, survivors: &[MemberId]) -> MemberResponse {
+        let voters = self.logs.get(&cluster).map(Log::voters).unwrap_or_default();
+        MemberResponse::Recovery(Box::new(PlanRecoveryResponse {
+            digest: "00c0ffee00c0ffee".into(),
+            must_be_destroyed: voters.iter().filter(|m| !survivors.contains(m)).map(|m| m.0).collect(),
+            ..PlanRecoveryResponse::default()
+        }))
+    }
+
+    /// Makes a survivor the only member of a new log, under a new id. Only scenarios recover; seeds do not.
+    fn recover(&mut self, now: i64, uid: &str, cluster: ClusterId) {
+        let Some(Process { pod, ip, volume, .. }) = self.processes.get(uid).cloned() else { return };
+        let Some(old) = self.disks.remove(&volume).and_then(|disk| disk.genesis) else { return };
+        self.start(now, uid, &pod, &ip, &volume);
+        let members = vec![(pod, self.processes[uid].member)];
+        let _ = self.initialize(uid, Genesis { cluster, members, settings: old.settings });
     }
 
     fn follower(&self, member: MemberId) -> Result<(String, String), MemberError> {
@@ -158,11 +179,18 @@ impl Members {
         Ok(())
     }
 
-    fn renew(&mut self, now: i64, uid: &str, member: MemberId) -> Result<(), MemberError> {
+    fn renew(
+        &mut self,
+        now: i64,
+        uid: &str,
+        member: MemberId,
+        left: Option<ClusterId>,
+    ) -> Result<(), MemberError> {
         let Some(process) = self.processes.get(uid) else { return Ok(()) };
         let may =
             matches!(process.state, MemberState::Removed | MemberState::Uninitialized | MemberState::Joining);
-        if process.member != member || !may {
+        let is_of_former_log = left.is_some() && self.disk_of(member).and_then(Disk::log) == left;
+        if process.member != member || !(may || is_of_former_log) {
             return Err(rejected("Renew", Code::FailedPrecondition, "it takes part in its cluster"));
         }
         let (pod, ip, volume) = (process.pod.clone(), process.ip.clone(), process.volume.clone());

@@ -16,12 +16,12 @@ const REST: i64 = 45;
 pub(super) const HELP_AFTER: i64 = 300;
 
 impl Run {
-    fn status(&self) -> &Value {
+    pub(super) fn status(&self) -> &Value {
         self.world.server.get(CLUSTER).map_or(&Value::Null, |c| &c["status"])
     }
 
     /// A condition's status, reason and message.
-    fn condition(&self, kind: &str) -> (&str, &str, &str) {
+    pub(super) fn condition(&self, kind: &str) -> (&str, &str, &str) {
         let conditions = self.status()["conditions"].as_array();
         let found = conditions.into_iter().flatten().find(|c| c["type"] == kind);
         let text = |key: &str| found.and_then(|c| c[key].as_str()).unwrap_or_default();

@@ -1,5 +1,4 @@
-//! The reactions of an API server to writes, for the two that tests keep in memory: that of the unit tests
-//! and that of the simulator (`tests/opsim`). Only they compile this module.
+//! Patch semantics, admission checks and error responses of the API server.
 
 use serde_json::{Map, Value, json};
 
@@ -20,7 +19,7 @@ pub fn rejection(code: u16, message: &str) -> Value {
 }
 
 /// Splits a path into that of the object and the subresource, if any.
-pub fn split(path: &str) -> (&str, Option<&str>) {
+pub(super) fn split(path: &str) -> (&str, Option<&str>) {
     for sub in ["status", "eviction"] {
         if let Some(object) = path.strip_suffix(&format!("/{sub}")) {
             return (object, Some(sub));
@@ -30,27 +29,24 @@ pub fn split(path: &str) -> (&str, Option<&str>) {
 }
 
 /// Sets the first generation. Only objects with a spec have one.
-pub fn begin(object: &mut Value) {
+pub(super) fn begin(object: &mut Value) {
     if !object["spec"].is_null() {
         object["metadata"]["generation"] = 1.into();
     }
 }
 
 /// Whether the deletion of an object waits for its finalizers.
-pub fn is_held(object: &Value) -> bool {
+pub(super) fn is_held(object: &Value) -> bool {
     object["metadata"]["finalizers"].as_array().is_some_and(|all| !all.is_empty())
 }
 
 /// Whether an object goes with this change: it is being deleted, and its last finalizer was removed.
-pub fn goes_with(live: &Value, next: &Value) -> bool {
+pub(super) fn goes_with(live: &Value, next: &Value) -> bool {
     is_held(live) && !is_held(next) && !next["metadata"]["deletionTimestamp"].is_null()
 }
 
 /// Refuses a StatefulSet with an update strategy that contradicts itself. Source: `ValidateStatefulSetSpec` of Kubernetes.
-///
-/// # Errors
-/// The HTTP status and the message of the rejection.
-pub fn check_strategy(object: &Value) -> Result<(), (u16, String)> {
+pub(super) fn check_strategy(object: &Value) -> Result<(), (u16, String)> {
     let strategy = &object["spec"]["updateStrategy"];
     if strategy["type"] == "OnDelete" && !strategy["rollingUpdate"].is_null() {
         return Err((422, "rollingUpdate: only allowed for updateStrategy 'RollingUpdate'".into()));
@@ -59,10 +55,7 @@ pub fn check_strategy(object: &Value) -> Result<(), (u16, String)> {
 }
 
 /// Refuses a write that names a version other than the current one.
-///
-/// # Errors
-/// The HTTP status and the message of the rejection.
-pub fn check_version(live: &Value, body: &Value) -> Result<(), (u16, String)> {
+pub(super) fn check_version(live: &Value, body: &Value) -> Result<(), (u16, String)> {
     let wanted = &body["metadata"]["resourceVersion"];
     if wanted.is_string() && *wanted != live["metadata"]["resourceVersion"] {
         return Err((409, "another resourceVersion".into()));
@@ -72,7 +65,7 @@ pub fn check_version(live: &Value, body: &Value) -> Result<(), (u16, String)> {
 
 /// Records who created an object. The creation counts as an update, so that fields that a later
 /// apply leaves out stay.
-pub fn note_creation(object: &mut Value, query: &str) {
+pub(super) fn note_creation(object: &mut Value, query: &str) {
     let manager = query.split('&').find_map(|q| q.strip_prefix("fieldManager="));
     if let Some(manager) = manager {
         let fields = json!({ "f:spec": { "f:template": {} } });
@@ -81,13 +74,13 @@ pub fn note_creation(object: &mut Value, query: &str) {
 }
 
 /// Whether a patch records the creation of an object as an apply.
-pub fn takes_over(patch: &Value) -> bool {
+pub(super) fn takes_over(patch: &Value) -> bool {
     let fields = patch["metadata"]["managedFields"].as_array();
     fields.into_iter().flatten().any(|entry| entry["operation"] == "Apply")
 }
 
 /// Applies `body` to the live object, and removes the fields that were applied before but no longer are.
-pub fn lay_over(live: &mut Value, body: &Value, before: &Value) {
+pub(super) fn lay_over(live: &mut Value, body: &Value, before: &Value) {
     let (Some(fields), Some(wanted)) = (live.as_object_mut(), body.as_object()) else {
         *live = body.clone();
         return;

@@ -1,0 +1,419 @@
+//! Hand-built inputs for the tests of the pure stages. Nothing here carries out a step: sequences of steps are tested
+//! against the simulated Kubernetes, in `tests/opsim/tests/scenarios`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use k8s_openapi::jiff::{SignedDuration, Timestamp};
+use uuid::Uuid;
+
+use crate::crd::{
+    BootstrapMember, BootstrapStatus, OperationStatus, OperationType, PaxosCluster, PaxosClusterSpec,
+};
+use crate::names::{ClusterId, MemberId};
+use crate::observation::{
+    Ballot, Config, ConfigMember, DiskSpace, MemberState, NodeFacts, Observed, Peer, PodFacts, PvcFacts,
+    Removed, Report, SetFacts, Trouble, TroubleKind, Trust,
+};
+use crate::plan::{GateKind, Plan, Step, plan};
+use crate::settings::InForce;
+use crate::validate::{Desired, validate};
+
+/// The cluster's id in these tests.
+pub(super) const LOG: ClusterId = ClusterId(7_u128.to_be_bytes());
+
+/// A validated spec with `replicas`, modified by `change`.
+pub(crate) fn desired(replicas: i32, change: impl FnOnce(&mut PaxosClusterSpec)) -> Desired {
+    let mut spec = PaxosClusterSpec { replicas, ..PaxosClusterSpec::default() };
+    change(&mut spec);
+    let mut cluster = PaxosCluster::new("demo", spec);
+    cluster.metadata.namespace = Some("ns".into());
+    cluster.metadata.uid = Some("uid".into());
+    validate(&cluster, "sidecar:1", "cluster.local").unwrap()
+}
+
+/// The state before anything was created.
+pub(crate) fn nothing() -> Observed {
+    Observed {
+        now: Timestamp::from_second(1_000_000).unwrap(),
+        watched_since: Timestamp::from_second(900_000).unwrap(),
+        fresh_id: Uuid::from_bytes(LOG.0),
+        generation: 1,
+        deleting: false,
+        held: false,
+        orphans: false,
+        replace: BTreeSet::new(),
+        transfer: None,
+        rotate: None,
+        status: crate::crd::PaxosClusterStatus::default(),
+        set: None,
+        pods: Default::default(),
+        pvcs: Default::default(),
+        reports: Default::default(),
+        silent: Default::default(),
+        without_space: BTreeSet::new(),
+        budget: None,
+        budget_outdated: false,
+        budget_rejected: false,
+        rejected: BTreeMap::new(),
+        awaits_rollout_slot: false,
+        cut_off: BTreeSet::new(),
+        leaderless_seconds: 0,
+        template_rejected: false,
+        failed_creates: Vec::new(),
+        nodes: None,
+    }
+}
+
+/// The report of a member about which nothing else is known.
+pub(crate) fn report(member: MemberId, cluster: Option<ClusterId>) -> Report {
+    Report {
+        member,
+        incarnation: 1,
+        state: if cluster.is_some() { MemberState::Recovering } else { MemberState::Uninitialized },
+        cluster,
+        genesis_digest: vec![1],
+        leads: false,
+        leader: None,
+        ballot: Ballot { round: 1, member },
+        chosen_through: 0,
+        last_index: 0,
+        config: None,
+        in_force: true,
+        peers: Vec::new(),
+        removed: Vec::new(),
+        ready: false,
+        reason: String::new(),
+        version: "0.1.0".into(),
+        room: DiskSpace::Plenty,
+        free_bytes: 9 << 30,
+        disk_bytes: 10 << 30,
+        disk_hangs: false,
+        trust: Trust::Newest,
+        settings: None,
+    }
+}
+
+/// The desired and the observed state of a cluster, and the facts from which the members' reports are derived.
+pub(crate) struct World {
+    pub(crate) desired: Desired,
+    pub(crate) o: Observed,
+    config: Config,
+    removed: Vec<Removed>,
+    leader: Option<MemberId>,
+    /// Members that the operator can reach, but the leader cannot.
+    cut: BTreeSet<MemberId>,
+    /// Members that are connected but not caught up.
+    lagging: BTreeSet<MemberId>,
+    /// Members that are connected but not active.
+    stuck: BTreeMap<MemberId, MemberState>,
+    settings: InForce,
+}
+
+impl World {
+    /// A new cluster whose `n` pods run with empty disks.
+    pub(crate) fn empty(n: u32) -> World {
+        let desired = desired(i32::try_from(n).unwrap(), |_| {});
+        let mut world = World {
+            settings: InForce { version: 1, values: desired.settings },
+            desired,
+            o: nothing(),
+            config: Config::default(),
+            removed: Vec::new(),
+            leader: None,
+            cut: BTreeSet::new(),
+            lagging: BTreeSet::new(),
+            stuck: BTreeMap::new(),
+        };
+        world.scale(n);
+        world
+    }
+
+    /// A cluster whose bootstrap members are recorded in the status, but not initialized.
+    pub(crate) fn bootstrapping(n: u32) -> World {
+        let mut world = World::empty(n);
+        let member = |(ordinal, report): (&u32, &Report)| BootstrapMember {
+            pod: world.desired.name.pod(*ordinal),
+            member_id: report.member.to_string(),
+        };
+        let members = world.o.reports.iter().map(member).collect();
+        world.o.status.cluster_id = Some(LOG.to_string());
+        world.o.status.bootstrap = Some(BootstrapStatus { members, done: false, settings: None });
+        world
+    }
+
+    /// A stable cluster of `n` voters, led by ordinal 0.
+    pub(crate) fn formed(n: u32) -> World {
+        let mut world = World::bootstrapping(n);
+        world.o.status.bootstrap.as_mut().unwrap().done = true;
+        (0..n).for_each(|ordinal| world.configure(ordinal, true));
+        world.lead(0);
+        world.next();
+        world
+    }
+
+    /// A stable cluster of three voters, and a learner at ordinal 3.
+    pub(crate) fn with_learner() -> World {
+        let mut world = World::formed(3);
+        world.want(4);
+        world.scale(4);
+        world.configure(3, false);
+        world
+    }
+
+    /// Sets the size of the StatefulSet. New ordinals get a running pod with an empty disk.
+    pub(crate) fn scale(&mut self, to: u32) {
+        let set = self.o.set.get_or_insert(SetFacts {
+            generation: 1,
+            observed_generation: 1,
+            update_revision: "r1".into(),
+            ..SetFacts::default()
+        });
+        set.replicas = to;
+        let revision = set.update_revision.clone();
+        self.o.pods.retain(|ordinal, _| *ordinal < to);
+        self.o.reports.retain(|ordinal, _| *ordinal < to);
+        for ordinal in u32::try_from(self.o.pods.len()).unwrap()..to {
+            let (uid, volume) = (format!("pvc{ordinal}"), Some(format!("pv{ordinal}")));
+            self.o.pvcs.insert(ordinal, PvcFacts { uid, volume, requested: 10 << 30, ..PvcFacts::default() });
+            let pod = PodFacts {
+                uid: format!("pod{ordinal}"),
+                began: true,
+                ip: Some("10.0.0.1".into()),
+                node: Some(format!("node{ordinal}")),
+                ready: true,
+                revision: revision.clone(),
+                ..PodFacts::default()
+            };
+            self.o.pods.insert(ordinal, pod);
+            self.o.reports.insert(ordinal, report(MemberId(101 + u64::from(ordinal)), None));
+        }
+        self.refresh();
+    }
+
+    /// Adds the member at an ordinal to the configuration.
+    pub(crate) fn configure(&mut self, ordinal: u32, voter: bool) {
+        let (member, name) = (self.o.reports[&ordinal].member, self.desired.name.pod(ordinal));
+        self.config.members.push(ConfigMember { member, name, voter });
+        self.config.version += 1;
+        self.refresh();
+    }
+
+    /// Removes the member that was added at an ordinal from the configuration, and retires it.
+    pub(crate) fn deconfigure(&mut self, ordinal: u32) {
+        let at = self.config.members.iter().position(|m| m.name == self.desired.name.pod(ordinal)).unwrap();
+        let member = self.config.members.remove(at).member;
+        self.config.version += 1;
+        self.removed.push(Removed { member, version: self.config.version, retired: true });
+        self.refresh();
+    }
+
+    /// The member at an ordinal is replaced by a new one with an empty disk.
+    pub(crate) fn wipe(&mut self, ordinal: u32) {
+        self.o.reports.insert(ordinal, report(MemberId(900 + u64::from(ordinal)), None));
+        self.refresh();
+    }
+
+    /// The pod at an ordinal cannot run, so its member is unreachable.
+    pub(crate) fn fail_pod(&mut self, ordinal: u32, kind: TroubleKind) {
+        self.silence(ordinal);
+        self.pod(ordinal).trouble = Some(Trouble { kind, message: "it cannot run".into() });
+    }
+
+    /// Recreates a PVC for another volume, without identity annotations.
+    pub(crate) fn unmark(&mut self, ordinal: u32) {
+        let pvc = self.pvc(ordinal);
+        (pvc.uid, pvc.member, pvc.cluster) = ("recreated".into(), None, None);
+    }
+
+    /// Records in the status an operation that started `age` seconds ago.
+    pub(crate) fn start_operation(&mut self, kind: OperationType, ordinal: u32, age: i64) {
+        let (member, started_at) =
+            (Some(self.desired.name.pod(ordinal)), Time(self.o.now - SignedDuration::from_secs(age)));
+        self.o.status.operation =
+            Some(OperationStatus { id: String::new(), kind, member, started_at, waiting_for: String::new() });
+    }
+
+    pub(crate) fn pod(&mut self, ordinal: u32) -> &mut PodFacts {
+        self.o.pods.get_mut(&ordinal).unwrap()
+    }
+
+    pub(crate) fn pvc(&mut self, ordinal: u32) -> &mut PvcFacts {
+        self.o.pvcs.get_mut(&ordinal).unwrap()
+    }
+
+    pub(crate) fn report(&mut self, ordinal: u32) -> &mut Report {
+        self.o.reports.get_mut(&ordinal).unwrap()
+    }
+
+    /// The plan once role labels, PVC annotations and the budget are up to date.
+    pub(crate) fn next(&mut self) -> Plan {
+        loop {
+            let plan = self.plan();
+            let Some(Step::Tighten { labels, marks, budget }) = &plan.step else { return plan };
+            if *budget {
+                self.o.budget = plan.budget.map(|n| i32::try_from(n).unwrap());
+            }
+            for label in labels {
+                let pod = self.pod(label.ordinal);
+                (pod.role, pod.counted) = (Some(label.role.into()), label.counted);
+            }
+            for mark in marks {
+                let pvc = self.pvc(mark.ordinal);
+                (pvc.member, pvc.cluster, pvc.retired) = (Some(mark.member), mark.cluster, None);
+            }
+        }
+    }
+
+    /// The next step in short form, or `none`.
+    pub(crate) fn step(&mut self) -> String {
+        self.next().step.as_ref().map_or("none".into(), short)
+    }
+
+    /// What the next plan waits for.
+    pub(crate) fn gate(&mut self) -> Option<GateKind> {
+        self.next().gate.map(|gate| gate.kind)
+    }
+
+    pub(crate) fn plan(&self) -> Plan {
+        plan(&self.desired, &self.o)
+    }
+
+    /// Gives the pods a new revision.
+    pub(crate) fn new_revision(&mut self, revision: &str) {
+        self.o.set.as_mut().unwrap().update_revision = revision.into();
+    }
+
+    pub(crate) fn lead(&mut self, ordinal: u32) {
+        self.leader = Some(self.o.reports[&ordinal].member);
+        self.refresh();
+    }
+
+    pub(crate) fn config(&self) -> &Config {
+        &self.config
+    }
+
+    pub(crate) fn want(&mut self, replicas: u32) {
+        self.desired.replicas = replicas;
+        self.desired.spec.replicas = i32::try_from(replicas).unwrap();
+    }
+
+    /// Makes a member fall behind while it stays connected.
+    pub(crate) fn lag(&mut self, ordinal: u32) {
+        let member = self.o.reports[&ordinal].member;
+        if self.leader != Some(member) {
+            self.lagging.insert(member);
+        }
+        self.refresh();
+    }
+
+    /// Makes a member report that it does not participate, while it stays connected.
+    pub(crate) fn stick(&mut self, ordinal: u32, state: MemberState) {
+        let member = self.o.reports[&ordinal].member;
+        if self.leader != Some(member) {
+            self.stuck.insert(member, state);
+        }
+        self.refresh();
+    }
+
+    /// The pod runs, but its member does not answer.
+    pub(crate) fn silence(&mut self, ordinal: u32) {
+        let gone = self.o.reports.remove(&ordinal).map(|r| r.member);
+        self.o.silent.insert(ordinal, "connection refused".into());
+        self.o.pods.get_mut(&ordinal).unwrap().ready = false;
+        if self.leader.is_some() && self.leader == gone {
+            let answering: BTreeSet<MemberId> = self.o.reports.values().map(|r| r.member).collect();
+            self.leader = self.config.voters().map(|m| m.member).find(|m| answering.contains(m));
+        }
+        self.refresh();
+    }
+
+    /// Cuts the leader off from the operator only. If `gone`, its pod was deleted and a new one finds no node, while the
+    /// old process runs on.
+    pub(crate) fn hide_leader(&mut self, ordinal: u32, gone: bool) -> MemberId {
+        let member = self.o.reports.remove(&ordinal).unwrap().member;
+        assert_eq!(self.leader, Some(member));
+        self.o.silent.insert(ordinal, "connection refused".into());
+        let pod = self.o.pods.get_mut(&ordinal).unwrap();
+        pod.ready = false;
+        if gone {
+            (pod.ip, pod.node) = (None, None);
+        }
+        member
+    }
+
+    /// Cuts a member off from its peers; the operator can still reach it.
+    pub(crate) fn cut(&mut self, ordinal: u32) {
+        self.cut.insert(self.o.reports[&ordinal].member);
+        self.refresh();
+    }
+
+    /// Creates a node for each pod. Its name differs from its host name label.
+    pub(crate) fn with_nodes(&mut self) {
+        let nodes = self.o.pods.values().filter_map(|p| p.node.clone());
+        self.o.nodes = Some(nodes.map(|n| (n, NodeFacts::default())).collect());
+    }
+
+    /// Deletes the Node object of a pod, whose member then no longer answers.
+    pub(crate) fn lose_node(&mut self, ordinal: u32, bound: bool) {
+        let node = self.o.pods[&ordinal].node.clone().unwrap();
+        self.o.nodes.as_mut().unwrap().remove(&node);
+        self.o.pvcs.get_mut(&ordinal).unwrap().stranded = bound;
+        self.silence(ordinal);
+    }
+
+    /// Updates every report to the state of the log.
+    fn refresh(&mut self) {
+        let (config, removed, leader, settings) = (&self.config, &self.removed, self.leader, self.settings);
+        // The leader reaches all members that run and are not cut off.
+        let running: BTreeSet<MemberId> = self.o.reports.values().map(|r| r.member).collect();
+        let peers: Vec<Peer> = config
+            .members
+            .iter()
+            .map(|m| (m.member, running.contains(&m.member) && !self.cut.contains(&m.member)))
+            .map(|(member, heard)| {
+                let caught_up = !self.lagging.contains(&member);
+                Peer { member, connected: heard, caught_up }
+            })
+            .collect();
+        for report in self.o.reports.values_mut() {
+            if removed.iter().any(|r| r.member == report.member) {
+                report.state = MemberState::Removed;
+            } else if config.get(report.member).is_some() {
+                report.state = self.stuck.get(&report.member).cloned().unwrap_or(MemberState::Active);
+                report.cluster = Some(LOG);
+                report.config = Some(config.clone());
+                report.settings = Some(settings);
+                report.removed = removed.clone();
+                report.peers = peers.clone();
+                report.ready = report.state == MemberState::Active;
+            }
+            report.leads = leader == Some(report.member);
+            report.leader = leader;
+        }
+    }
+}
+
+/// A step in one or two words.
+fn short(step: &Step) -> String {
+    match step {
+        Step::Scale { to, .. } => format!("scale {to}"),
+        Step::Initialize { targets, .. } => format!("initialize {targets:?}"),
+        Step::Join { ordinal, .. } => format!("join {ordinal}"),
+        Step::AddLearner(c) => format!("add {}", c.ordinal),
+        Step::Promote(c) => format!("promote {}", c.ordinal),
+        Step::RemoveMember(c) => format!("remove {}", c.ordinal),
+        Step::ChangeSettings { .. } => "settings".into(),
+        Step::TransferLeader { from, to, .. } => format!("transfer {from}->{to}"),
+        Step::TakeLeadership { ordinal, .. } => format!("lead {ordinal}"),
+        Step::Renew { ordinal, .. } => format!("renew {ordinal}"),
+        Step::DeletePod { ordinal, .. } => format!("delete pod {ordinal}"),
+        Step::Evict { ordinal, .. } => format!("evict {ordinal}"),
+        Step::DeleteClaim { ordinal, .. } => format!("delete pvc {ordinal}"),
+        Step::RetireClaim { ordinal, .. } => format!("retire pvc {ordinal}"),
+        Step::Adopt { .. } => "adopt".into(),
+        Step::RecordBootstrap { members, .. } => format!("record {} members", members.len()),
+        Step::ConfirmBootstrap => "confirm".into(),
+        Step::Tighten { .. } => "sync".into(),
+    }
+}

@@ -1,0 +1,108 @@
+//! Another version or another installation of the operator. docs: decisions/0039.
+
+use serde_json::json;
+use synod_opsim::api::{CLUSTER, PVCS, SET};
+use synod_opsim::run::Scenario;
+
+use super::{annotate, formed, new, pvc};
+
+/// A cluster that runs with the pod template of the previous version.
+fn built_by_previous_version() -> Scenario {
+    let mut s = new(json!({}));
+    s.reconcile();
+    s.server
+        .edit(SET, &json!({ "spec": { "template": { "spec": { "terminationGracePeriodSeconds": 61 } } } }));
+    annotate(&mut s, SET, "synod.dev/template", "other");
+    annotate(&mut s, SET, "synod.dev/applied", "other");
+    // The pods start before the operator's next reconcile.
+    s.tick();
+    assert!(take_slot(&mut s));
+    s.settle();
+    assert_eq!(evictions(&s), 0, "another cluster has the rollout slot");
+    s
+}
+
+fn take_slot(s: &mut Scenario) -> bool {
+    s.operator().context.rollout_slots.take("another cluster")
+}
+
+fn release_slot(s: &mut Scenario) {
+    s.operator().context.rollout_slots.end("another cluster");
+}
+
+fn evictions(s: &Scenario) -> usize {
+    s.steps.iter().filter(|step| step.starts_with("evict")).count()
+}
+
+#[test]
+fn upgrade_waits_for_a_rollout_slot_that_survives_a_restart() {
+    let mut s = built_by_previous_version();
+    assert_eq!(s.condition("Reconciling"), ("True", "UpgradeWaits"));
+    s.assert_ready();
+    release_slot(&mut s);
+    let is_annotated =
+        |s: &mut Scenario| s.object(SET)["metadata"]["annotations"]["synod.dev/upgrading"].is_string();
+    s.run_until(is_annotated);
+    s.restart_operator();
+    s.reconcile();
+    assert!(is_annotated(&mut s) && !take_slot(&mut s));
+    s.settle();
+    assert_eq!((evictions(&s), s.condition("Reconciling")), (3, ("False", "Idle")));
+    assert!(!is_annotated(&mut s) && take_slot(&mut s));
+}
+
+/// A slot is released when the cluster is stable, so a stalled cluster would keep it forever.
+#[test]
+fn stalled_cluster_is_upgraded_without_a_slot() {
+    let mut s = built_by_previous_version();
+    let mut conditions = s.status()["conditions"].clone();
+    conditions.as_array_mut().unwrap().iter_mut().find(|c| c["type"] == "Stalled").unwrap()["status"] =
+        "True".into();
+    s.server.edit(CLUSTER, &json!({ "status": { "conditions": conditions } }));
+    s.restart_operator();
+    assert!(take_slot(&mut s));
+    s.settle();
+    assert_eq!(evictions(&s), 3);
+}
+
+/// A storage class that cannot expand volumes keeps a cluster from being Ready, but says nothing about its pods.
+#[test]
+fn lasting_rejection_does_not_hold_the_slot() {
+    let mut s = built_by_previous_version();
+    s.reject("PATCH", PVCS, 403);
+    // Not by an edit of the spec, which would start the roll without a slot.
+    s.server.edit(&pvc(0), &json!({ "spec": { "resources": { "requests": { "storage": "512Mi" } } } }));
+    s.settle();
+    assert_eq!((evictions(&s), s.condition("Stalled").1), (0, "Refused"));
+    release_slot(&mut s);
+    s.settle();
+    assert_eq!((evictions(&s), s.condition("Ready").0), (3, "False"));
+    assert!(take_slot(&mut s));
+}
+
+#[test]
+fn second_installation_takes_over_only_when_the_first_is_gone() {
+    let (first, second) = ("system/synod-operator", "elsewhere/synod-operator");
+    let lease = "/apis/coordination.k8s.io/v1/namespaces/system/leases/synod-operator";
+    let mut s = formed(json!({}));
+    s.server.make(lease, json!({ "metadata": {}, "spec": { "holderIdentity": "first" } }));
+    s.start_operator(second);
+    s.apply(json!({ "replicas": 5 }));
+    assert_eq!(s.writes, [format!("PUT {CLUSTER}/status")], "only its report");
+    assert_eq!(s.condition("Contested"), ("True", "TwoOperators"));
+    s.assert_message("Contested", first);
+    s.assert_message("Contested", second);
+
+    s.start_operator(first);
+    s.settle();
+    assert_eq!(
+        (s.voters().len(), &s.status()["operator"], s.condition("Contested").0),
+        (5, &json!(first), "True")
+    );
+    s.assert_ready();
+
+    s.server.remove(lease);
+    s.start_operator(second);
+    s.apply(json!({ "replicas": 3 }));
+    assert_eq!((s.voters().len(), &s.status()["operator"]), (3, &json!(second)));
+}
