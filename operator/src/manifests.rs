@@ -243,20 +243,6 @@ mod tests {
         }
     }
 
-    /// `helm upgrade --reuse-values` keeps the values of the previous chart: those that it did
-    /// not have are nil.
-    #[test]
-    fn values_that_the_first_chart_lacked_have_defaults() {
-        let chart = include_str!("../../charts/synod/templates/_helpers.tpl");
-        for (value, safe) in [
-            ("rollouts", "(.Values.rollouts).maxConcurrent | default 1 "),
-            ("podSecurity", ".Values.podSecurity | default \"Restricted\""),
-        ] {
-            assert!(chart.contains(safe), "{value}");
-            assert_eq!(chart.matches(&format!(".Values.{value}")).count(), 1, "{value}");
-        }
-    }
-
     /// Pods that are still stopping use the old mode, while those that start use the new one.
     #[test]
     fn tls_mode_changes_only_when_no_pod_is_left() {

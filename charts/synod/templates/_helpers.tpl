@@ -69,8 +69,7 @@ synod-operator-{{ .Release.Namespace }}
 
 {{- define "synod.podSecurity" -}}
 runAsNonRoot: true
-{{- /* Values of an older chart, kept by helm upgrade --reuse-values, lack what is newer. */}}
-{{- if eq (.Values.podSecurity | default "Restricted") "Restricted" }}
+{{- if eq .Values.podSecurity "Restricted" }}
 runAsUser: 65532
 runAsGroup: 65532
 {{- end }}
@@ -103,7 +102,7 @@ capabilities:
 - name: SYNOD_CLUSTER_DOMAIN
   value: {{ .Values.clusterDomain | quote }}
 - name: SYNOD_MAX_ROLLOUTS
-  value: {{ (.Values.rollouts).maxConcurrent | default 1 | quote }}
+  value: {{ .Values.rollouts.maxConcurrent | quote }}
 - name: SYNOD_LOG
   value: {{ .Values.log | quote }}
 {{- with .Values.watchNamespaces }}
@@ -114,7 +113,7 @@ capabilities:
 
 {{- define "synod.monitorLabels" -}}
 {{ include "synod.labels" . }}
-{{- with (.Values.monitoring).labels }}
+{{- with .Values.monitoring.labels }}
 {{ toYaml . }}
 {{- end }}
 {{- end }}

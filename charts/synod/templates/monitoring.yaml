@@ -1,5 +1,4 @@
-{{- /* Values of an older chart, kept by helm upgrade --reuse-values, have no monitoring. */}}
-{{- $monitoring := .Values.monitoring | default dict }}
+{{- $monitoring := .Values.monitoring }}
 {{- if $monitoring.scrape }}
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor

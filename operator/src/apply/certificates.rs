@@ -142,11 +142,7 @@ struct Move {
 /// least trust that any member shows, or `None` if one shows none.
 fn next_move(standing: &MountedCertificates, newest: &str, everyone: Option<Trust>) -> Move {
     let own = bundle(newest);
-    let issued = match &standing.issuer {
-        Some(issuer) => *issuer == fingerprint(newest),
-        // Written by an older operator, which knew only one CA at a time.
-        None => standing.bundle == own,
-    };
+    let issued = standing.issuer == Some(fingerprint(newest));
     let old = standing.bundle.iter().filter(|c| !own.contains(c)).cloned();
     let both: Vec<String> = own.iter().cloned().chain(old).collect();
     let stay = |bundle, issued| Move { bundle, reissue: false, issued, settled: false };
@@ -370,11 +366,9 @@ mod tests {
     }
 
     #[test]
-    fn a_first_ca_and_one_of_an_older_operator_need_no_moves() {
+    fn first_ca_needs_no_rotation() {
         let own = ca();
         let first = next_move(&standing(&[], None), &own, None);
         assert_eq!(first, Move { bundle: bundle(&own), reissue: true, issued: true, settled: true });
-        let older = next_move(&standing(&[&own], None), &own, Some(Trust::Newest));
-        assert_eq!(older, Move { bundle: bundle(&own), reissue: false, issued: true, settled: true });
     }
 }

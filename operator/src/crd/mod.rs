@@ -17,7 +17,6 @@ mod sidecar;
 mod socket;
 mod status;
 mod storage;
-mod stored;
 
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;

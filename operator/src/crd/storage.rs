@@ -4,7 +4,7 @@ use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{CustomMetadata, stored};
+use super::CustomMetadata;
 
 /// Storage of the members: one volume claim for each pod.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -51,12 +51,7 @@ pub struct Storage {
     pub when_deleted: WhenDeleted,
 
     /// When a member whose volume can no longer be used is replaced.
-    #[serde(
-        default,
-        skip_serializing_if = "ReplaceLost::is_default",
-        deserialize_with = "stored::replace_lost"
-    )]
-    #[schemars(schema_with = "stored::replace_lost_schema")]
+    #[serde(default)]
     pub replace_lost: ReplaceLost,
 }
 
@@ -143,13 +138,6 @@ fn default_replace_after() -> String {
 impl Default for ReplaceLost {
     fn default() -> Self {
         ReplaceLost { policy: ReplacePolicy::default(), after: default_replace_after() }
-    }
-}
-
-impl ReplaceLost {
-    /// The default is not written: the first version, to which an installation can be rolled back, reads another form.
-    fn is_default(&self) -> bool {
-        *self == ReplaceLost::default()
     }
 }
 

@@ -384,13 +384,6 @@ fn not_done(error: &MemberError) -> Outcome {
         {
             Outcome::Refused(message.clone())
         }
-        MemberError::Refused { code: tonic::Code::Unimplemented, .. } => {
-            Outcome::Refused(
-                "its sidecar is of a version that cannot recover: upgrade spec.image if it is set, then delete the pod. \
-                 Its volume stays"
-                    .to_owned(),
-            )
-        }
         other => Outcome::Later(other.to_string()),
     }
 }
