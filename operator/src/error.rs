@@ -4,8 +4,8 @@ use thiserror::Error;
 
 use crate::crd::Reason;
 use crate::members::MemberError;
-use crate::names::{ANNOTATION_NAMESPACE, ClusterName};
-use crate::status::Rejection;
+use crate::model::names::{ANNOTATION_NAMESPACE, ClusterName};
+use crate::model::rejection::Rejection;
 use crate::tls::TlsError;
 
 /// Why a reconcile failed. The next one starts from fresh reads.
@@ -115,6 +115,17 @@ impl Error {
     /// Whether someone else wrote in between. Then the reconcile is retried at once, without a report.
     pub fn is_conflict(&self) -> bool {
         matches!(self, Error::Api { source, .. } if code(source) == Some(409))
+    }
+
+    /// Whether a step failed because the state changed since it was planned, so that the next plan is due at once.
+    pub fn is_stale_plan(&self) -> bool {
+        match self {
+            Error::Moved { .. } => true,
+            Error::Member { source: MemberError::Refused { code, .. }, .. } => {
+                matches!(code, tonic::Code::FailedPrecondition | tonic::Code::Aborted)
+            }
+            _ => self.is_conflict(),
+        }
     }
 
     /// What to report to the user if the API server or an object's owner rejects a write. An immediate retry is

@@ -1,14 +1,24 @@
 //! The Kubernetes operator of Synod.
 //!
-//! One [`crd::PaxosCluster`] is one log: a StatefulSet whose pods each contain a consensus sidecar. The
-//! operator is a pipeline, which runs repeatedly and starts from fresh reads each time:
+//! One [`crd::PaxosCluster`] is one log: a StatefulSet whose pods each contain a consensus sidecar. Each reconcile
+//! ([`controller::cluster`]) is a pipeline that takes at most one step:
 //!
 //! ```text
-//!   dereference -> validate -> plan -> build -> apply -> status
-//!   (reads)        (pure)      (pure)  (pure)   (writes)  (writes)
+//! validate -> observe -> plan -> build, apply -> status -> requeue
+//! (pure)      (reads)    (pure)  (writes)        (writes)
 //! ```
 //!
-//! `validate`, `plan` and `build` cannot access a client type, so their tests are data in, data out.
+//! A module imports only those above it in this table.
+//!
+//! | module | content |
+//! |---|---|
+//! | [`crd`] | the custom resources |
+//! | [`model`], [`tls`] | plain data that the stages share; certificates |
+//! | [`validate`], [`build`], [`plan`], [`status`] | the pure stages: they have no client, so their tests need only data |
+//! | [`members`], [`error`], [`context`] | the client of the members; errors; clients, caches and metrics |
+//! | [`observe`], [`apply`] | the stages that read and write |
+//! | [`controller`] | a controller for each custom resource |
+//! | [`manifests`], [`process`], [`plugin`] | generated manifests; leader election and endpoints; `kubectl synod` |
 #![forbid(unsafe_code)]
 
 /// Whether a mutant is active. Always false, except in the build for the operator's simulator.
@@ -27,35 +37,19 @@ macro_rules! mutant {
 
 pub mod apply;
 pub mod build;
-pub mod check;
 pub mod context;
 pub mod controller;
 pub mod crd;
-pub mod dereference;
-pub mod election;
 pub mod error;
-
-pub mod http;
-pub mod installation;
-mod lock;
-
 pub mod manifests;
 pub mod members;
-pub mod metrics;
+pub mod model;
 #[cfg(feature = "mutants")]
 pub mod mutants;
-pub mod names;
-pub mod observation;
-mod ownership;
+pub mod observe;
 pub mod plan;
 pub mod plugin;
-mod poll;
-pub mod recovery;
-mod report;
-mod requeue;
-pub mod rollout_slots;
-pub mod settings;
+pub mod process;
 pub mod status;
 pub mod tls;
 pub mod validate;
-pub mod watch_cache;

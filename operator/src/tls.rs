@@ -13,7 +13,7 @@ use thiserror::Error;
 use time::{Duration, OffsetDateTime};
 use x509_parser::extensions::GeneralName;
 
-use crate::names::ClusterName;
+use crate::model::names::ClusterName;
 
 /// Validity of a CA.
 const CA_LIFETIME: Duration = Duration::days(3650);

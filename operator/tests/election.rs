@@ -2,13 +2,14 @@
 
 // The server's own helpers are test code too, which the lint cannot see.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use http_body_util::BodyExt;
 use kube::Client;
 use kube::client::Body;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
-use synod_operator::election::{Elector, LeaseRole};
+use synod_operator::process::election::{Elector, LeaseRole};
 
 /// The Lease as it is stored, and how many requests shall fail from now on.
 #[derive(Default)]
@@ -55,7 +56,7 @@ fn client(server: &Arc<Mutex<Server>>) -> Client {
         async move {
             let method = request.method().as_str().to_owned();
             let body = request.into_body().collect().await?.to_bytes();
-            let (code, answer) = server.lock().unwrap().answer(&method, &body);
+            let (code, answer) = server.lock().answer(&method, &body);
             let response =
                 http::Response::builder().status(code).body(Body::from(answer.to_string().into_bytes()));
             Ok::<_, Box<dyn std::error::Error + Send + Sync>>(response.unwrap())
@@ -79,7 +80,7 @@ async fn of_two_one_leads_until_it_releases() {
     a.release().await;
     assert_eq!(b.attempt().await, LeaseRole::Leader);
     assert_eq!(a.attempt().await, LeaseRole::Follower);
-    let lease = server.lock().unwrap().lease.clone().unwrap();
+    let lease = server.lock().lease.clone().unwrap();
     assert_eq!(lease["spec"]["holderIdentity"], "b");
     assert_eq!(lease["spec"]["leaseTransitions"], 1);
 }
@@ -91,7 +92,7 @@ async fn a_follower_releases_nothing() {
     a.attempt().await;
     b.attempt().await;
     b.release().await;
-    assert_eq!(server.lock().unwrap().lease.as_ref().unwrap()["spec"]["holderIdentity"], "a");
+    assert_eq!(server.lock().lease.as_ref().unwrap()["spec"]["holderIdentity"], "a");
 }
 
 #[tokio::test]
@@ -99,7 +100,7 @@ async fn a_short_outage_of_the_api_server_costs_no_leadership() {
     let server: Arc<Mutex<Server>> = Arc::default();
     let mut a = elector(&server, "a");
     assert_eq!(a.attempt().await, LeaseRole::Leader);
-    server.lock().unwrap().down = true;
+    server.lock().down = true;
     assert_eq!(a.attempt().await, LeaseRole::Leader, "its lease has not run out");
     let mut b = elector(&server, "b");
     assert_eq!(b.attempt().await, LeaseRole::Follower, "an outage makes nobody a leader");

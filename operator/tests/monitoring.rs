@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use live::{Prometheus, document, get};
 use serde_json::{Value, json};
-use synod_operator::http;
-use synod_operator::metrics::Metrics;
+use synod_operator::context::metrics::Metrics;
 use synod_operator::plan::GateKind;
+use synod_operator::process::http;
 use tokio::sync::watch;
 
 fn free_address() -> SocketAddr {

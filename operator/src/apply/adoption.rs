@@ -6,14 +6,13 @@ use kube::api::Patch;
 use kube::{Api, ResourceExt};
 use serde_json::json;
 
-use super::objects::{api, owns_template};
-use super::steps::merging;
+use super::api::{api, merging, owns_template};
 use crate::build::{self, Kind};
 use crate::context::Context;
 use crate::crd::PaxosCluster;
 use crate::error::Error;
-use crate::names::{ANNOTATION_NAMESPACE, FIELD_MANAGER};
-use crate::ownership::{Ownership, check_owner};
+use crate::model::names::{ANNOTATION_NAMESPACE, FIELD_MANAGER};
+use crate::observe::ownership::{Ownership, check_owner};
 use crate::validate::Desired;
 
 /// Fails unless the operator may write an object, and adopts it if it is an orphan. Returns whether it did.

@@ -15,16 +15,17 @@ use serde_json::{Value, json};
 
 use crate::build::{self, content_hash, prepared_ordinals};
 use crate::context::Context;
-use crate::dereference::{Access, Dereferenced, ca, offset, secret, text};
 use crate::error::Error;
-use crate::names::{ANNOTATION_ISSUER, ANNOTATION_ROTATE};
-use crate::observation::{Observed, Trust};
+use crate::members::Access;
+use crate::model::names::{ANNOTATION_ISSUER, ANNOTATION_ROTATE};
+use crate::model::observed::{Observed, Trust};
+use crate::observe::{Dereferenced, ca, offset, secret, text};
 use crate::tls::{CertificateAuthority, bundle, is_due, is_stale};
 use crate::validate::Desired;
 
 use super::adoption::acquire;
-use super::objects::applying;
-use super::steps::merging;
+
+use super::api::{applying, merging};
 
 /// Seconds between two reads of the Secrets, which are read by name only and never watched.
 const CHECK_SECONDS: i64 = 60;
@@ -190,8 +191,10 @@ async fn found(ctx: &Context, desired: &Desired, rotate: &str) -> Result<Certifi
     let made = CertificateAuthority::new(name, offset(ctx.now()))?;
     let value = ca_secret(desired, &made, None, rotate);
     let api: Api<Secret> = Api::namespaced(ctx.client.clone(), &name.namespace);
-    let params =
-        PostParams { field_manager: Some(crate::names::FIELD_MANAGER.into()), ..PostParams::default() };
+    let params = PostParams {
+        field_manager: Some(crate::model::names::FIELD_MANAGER.into()),
+        ..PostParams::default()
+    };
     let doing = || format!("making the Secret {}", name.ca_secret());
     let secret: Secret = serde_json::from_value(value)
         .map_err(|e| Error::Api { doing: doing(), source: kube::Error::SerdeError(e) })?;
@@ -203,7 +206,7 @@ async fn found(ctx: &Context, desired: &Desired, rotate: &str) -> Result<Certifi
 async fn renew(
     ctx: &Context,
     desired: &Desired,
-    stored: &crate::dereference::Stored,
+    stored: &crate::observe::Stored,
     rotate: &str,
 ) -> Result<CertificateAuthority, Error> {
     let name = &desired.name;
@@ -303,7 +306,7 @@ fn secret_value(desired: &Desired, name: &str, component: &str, data: Value) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::names::ClusterName;
+    use crate::model::names::ClusterName;
 
     fn ca() -> String {
         let name = ClusterName::new("ns", "demo", "u", "d");
@@ -353,7 +356,7 @@ mod tests {
         let (old, new) = (ca(), ca());
         let pair = || crate::tls::Pair { certificate: String::new(), key: String::new() };
         let asked = |ca: &String| {
-            Access::Tls(vec![crate::dereference::MemberAccess::new(Trust::Newest, ca.clone(), pair())])
+            Access::Tls(vec![crate::members::MemberAccess::new(Trust::Newest, ca.clone(), pair())])
         };
         assert_eq!(everyone(&asked(&new), &world.o, &new), Some(Trust::Newest));
         assert_eq!(everyone(&asked(&old), &world.o, &new), None);

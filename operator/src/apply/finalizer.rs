@@ -9,12 +9,12 @@ use serde_json::json;
 use crate::context::Context;
 use crate::crd::PaxosCluster;
 use crate::error::{Error, gone_is_fine};
-use crate::names::FINALIZER;
+use crate::model::names::FINALIZER;
+use crate::model::rejection::Rejection;
 use crate::plan::Plan;
-use crate::status::Rejection;
 use crate::validate::Desired;
 
-use super::steps::merging;
+use super::api::merging;
 use super::{Applier, pvcs};
 
 /// Adds or removes the finalizer, if the plan says so. Returns whether it was written: the PaxosCluster must be read

@@ -5,43 +5,27 @@
 //! that was suspended cannot act on an old plan.
 
 mod adoption;
+mod api;
+mod budget;
 mod certificates;
 pub(crate) mod finalizer;
 mod objects;
 mod pvcs;
-mod recount;
+mod stateful_set;
 mod steps;
 
 use crate::context::Context;
+use crate::context::budget_key;
+use crate::context::set_key;
 use crate::crd::{OperationType, TlsMode};
-use crate::dereference::Dereferenced;
 use crate::error::Error;
-use crate::observation::Write;
-use crate::plan::{Gate, GateKind, Plan, Step};
-use crate::status::Rejection;
+use crate::model::observed::Write;
+use crate::model::rejection::Rejection;
+use crate::observe::Dereferenced;
+use crate::plan::{Gate, GateKind, Outcome, Plan, Step};
 use crate::validate::Desired;
 
-pub(crate) use objects::{budget_key, set_key};
-pub(crate) use recount::uncount;
-pub use steps::describe;
-pub(crate) use steps::is_stale_plan;
-
-/// The result of a plan.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Outcome {
-    /// The step was taken.
-    Done,
-    /// Nothing was due, or a gate is closed.
-    Nothing,
-    /// The StatefulSet was written, and must be read again before the next action.
-    Again,
-    /// The StatefulSet was adopted, and must be read again before the next action.
-    Adopted,
-    /// The API server rejected the step, or a part of it. The next plan knows that, and continues with other steps.
-    Deferred,
-    /// The disruption budget does not allow an eviction now. This is an answer, not a failure.
-    Refused(String),
-}
+pub(crate) use budget::uncount;
 
 /// Applies the objects that differ, then takes the step. Rejections by the API server are collected in
 /// `rejections` and stop nothing else.
@@ -73,8 +57,8 @@ pub async fn execute(
     }
     let budget = ctx.rejected(&desired.name.uid, &budget_key(desired), "");
     applier.rejections.extend(budget.filter(|_| read.observed.budget_rejected));
-    recount::recount(&mut applier, &read.observed, &[]).await?;
-    let set_write = objects::stateful_set(&mut applier, read, plan.size).await?;
+    budget::recount(&mut applier, &read.observed, &[]).await?;
+    let set_write = stateful_set::write(&mut applier, read, plan.size).await?;
     if set_write == SetWrite::SizeRejected {
         return Ok(Outcome::Deferred);
     }
@@ -163,12 +147,5 @@ impl Applier<'_> {
                 None => Err(error),
             },
         }
-    }
-}
-
-impl Step {
-    /// The name in metrics and Events.
-    pub fn as_str(&self) -> &'static str {
-        self.into()
     }
 }

@@ -12,7 +12,7 @@ use crate::plan::{Plan, PvcChange};
 use crate::validate::Desired;
 
 use super::Applier;
-use super::steps::merging;
+use super::api::merging;
 
 /// Carries out the plan's patches. Returns whether no change of an owner was rejected.
 pub(super) async fn patch(applier: &mut Applier<'_>, plan: &Plan) -> Result<bool, Error> {

@@ -3,24 +3,24 @@
 use futures::future::{join_all, ready};
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use kube::Api;
-use kube::api::{DeleteParams, Patch, PatchParams, PostParams, Preconditions};
+use kube::api::{DeleteParams, PostParams, Preconditions};
 use serde_json::{Value, json};
 
 use crate::build;
 use crate::context::Context;
-use crate::dereference::{Dereferenced, target};
-use crate::error::{Error, code, gone_is_fine};
+use crate::context::budget_key;
+use crate::error::{Error, gone_is_fine};
 use crate::members::{MemberError, MemberRequest};
-use crate::names::{
-    ANNOTATION_CLUSTER, ANNOTATION_MEMBER, ANNOTATION_VOLUME, FIELD_MANAGER, LABEL_COUNTED, LABEL_RETIRED,
-    LABEL_ROLE, MemberId,
+use crate::model::names::{
+    ANNOTATION_CLUSTER, ANNOTATION_MEMBER, ANNOTATION_VOLUME, LABEL_RETIRED, MemberId,
 };
-use crate::observation::Write;
+use crate::model::observed::Write;
+use crate::model::settings::Settings;
+use crate::observe::Dereferenced;
 use crate::plan::{Plan, PvcMark, RoleLabel, Step};
-use crate::settings::Settings;
 use crate::validate::Desired;
 
-use super::recount::recount;
+use super::budget::{label_pod, recount};
 use super::{Applier, Outcome, objects, pvcs};
 
 /// Carries out a step. Scaling is already done, because the set was applied with the plan's size, and the
@@ -123,8 +123,7 @@ async fn tighten(
     }
     // After a rejection the next plan has the right budget: this one relies on all labels.
     if let Some(plan) = budget.filter(|_| complete) {
-        complete =
-            applier.attempt(&objects::budget_key(step_ctx.desired), "", step_ctx.budget(plan.budget)).await?;
+        complete = applier.attempt(&budget_key(step_ctx.desired), "", step_ctx.budget(plan.budget)).await?;
     }
     Ok(if complete { Outcome::Done } else { Outcome::Deferred })
 }
@@ -147,15 +146,8 @@ impl StepContext<'_> {
 
     /// Sends a member a request whose only answer is that it was done.
     async fn ask(&self, ordinal: u32, ask: MemberRequest) -> Result<(), Error> {
-        let pod = self.read.observed.pods.get(&ordinal);
-        let trust = self.read.observed.reports.get(&ordinal).map(|r| r.trust).unwrap_or_default();
-        let target = pod.and_then(|p| target(self.desired, ordinal, p, &self.read.access, trust));
-        let answer = match &target {
-            Some(target) => self.ctx.members.ask(target, ask).await,
-            None => Err(MemberError::Malformed("it has no address any more".into())),
-        };
-        let failed = |source| Error::Member { pod: self.desired.name.pod(ordinal), source };
-        answer.map(drop).map_err(failed)
+        let response = self.read.send(self.ctx, self.desired, ordinal, ask).await;
+        response.map(drop).map_err(|source| Error::Member { pod: self.desired.name.pod(ordinal), source })
     }
 
     async fn mark(&self, mark: &PvcMark) -> Result<(), Error> {
@@ -237,98 +229,10 @@ impl StepContext<'_> {
     }
 }
 
-pub(super) async fn label_pod(ctx: &Context, desired: &Desired, label: &RoleLabel) -> Result<(), Error> {
-    let pod = desired.name.pod(label.ordinal);
-    let counted = (label.role == "voter" && !label.counted).then_some("false");
-    let labels = json!({ LABEL_ROLE: label.role, LABEL_COUNTED: counted });
-    let patch = json!({ "metadata": { "uid": label.uid, "labels": labels } });
-    let pods: Api<Pod> = Api::namespaced(ctx.client.clone(), &desired.name.namespace);
-    let patched = pods.patch(&pod, &merging(), &Patch::Merge(&patch)).await;
-    gone_is_fine(patched).map_err(Error::api(format!("labelling pod {pod}")))?;
-    Ok(())
-}
-
-pub(super) fn merging() -> PatchParams {
-    PatchParams { field_manager: Some(FIELD_MANAGER.into()), ..PatchParams::default() }
-}
-
 /// Restricts a delete to this one object.
 fn exactly(uid: &str) -> DeleteParams {
     if mutant!(DeletesWithoutUid) {
         return DeleteParams::default();
     }
     DeleteParams::default().preconditions(Preconditions { uid: Some(uid.to_owned()), resource_version: None })
-}
-
-/// Whether a step failed because something changed in the meantime, so that the next plan is due at once.
-pub(crate) fn is_stale_plan(error: &Error) -> bool {
-    match error {
-        Error::Api { source, .. } => code(source) == Some(409),
-        Error::Moved { .. } => true,
-        Error::Member { source: MemberError::Refused { code, .. }, .. } => {
-            matches!(code, tonic::Code::FailedPrecondition | tonic::Code::Aborted)
-        }
-        _ => false,
-    }
-}
-
-/// Describes a step in a sentence, for Events and logs.
-pub fn describe(desired: &Desired, step: &Step) -> String {
-    let pod = |ordinal: &u32| desired.name.pod(*ordinal);
-    match step {
-        Step::Scale { from, to } => format!("StatefulSet from {from} to {to} pods"),
-        Step::Adopt { cluster } => format!("adopts the log {cluster} that the disks hold"),
-        Step::RecordBootstrap { members, .. } if members.is_empty() => {
-            "a first member is lost before the log was formed: the others start over".to_owned()
-        }
-        Step::RecordBootstrap { cluster, members, .. } => {
-            format!("log {cluster} will be formed by {} members", members.len())
-        }
-        Step::Initialize { targets, .. } => {
-            let pods: Vec<String> = targets.iter().map(pod).collect();
-            format!("tells {} who the first members are", pods.join(", "))
-        }
-        Step::ConfirmBootstrap => "the first members agree and have a leader".into(),
-        Step::Tighten { labels, marks, budget } => {
-            let (labels, marks) = (labels.len(), marks.len());
-            let budget = if *budget { ", and writes the disruption budget" } else { "" };
-            format!("labels {labels} pods and {marks} claims by the parts of their members{budget}")
-        }
-        Step::Join { ordinal, .. } => format!("tells {} which log it will follow", pod(ordinal)),
-        Step::AddLearner(c) => format!("adds {} as a learner (member {})", pod(&c.ordinal), c.member),
-        Step::Promote(c) => format!("gives {} a vote (member {})", pod(&c.ordinal), c.member),
-        Step::RemoveMember(c) => format!("takes {} out (member {})", pod(&c.ordinal), c.member),
-        Step::ChangeSettings { version, settings, .. } => {
-            let leases = if settings.leases { "on" } else { "off" };
-            format!(
-                "changes the log's settings from version {version}: heartbeat {} ms, election timeout {} ms, \
-                 leases {leases}, retention as in the spec",
-                settings.heartbeat_ms, settings.election_timeout_ms
-            )
-        }
-        Step::TransferLeader { from, to, .. } => {
-            format!("hands leadership from {} to {}", pod(from), pod(to))
-        }
-        Step::TakeLeadership { ordinal, from, .. } => {
-            format!("has {} lead instead of member {from}, which does not answer the operator", pod(ordinal))
-        }
-        Step::Renew { ordinal, member, left: None } => {
-            format!("starts the disk of {} over: member {member} was removed", pod(ordinal))
-        }
-        Step::Renew { ordinal, member, left: Some(left) } => format!(
-            "starts the disk of {} over: member {member} is of the log {left}, which was recovered",
-            pod(ordinal)
-        ),
-        Step::DeletePod { ordinal, force: false, .. } => {
-            format!("restarts {}, which does not work", pod(ordinal))
-        }
-        Step::DeletePod { ordinal, force: true, .. } => {
-            format!("removes {}, which is not heard of any more, so that it starts again", pod(ordinal))
-        }
-        Step::Evict { ordinal, .. } => format!("restarts {} into the new revision", pod(ordinal)),
-        Step::DeleteClaim { ordinal, .. } => format!("deletes claim {}", desired.name.pvc(*ordinal)),
-        Step::RetireClaim { ordinal, member, .. } => {
-            format!("keeps claim {} of removed member {member}", desired.name.pvc(*ordinal))
-        }
-    }
 }

@@ -8,10 +8,11 @@ use std::time::Duration;
 
 use clap::{Parser, Subcommand, ValueEnum};
 use kube::{Client, Config};
+use synod_operator::context::metrics::Metrics;
 use synod_operator::context::{Context, Settings};
-use synod_operator::election::{Elector, LeaseRole, PERIOD};
-use synod_operator::metrics::Metrics;
-use synod_operator::{check, controller, http, manifests};
+use synod_operator::process::election::{Elector, LeaseRole, PERIOD};
+use synod_operator::process::{check, http};
+use synod_operator::{controller, manifests};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -68,6 +69,18 @@ struct Arguments {
     /// How log lines are written
     #[arg(long, env = "SYNOD_LOG_FORMAT", value_enum, default_value_t = LogFormat::Json)]
     log_format: LogFormat,
+}
+
+impl Arguments {
+    fn settings(&self) -> Settings {
+        Settings {
+            sidecar_image: self.sidecar_image.clone(),
+            cluster_domain: self.cluster_domain.clone(),
+            namespaces: self.watch_namespaces.iter().filter(|name| !name.is_empty()).cloned().collect(),
+            max_rollouts: usize::from(self.max_rollouts),
+            lease: format!("{}/{}", self.lease_namespace, self.lease_name),
+        }
+    }
 }
 
 #[derive(Subcommand)]
@@ -136,11 +149,10 @@ fn logging(format: LogFormat) {
 /// Runs until SIGTERM, SIGINT or the loss of the lease.
 async fn run(arguments: Arguments) -> Result<(), String> {
     let client = connect().await?;
-    let namespaces: Vec<String> =
-        arguments.watch_namespaces.iter().filter(|name| !name.is_empty()).cloned().collect();
+    let settings = arguments.settings();
     if arguments.command.is_some() {
         let lease = (arguments.lease_namespace.as_str(), arguments.lease_name.as_str());
-        info!("{}", check::run(client, &namespaces, lease).await?);
+        info!("{}", check::run(client, &settings.namespaces, lease).await?);
         return Ok(());
     }
     let metrics = Arc::new(Metrics::new());
@@ -148,26 +160,19 @@ async fn run(arguments: Arguments) -> Result<(), String> {
     let (ready, is_ready) = watch::channel(false);
     let server =
         tokio::spawn(http::serve(arguments.http_listen, Arc::clone(&metrics), is_ready, stopping.clone()));
-    let settings = Settings {
-        sidecar_image: arguments.sidecar_image,
-        cluster_domain: arguments.cluster_domain,
-        max_rollouts: usize::from(arguments.max_rollouts),
-        lease: format!("{}/{}", arguments.lease_namespace, arguments.lease_name),
-        namespaces,
-    };
+
     info!(version = env!("CARGO_PKG_VERSION"), image = settings.sidecar_image, namespaces = ?settings.namespaces, "starts");
     let identity = arguments.identity.unwrap_or_else(identity);
     let mut elector =
         Elector::new(client.clone(), &arguments.lease_namespace, &arguments.lease_name, identity);
-    let mut terminated = signal(SignalKind::terminate()).map_err(|e| format!("no signal handler: {e}"))?;
-    let mut interrupted = signal(SignalKind::interrupt()).map_err(|e| format!("no signal handler: {e}"))?;
+    let mut shutdown =
+        std::pin::pin!(shutdown_signal().map_err(|e| format!("cannot install a signal handler: {e}"))?);
     let mut controllers = None;
     let mut tick = tokio::time::interval(PERIOD);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let verdict = loop {
         tokio::select! {
-            _ = terminated.recv() => break Ok(()),
-            _ = interrupted.recv() => break Ok(()),
+            () = &mut shutdown => break Ok(()),
             _ = tick.tick() => {}
         }
         let standing = elector.attempt().await;
@@ -209,6 +214,17 @@ async fn run(arguments: Arguments) -> Result<(), String> {
         elector.release().await;
     }
     verdict
+}
+
+/// Completes at the first SIGTERM or SIGINT.
+fn shutdown_signal() -> std::io::Result<impl Future<Output = ()>> {
+    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    Ok(async move {
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = interrupt.recv() => {}
+        }
+    })
 }
 
 async fn connect() -> Result<Client, String> {

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::{labels, owner};
 use crate::crd::CustomMetadata;
-use crate::names::{ANNOTATION_CUSTOM_KEYS, ANNOTATION_NAMESPACE, LABEL_CLUSTER, PVC};
+use crate::model::names::{ANNOTATION_CUSTOM_KEYS, ANNOTATION_NAMESPACE, LABEL_CLUSTER, PVC};
 use crate::validate::Desired;
 
 /// Metadata of every object that a cluster owns.

@@ -14,9 +14,8 @@ mod tests;
 
 use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
-use synod_types::Hex;
 
-use crate::names::{ANNOTATION_APPLIED, ClusterName, LABEL_CLUSTER, LABEL_MANAGED_BY, MANAGED_BY};
+use crate::model::names::{ANNOTATION_APPLIED, ClusterName, LABEL_CLUSTER, LABEL_MANAGED_BY, MANAGED_BY};
 use crate::validate::Desired;
 
 pub(crate) use metadata::{metadata, metadata_patch, pvc_patch, pvc_template_metadata};
@@ -69,18 +68,18 @@ impl Object {
 /// content has equal text.
 pub fn content_hash(value: &Value) -> String {
     let digest: [u8; 32] = Sha256::digest(value.to_string().as_bytes()).into();
-    Hex(&digest[..8]).to_string()
+    hex::encode(&digest[..8])
 }
 
 /// The objects around the StatefulSet, in the order in which they are applied: what pods need comes first.
-pub fn apply_supporting_objects(desired: &Desired, size: u32) -> Vec<Object> {
+pub fn supporting_objects(desired: &Desired, size: u32) -> Vec<Object> {
     let mut objects = vec![services::config_map(desired, size), services::peer_service(desired)];
     objects.extend(services::client_service(desired));
     objects.extend(services::network_policy(desired));
     objects
 }
 
-/// Kinds and names of all objects that [`surroundings`] can return.
+/// Kinds and names of all objects that [`supporting_objects`] can return.
 pub(crate) fn surrounding_names(name: &ClusterName) -> [(Kind, String); 4] {
     [
         (Kind::ConfigMap, name.config_map()),
@@ -105,7 +104,7 @@ pub fn unwanted(desired: &Desired) -> Vec<(Kind, String)> {
 /// Number of ordinals whose pods may exist before the next reconcile. Their addresses are listed and their
 /// certificates issued in advance. docs: operator-rules.md, "TLS": a pair exists before its pod.
 pub fn prepared_ordinals(desired: &Desired, size: u32) -> u32 {
-    desired.replicas.max(desired.max_voters).max(size.saturating_add(1)).min(crate::names::MAX_MEMBERS)
+    desired.replicas.max(desired.max_voters).max(size.saturating_add(1)).min(crate::model::names::MAX_MEMBERS)
 }
 
 /// The owner reference, which lets Kubernetes delete an object with its PaxosCluster.

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::{Map, Value, json};
 
 use crate::crd::{PodSecurity, PodTemplate, Resources, Socket, Tls, TlsMode, Tracing};
-use crate::names::{
+use crate::model::names::{
     ANNOTATION_NAMESPACE, CONFIG_VOLUME, CONTAINER, LABEL_CLUSTER, LABEL_ZONE, PORT_ADMIN, PORT_HEALTH,
     PORT_PEER, PVC,
 };

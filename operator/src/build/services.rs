@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::crd::{AppNetworkPolicy, ClientService, Tracing};
-use crate::names::{PORT_ADMIN, PORT_HEALTH, PORT_PEER};
+use crate::model::names::{PORT_ADMIN, PORT_HEALTH, PORT_PEER};
 use crate::validate::Desired;
 
 use super::{Kind, Object, metadata, prepared_ordinals, selector};

@@ -6,8 +6,8 @@ use crate::crd::{
     AutoGrow, Disruption, Election, PaxosClusterSpec, Reads, ReplaceLost, Retention, Storage, WhenDeleted,
     WhenScaled,
 };
-use crate::names::{ANNOTATION_SIZE, ANNOTATION_TLS_ID, LABEL_COUNTED, LABEL_ROLE};
-use crate::observation::PvcTemplate;
+use crate::model::names::{ANNOTATION_SIZE, ANNOTATION_TLS_ID, LABEL_COUNTED, LABEL_ROLE};
+use crate::model::observed::PvcTemplate;
 use crate::validate::Desired;
 
 use super::{Kind, Object, metadata, pod, pvc_template_metadata, selector};

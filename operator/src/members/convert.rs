@@ -3,11 +3,11 @@
 
 use synod_proto::v1 as wire;
 
-use crate::names::{ClusterId, MemberId};
-use crate::observation::{
+use crate::model::names::{ClusterId, MemberId};
+use crate::model::observed::{
     Ballot, Config, ConfigMember, DiskSpace, MemberState, Peer, Removed, Report, Trust,
 };
-use crate::settings::{InForce, Retention, Settings};
+use crate::model::settings::{InForce, Retention, Settings};
 
 use super::MemberError;
 

@@ -1,13 +1,14 @@
 //! The client for a member's admin port: dials the pod's address, checks the pod's name in its certificate,
-//! and converts the messages to the types of [`crate::observation`].
+//! and converts the messages to the types of [`crate::model::observed`].
 
+mod access;
 mod convert;
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use synod_proto::admin::v1::{
     ChangeRequest, ChangeSettingsRequest, GenesisMember, InitializeRequest, JoinRequest, PlanRecoveryRequest,
     PlanRecoveryResponse, RecoverRequest, RenewRequest, TransferLeaderRequest,
@@ -16,12 +17,13 @@ use synod_proto::v1::{Failure, Reason, StatusRequest};
 use thiserror::Error;
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 
-use crate::lock::lock;
-use crate::names::{ClusterId, MemberId, PORT_ADMIN};
-use crate::observation::Report;
+use crate::model::names::{ClusterId, MemberId, PORT_ADMIN};
+use crate::model::observed::Report;
+use crate::model::settings::Settings;
 use crate::plan::Change;
-use crate::settings::Settings;
 use crate::tls::Pair;
+
+pub use access::{Access, MemberAccess, target};
 
 type AdminClient = synod_proto::admin::v1::admin_client::AdminClient<tonic::transport::Channel>;
 
@@ -234,7 +236,7 @@ impl Members for GrpcMembers {
 
 impl GrpcMembers {
     fn with<T>(&self, act: impl FnOnce(&mut BTreeMap<String, (Target, AdminClient)>) -> T) -> T {
-        act(&mut lock(&self.open))
+        act(&mut self.open.lock())
     }
 }
 
@@ -290,58 +292,46 @@ async fn answer(
 ) -> Result<MemberResponse, MemberError> {
     let bytes = convert::cluster_bytes;
     match ask {
-        MemberRequest::Status => {
-            let answer = client.status(asked(StatusRequest {}, ASK)).await;
-            let answer = answer.map_err(no_status)?.into_inner();
-            if answer.name != target.pod {
-                let why = format!("it calls itself '{}', not '{}'", answer.name, target.pod);
-                return Err(MemberError::Malformed(why));
-            }
-            return Ok(MemberResponse::Report(Box::new(convert::report(answer)?)));
-        }
+        MemberRequest::Status => return status(client, target).await,
         MemberRequest::Initialize { cluster, members, settings } => {
             let members =
                 members.into_iter().map(|(name, id)| GenesisMember { member: id.0, name }).collect();
             let settings = Some(convert::settings(&settings));
             let cluster_id = bytes(cluster).into();
             let request = InitializeRequest { cluster_id, members, alpha: 0, settings };
-            client.initialize(asked(request, CHANGE)).await.map(drop).map_err(rejected("Initialize"))?;
+            client.initialize(asked(request, CHANGE)).await.map_err(rejected("Initialize"))?;
         }
         MemberRequest::Join { cluster, digest } => {
             let request = JoinRequest { cluster_id: bytes(cluster).into(), genesis_digest: digest.into() };
-            client.join(asked(request, ASK)).await.map(drop).map_err(rejected("Join"))?;
+            client.join(asked(request, ASK)).await.map_err(rejected("Join"))?;
         }
         MemberRequest::AddLearner(change, pod) => {
             let request = asked(change_request(&change, pod), CHANGE);
-            client.add_learner(request).await.map(drop).map_err(rejected("AddLearner"))?;
+            client.add_learner(request).await.map_err(rejected("AddLearner"))?;
         }
         MemberRequest::Promote(change) => {
             let request = asked(change_request(&change, String::new()), CHANGE);
-            client.promote(request).await.map(drop).map_err(rejected("Promote"))?;
+            client.promote(request).await.map_err(rejected("Promote"))?;
         }
         MemberRequest::Remove(change) => {
             let request = asked(change_request(&change, String::new()), CHANGE);
-            client.remove_member(request).await.map(drop).map_err(rejected("RemoveMember"))?;
+            client.remove_member(request).await.map_err(rejected("RemoveMember"))?;
         }
         MemberRequest::ChangeSettings { cluster, version, settings } => {
             let settings = Some(convert::settings(&settings));
             let cluster_id = bytes(cluster).into();
             let request = ChangeSettingsRequest { cluster_id, expected_version: version, settings };
-            client
-                .change_settings(asked(request, CHANGE))
-                .await
-                .map(drop)
-                .map_err(rejected("ChangeSettings"))?;
+            client.change_settings(asked(request, CHANGE)).await.map_err(rejected("ChangeSettings"))?;
         }
         MemberRequest::Transfer { cluster, to } => {
             let request = TransferLeaderRequest { cluster_id: bytes(cluster).into(), to: Some(to.0) };
             let request = asked(request, HAND_OVER);
-            client.transfer_leader(request).await.map(drop).map_err(rejected("TransferLeader"))?;
+            client.transfer_leader(request).await.map_err(rejected("TransferLeader"))?;
         }
         MemberRequest::Renew(member, left) => {
             let left_cluster_id = left.map(bytes).unwrap_or_default().into();
             let request = asked(RenewRequest { member: member.0, left_cluster_id }, CHANGE);
-            client.renew(request).await.map(drop).map_err(rejected("Renew"))?;
+            client.renew(request).await.map_err(rejected("Renew"))?;
         }
         MemberRequest::PlanRecovery { cluster, survivors } => {
             let survivors = survivors.iter().map(|member| member.0).collect();
@@ -359,10 +349,20 @@ async fn answer(
                 destroyed: destroyed.iter().map(|member| member.0).collect(),
                 new_cluster_id: bytes(new).into(),
             };
-            client.recover(asked(request, WHOLE_LOG)).await.map(drop).map_err(rejected("Recover"))?;
+            client.recover(asked(request, WHOLE_LOG)).await.map_err(rejected("Recover"))?;
         }
     }
     Ok(MemberResponse::Done)
+}
+
+async fn status(mut client: AdminClient, target: &Target) -> Result<MemberResponse, MemberError> {
+    let answer = client.status(asked(StatusRequest {}, ASK)).await;
+    let answer = answer.map_err(no_status)?.into_inner();
+    if answer.name != target.pod {
+        let why = format!("it calls itself '{}', not '{}'", answer.name, target.pod);
+        return Err(MemberError::Malformed(why));
+    }
+    Ok(MemberResponse::Report(Box::new(convert::report(answer)?)))
 }
 
 fn change_request(change: &Change, name: String) -> ChangeRequest {

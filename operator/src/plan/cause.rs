@@ -3,9 +3,9 @@
 use std::fmt;
 
 use super::View;
-use super::form::absence;
+use super::view::absence;
 use crate::crd::{Reason, ReplacePolicy};
-use crate::observation::{Obstacle, ObstacleKind, PodFacts, Trouble, TroubleKind};
+use crate::model::observed::{Obstacle, ObstacleKind, PodFacts, Trouble, TroubleKind};
 
 /// What keeps a pod from running.
 pub(crate) struct Cause {

@@ -1,297 +1,65 @@
-//! Derives the single next step from the desired and the observed state. Pure: no client, no clock, no
-//! randomness; its tests are data in, data out.
+//! The planner: derives the single next step from the desired and the observed state. It has no client, clock or
+//! randomness.
 //!
-//! The order of the classes of step is the order of docs: operator-rules.md, "Order of the plan":
+//! It evaluates these phases in order (docs: operator-rules.md, "Order of the plan"):
 //!
 //! ```text
-//!   - claims follow whenDeleted and grow, in every state, beside the step (claims)
-//!   1 deleting, paused        status only            (form)
-//!   2 recreate the set        at the size of rule 4  (form)
-//!   3 adopt, wake, bootstrap                         (form)
-//!   5 tighten labels, budget, marks on claims        (tighten)
-//!   6 delete outdated broken pods, and pods whose nodes are gone (repair)
-//!   7 no quorum: report and stop; a leader out of reach: have another one (lead)
-//!   4 let a change that was proposed come into force
-//!   - promote a learner while voters are missing     (replace)
-//!   8 replace what is lost, empty or fenced          (replace)
-//!   - hand leadership over when a person asks        (lead)
-//!   - change the log's settings                      (settings)
-//!   9 shrink, and clean up after it                  (shrink)
-//!  10 roll                                           (roll)
-//!  11 grow                                           (grow)
+//!  1 deleting or paused: status only                             (bootstrap)
+//!  2 recreate, hibernate or wake the StatefulSet                 (size)
+//!  3 adopt or bootstrap the log                                  (bootstrap)
+//!  5 update labels, PVC annotations and the budget               (metadata)
+//!  6 delete broken outdated pods, and pods whose nodes are gone  (repair)
+//!  7 without a quorum, stop; replace an unreachable leader       (leadership)
+//!  4 wait until a proposed change is in force
+//!  - promote a learner while voters are missing                  (replace)
+//!  8 replace lost, empty or fenced members                       (replace)
+//!  - transfer leadership on request                              (leadership)
+//!  - change the log's settings                                   (settings)
+//!  9 scale down, and clean up                                    (scale_down)
+//! 10 roll                                                        (roll)
+//! 11 scale up                                                    (scale_up)
 //! ```
 //!
-//! Class 4 needs a leader to ask, so it comes after 7. Each class returns [`Verdict::Idle`], a step, or the
-//! reason why it waits. A class that has waited past its deadline gives way to the next ones (rule 12), and one
-//! whose step the API server refuses does so at once (refused).
+//! Phase 4 needs a leader, so it comes after 7. Each phase is idle, chooses a step, or says why it is blocked. A phase
+//! that is blocked past its deadline yields to the next ones (rule 12), and one whose step the API server rejects yields
+//! at once (`rejections`). PVCs are patched in every state, independently of the step (`pvcs`).
 
+mod bootstrap;
 mod cause;
-mod form;
 mod gate;
-mod grow;
-mod lead;
+mod leadership;
+mod metadata;
 mod pvcs;
 mod rejections;
 mod repair;
 mod replace;
 mod roll;
+mod scale_down;
+mod scale_up;
 mod settings;
-mod shrink;
-mod tighten;
+mod size;
+mod step;
 mod view;
 
 #[cfg(test)]
 pub(crate) mod tests;
 
 use sha2::{Digest, Sha256};
-use strum::IntoStaticStr;
+
 use uuid::Uuid;
 
 use crate::crd::OperationType;
-use crate::names::{ClusterId, MemberId};
-use crate::observation::Observed;
-use crate::settings::Settings;
+use crate::model::names::{ClusterId, MemberId};
+use crate::model::observed::Observed;
+
 use crate::validate::Desired;
 
 pub(crate) use cause::Cause;
 pub use gate::{Gate, GateKind};
 pub(crate) use repair::cut_off;
+pub use step::{Change, Operation, Outcome, Plan, PvcChange, PvcMark, PvcPatch, RoleLabel, Step, describe};
 pub use view::View;
 pub(crate) use view::majority;
-
-/// The next action, and what to report about it.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Plan {
-    /// Replicas of the StatefulSet, which are applied before the step.
-    pub size: u32,
-    /// `minAvailable` of the disruption budget; `None` for no budget.
-    pub budget: Option<u32>,
-    /// The single next step; `None` if nothing is due or a gate is closed.
-    pub step: Option<Step>,
-    /// Why something is due but not done; `None` if there is no reason to wait.
-    pub gate: Option<Gate>,
-    /// The operation that this belongs to; if a class is stuck past its deadline, the stuck one.
-    pub operation: Option<Operation>,
-    /// Patches of PVCs, which are independent of the step and of each other.
-    pub pvcs: Vec<PvcPatch>,
-    /// Whether the PaxosCluster's finalizer must be added, or removed once the PVCs are patched; `None` if it is as it
-    /// should be.
-    pub finalizer: Option<bool>,
-}
-
-/// A change of one PVC.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PvcPatch {
-    /// The PVC's ordinal.
-    pub ordinal: u32,
-    /// Its UID.
-    pub uid: String,
-    /// The change.
-    pub change: PvcChange,
-}
-
-/// Kinds of changes of a PVC.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum PvcChange {
-    /// Whether the PVC is deleted with its PaxosCluster.
-    Own(bool),
-    /// The requested size, as a quantity.
-    Resize(String),
-    /// Its labels and annotations, as a merge patch of the metadata.
-    Metadata(serde_json::Value),
-}
-
-/// The operation that a step belongs to, for the status and the Events.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Operation {
-    /// The kind.
-    pub kind: OperationType,
-    /// The ordinal that it affects.
-    pub ordinal: Option<u32>,
-}
-
-/// A proposed change of the membership.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Change {
-    /// Ordinal of the leader, which receives the request.
-    pub via: u32,
-    /// The cluster's id.
-    pub cluster: ClusterId,
-    /// The version of the configuration on which the change is based.
-    pub version: u64,
-    /// Id of the change, which is the same whenever it is planned from the same version: a repeat
-    /// returns the original outcome.
-    pub operation: Uuid,
-    /// The affected member.
-    pub member: MemberId,
-    /// Its ordinal.
-    pub ordinal: u32,
-}
-
-/// A step. Each reconcile carries out at most one.
-#[derive(Clone, Debug, PartialEq, IntoStaticStr)]
-pub enum Step {
-    /// Changes the number of pods to [`Plan::size`].
-    Scale {
-        /// The old number; 0 if there is no StatefulSet.
-        from: u32,
-        /// The new number.
-        to: u32,
-    },
-    /// Adopts the log that the disks name.
-    Adopt {
-        /// The cluster's id.
-        cluster: ClusterId,
-    },
-    /// Records the first members before they are initialized.
-    RecordBootstrap {
-        /// Id of the new cluster.
-        cluster: ClusterId,
-        /// Its members and their ordinals.
-        members: Vec<(u32, MemberId)>,
-        /// The settings that some of them were told already; `None` for those of the spec.
-        settings: Option<Settings>,
-    },
-    /// Initializes the first members.
-    Initialize {
-        /// The cluster's id.
-        cluster: ClusterId,
-        /// Its members and their ordinals. Every member gets the same list.
-        members: Vec<(u32, MemberId)>,
-        /// Ordinals that are not initialized yet.
-        targets: Vec<u32>,
-    },
-    /// Records that the cluster is formed.
-    ConfirmBootstrap,
-    /// Updates labels, the budget and the marks on PVCs.
-    Tighten {
-        /// Pods whose role labels must change.
-        labels: Vec<RoleLabel>,
-        /// PVCs whose marks must change.
-        marks: Vec<PvcMark>,
-        /// Whether the budget must be written ([`Plan::budget`]).
-        budget: bool,
-    },
-    /// Tells an empty member which cluster it will join.
-    Join {
-        /// The pod's ordinal.
-        ordinal: u32,
-        /// The cluster's id.
-        cluster: ClusterId,
-        /// Digest of its genesis.
-        digest: Vec<u8>,
-    },
-    /// Adds a learner, a member without a vote.
-    AddLearner(Change),
-    /// Makes a learner a voter.
-    Promote(Change),
-    /// Removes a member.
-    RemoveMember(Change),
-    /// Changes the log's settings.
-    ChangeSettings {
-        /// Ordinal of the leader, which receives the request.
-        via: u32,
-        /// The cluster's id.
-        cluster: ClusterId,
-        /// The version of the settings on which the change is based.
-        version: u64,
-        /// The new settings.
-        settings: Settings,
-    },
-    /// Transfers leadership.
-    TransferLeader {
-        /// Ordinal of the current leader.
-        from: u32,
-        /// Ordinal of the new leader.
-        to: u32,
-        /// Its member id.
-        member: MemberId,
-        /// The cluster's id.
-        cluster: ClusterId,
-    },
-    /// Has a member ask for the leadership of one that the operator cannot reach.
-    TakeLeadership {
-        /// Ordinal of the new leader.
-        ordinal: u32,
-        /// Its member id.
-        member: MemberId,
-        /// The cluster's id.
-        cluster: ClusterId,
-        /// The member that leads now.
-        from: MemberId,
-    },
-    /// Makes a member that has no place in the log start again with an empty disk and a new id.
-    Renew {
-        /// The pod's ordinal.
-        ordinal: u32,
-        /// The id that it gives up.
-        member: MemberId,
-        /// The log that it belongs to, if a recovery has replaced that one.
-        left: Option<ClusterId>,
-    },
-    /// Deletes a pod that does not work, or whose disk is gone.
-    DeletePod {
-        /// Its ordinal.
-        ordinal: u32,
-        /// Its UID.
-        uid: String,
-        /// Whether to skip the grace period. Only if its member is already removed.
-        force: bool,
-    },
-    /// Restarts a healthy pod, if the budget allows it.
-    Evict {
-        /// Its ordinal.
-        ordinal: u32,
-        /// Its UID.
-        uid: String,
-    },
-    /// Deletes the PVC of a removed member.
-    DeleteClaim {
-        /// Its ordinal.
-        ordinal: u32,
-        /// Its UID.
-        uid: String,
-        /// Its resourceVersion.
-        version: String,
-    },
-    /// Keeps the PVC of a removed member and labels it.
-    RetireClaim {
-        /// Its ordinal.
-        ordinal: u32,
-        /// Its UID.
-        uid: String,
-        /// Its resourceVersion.
-        version: String,
-        /// The removed member.
-        member: MemberId,
-    },
-}
-
-/// A role label that must be written.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RoleLabel {
-    /// The pod's ordinal.
-    pub ordinal: u32,
-    /// Its UID.
-    pub uid: String,
-    /// `voter`, `learner` or `none`.
-    pub role: &'static str,
-    /// Whether the disruption budget counts it.
-    pub counted: bool,
-}
-
-/// The ids that a PVC must name.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PvcMark {
-    /// The PVC's ordinal.
-    pub ordinal: u32,
-    /// Its UID.
-    pub uid: String,
-    /// The member on its disk.
-    pub member: MemberId,
-    /// The cluster on its disk; `None` removes the annotation.
-    pub cluster: Option<ClusterId>,
-}
 
 /// The result of one class of steps.
 #[derive(Clone, Debug, PartialEq)]
@@ -342,7 +110,7 @@ pub fn plan(desired: &Desired, observed: &Observed) -> Plan {
         _ => None,
     };
     let rolling = matches!(&verdict, Verdict::Do(Step::Evict { .. }, _));
-    let budget = tighten::budget(&view, leaving, rolling);
+    let budget = metadata::budget(&view, leaving, rolling);
     let rests = matches!(&verdict, Verdict::Wait(gate, _) if gate.forbids_writes());
     let pvcs = match &verdict {
         Verdict::Do(..) | Verdict::Wait(..) if mutant!(RetainLate) => Vec::new(),
@@ -353,7 +121,7 @@ pub fn plan(desired: &Desired, observed: &Observed) -> Plan {
     let plan = |step, gate, operation| Plan { size, budget, step, gate, operation, pvcs, finalizer };
     // Class 5: before a membership change or a restart, labels and budget must match the
     // state that it leaves.
-    let tightened = if rests { None } else { tighten::due(&view, leaving, budget) };
+    let tightened = if rests { None } else { metadata::due(&view, leaving, budget) };
     match (tightened, verdict) {
         (Some(step), Verdict::Do(_, operation)) => plan(Some(step), None, Some(operation)),
         (Some(step), Verdict::Wait(_, operation)) => plan(Some(step), None, operation),
@@ -380,13 +148,13 @@ fn held_size(view: &View<'_>, verdict: &Verdict) -> u32 {
     }
     let standing = view.observed.set.as_ref().map_or(own, |set| set.replicas);
     let unsure = (own..standing).filter(|ordinal| view.may_hold(*ordinal).is_some()).max();
-    own.max(form::floor(view)).max(unsure.map_or(0, |ordinal| ordinal + 1))
+    own.max(size::floor(view)).max(unsure.map_or(0, |ordinal| ordinal + 1))
 }
 
 /// Evaluates the classes in their order; the first one that has something to do or to wait for decides.
 fn decide(view: &View<'_>) -> Verdict {
     let mended = repair::verdict(view);
-    match view.unless_rejected(form::verdict(view)) {
+    match view.unless_rejected(bootstrap::verdict(view)) {
         Verdict::Idle => {}
         // Otherwise, a first pod with a bad image would block the formation forever.
         Verdict::Wait(gate, _) if gate.kind.is_about_members() && mended != Verdict::Idle => return mended,
@@ -396,7 +164,7 @@ fn decide(view: &View<'_>) -> Verdict {
         return mended;
     }
     if let Some(gate) = view.no_quorum() {
-        return lead::without_a_leader(view, gate);
+        return leadership::without_a_leader(view, gate);
     }
     if let Some(gate) = view.change_pending() {
         return Verdict::Wait(gate, view.running_operation());
@@ -405,11 +173,11 @@ fn decide(view: &View<'_>) -> Verdict {
         replace::restore_voters,
         replace::under_way,
         replace::begin,
-        lead::verdict,
+        leadership::verdict,
         settings::verdict,
-        shrink::verdict,
+        scale_down::verdict,
         roll::verdict,
-        grow::verdict,
+        scale_up::verdict,
     ];
     let mut stuck: Option<(Gate, Option<Operation>)> = None;
     for class in classes {

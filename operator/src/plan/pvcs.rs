@@ -2,7 +2,7 @@
 //! and independently of it, with or without a quorum. docs: operator-rules.md, rules 11 and 14.
 
 use crate::crd::WhenDeleted;
-use crate::observation::{PvcFacts, Report};
+use crate::model::observed::{PvcFacts, Report};
 use crate::validate::GrowAt;
 
 use super::{PvcChange, PvcPatch, View};

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use crate::crd::OperationType;
-use crate::observation::{MemberState, PodFacts, Report};
+use crate::model::observed::{MemberState, PodFacts, Report};
 
 use super::{Step, Verdict, View};
 

@@ -7,10 +7,10 @@ use std::collections::BTreeSet;
 use k8s_openapi::jiff::Timestamp;
 
 use crate::crd::{OperationType, ReplacePolicy};
-use crate::names::MemberId;
-use crate::observation::{MemberState, PvcFacts, Report, TroubleKind};
+use crate::model::names::MemberId;
+use crate::model::observed::{MemberState, PvcFacts, Report, TroubleKind};
 
-use super::{GateKind, Step, Verdict, View, grow, shrink};
+use super::{GateKind, Step, Verdict, View, scale_down, scale_up};
 
 const KIND: OperationType = OperationType::Replace;
 
@@ -20,7 +20,8 @@ pub(super) fn restore_voters(view: &View<'_>) -> Verdict {
     if has_all_voters(view) || mutant!(SpareLearnerIgnored) {
         return Verdict::Idle;
     }
-    let mut promotions = spare_learners(view).map(|ordinal| view.unless_rejected(grow::admit(view, ordinal)));
+    let mut promotions =
+        spare_learners(view).map(|ordinal| view.unless_rejected(scale_up::admit(view, ordinal)));
     match promotions.find(|verdict| matches!(verdict, Verdict::Do(..))) {
         // An operation in progress keeps its record, and so its deadline.
         Some(Verdict::Do(step, own)) => Verdict::Do(step, view.running_operation().unwrap_or(own)),
@@ -60,7 +61,7 @@ fn admit_new_disk(view: &View<'_>) -> Verdict {
         Some(ordinal)
             if ordinal < view.size().min(view.desired.replicas) && !awaits_removal(view, ordinal) =>
         {
-            match grow::admit(view, ordinal) {
+            match scale_up::admit(view, ordinal) {
                 Verdict::Wait(gate, operation) if finds_no_place(view, ordinal) => {
                     make_room(view).unwrap_or(Verdict::Wait(gate, operation))
                 }
@@ -84,7 +85,7 @@ fn make_room(view: &View<'_>) -> Option<Verdict> {
     let last = view.members_at(view.size().checked_sub(1)?);
     let rest = view.voters().into_iter().filter(|m| !last.contains(m) && view.serves(*m)).count();
     let spares = u32::try_from(rest).is_ok_and(|rest| rest >= view.desired.voters());
-    match shrink::verdict(view) {
+    match scale_down::verdict(view) {
         Verdict::Do(Step::RemoveMember(_) | Step::TransferLeader { .. }, _) if !spares => None,
         Verdict::Do(step, _) => Some(Verdict::Do(step, view.running_operation()?)),
         _ => None,
@@ -115,7 +116,7 @@ fn remove(view: &View<'_>, cause: Cause, member: MemberId, ordinal: u32) -> Verd
         }
         // and admit the members that are on their way to a vote.
         for other in 0..view.size().min(view.desired.replicas) {
-            match grow::admit(view, other) {
+            match scale_up::admit(view, other) {
                 Verdict::Idle => {}
                 other => return other,
             }
@@ -126,7 +127,7 @@ fn remove(view: &View<'_>, cause: Cause, member: MemberId, ordinal: u32) -> Verd
     if is_needed && view.size() < view.desired.replicas {
         return Verdict::Idle;
     }
-    shrink::remove(view, member, ordinal, KIND)
+    scale_down::remove(view, member, ordinal, KIND)
 }
 
 /// Cleans up after a removed member: deletes its disk, then its pod, both by UID. If the member answers and

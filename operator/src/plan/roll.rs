@@ -2,12 +2,12 @@
 //! last, after it has transferred leadership. docs: operator-rules.md, rule 9.
 
 use crate::crd::OperationType;
-use crate::names::MemberId;
-use crate::observation::{Obstacle, PodFacts, Write};
+use crate::model::names::MemberId;
+use crate::model::observed::{Obstacle, PodFacts, Write};
 use crate::validate::Part;
 
-use super::form::absence;
-use super::{GateKind, Operation, Step, Verdict, View, grow};
+use super::view::absence;
+use super::{GateKind, Operation, Step, Verdict, View, scale_up};
 
 /// Seconds for which a pod with an application must have been ready before the next one is restarted.
 const MIN_READY_SECONDS: i64 = 10;
@@ -44,7 +44,7 @@ pub(super) fn verdict(view: &View<'_>) -> Verdict {
     // One or two voters take no appends while one restarts. If more are on their way, they come first.
     let voters = view.voters().len();
     if voters < 3 && usize::try_from(view.desired.voters()).is_ok_and(|wanted| wanted > voters) {
-        match view.unless_rejected(grow::verdict(view)) {
+        match view.unless_rejected(scale_up::verdict(view)) {
             Verdict::Idle => {}
             Verdict::Wait(..) if view.is_rejected(Write::Size) => {}
             // They cannot start. Once a roll has begun for this, it continues.
@@ -140,7 +140,7 @@ fn restart(view: &View<'_>, ordinal: u32, pod: &PodFacts) -> Verdict {
     // A budget may never allow the eviction. docs: operator-rules.md, rule 12.
     let operation = Operation { kind, ordinal: Some(ordinal) };
     if view.overdue(Some(&operation))
-        && let Verdict::Do(step, _) = view.unless_rejected(grow::verdict(view))
+        && let Verdict::Do(step, _) = view.unless_rejected(scale_up::verdict(view))
     {
         return Verdict::Do(step, operation);
     }

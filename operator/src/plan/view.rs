@@ -9,11 +9,10 @@ use std::str::FromStr;
 use k8s_openapi::jiff::Timestamp;
 
 use crate::crd::OperationType;
-use crate::names::{ClusterId, MemberId};
-use crate::observation::{Config, DiskSpace, MemberState, Observed, Peer, PvcFacts, Removed, Report};
+use crate::model::names::{ClusterId, MemberId};
+use crate::model::observed::{Config, DiskSpace, MemberState, Observed, Peer, PvcFacts, Removed, Report};
 use crate::validate::Desired;
 
-use super::form::absence;
 use super::{Gate, GateKind, Operation, Step};
 
 /// The combined observations of one reconcile.
@@ -478,4 +477,18 @@ fn member_ordinals(
         member_ordinals.insert(report.member, *ordinal);
     }
     member_ordinals
+}
+
+/// Why the member of a pod does not answer, as a message.
+pub(super) fn absence(view: &View<'_>, ordinal: u32) -> String {
+    let pod = view.desired.name.pod(ordinal);
+    if let Some(cause) = view.cause(ordinal) {
+        return format!("{pod}: {cause}");
+    }
+    match (view.observed.pods.get(&ordinal), view.observed.silent.get(&ordinal)) {
+        (None, _) => format!("{pod} does not exist yet"),
+        (Some(p), _) if p.deleting => format!("{pod} is stopping"),
+        (Some(p), Some(why)) => format!("{pod}: {}", p.warning.as_ref().unwrap_or(why)),
+        (Some(_), None) => format!("{pod} is starting"),
+    }
 }

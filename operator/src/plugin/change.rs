@@ -4,7 +4,7 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use super::{Asked, Cluster, PluginError, WAIT_TIMEOUT, awaited};
-use crate::names::{ANNOTATION_REPLACE, ANNOTATION_ROTATE, ANNOTATION_TRANSFER};
+use crate::model::names::{ANNOTATION_REPLACE, ANNOTATION_ROTATE, ANNOTATION_TRANSFER};
 
 #[derive(Debug, Args)]
 pub(super) struct Transfer {
@@ -136,7 +136,7 @@ pub(super) fn rotate(cluster: &Cluster) -> Result<String, PluginError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::observation::Transfer as Asked;
+    use crate::model::observed::Transfer as Asked;
 
     fn status() -> Value {
         let member = |name: &str, voter: bool| json!({ "name": name, "voter": voter });

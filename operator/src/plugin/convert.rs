@@ -5,7 +5,7 @@ use serde_json::{Map, Value, json};
 
 use super::{Format, Kubectl, PluginError};
 use crate::crd::PaxosCluster;
-use crate::names::{ClusterName, MAX_MEMBERS};
+use crate::model::names::{ClusterName, MAX_MEMBERS};
 use crate::validate::validate;
 
 #[derive(Debug, Args)]

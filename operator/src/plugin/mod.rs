@@ -8,7 +8,7 @@ mod convert;
 mod kubectl;
 mod recover;
 mod report;
-mod show;
+mod tables;
 mod why;
 
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ use thiserror::Error;
 pub use kubectl::Kubectl;
 pub use why::explain_status;
 
-use crate::names::{CONTAINER, LABEL_CLUSTER};
+use crate::model::names::{CONTAINER, LABEL_CLUSTER};
 
 /// The resource, so that kubectl finds it whatever else is called so.
 const RESOURCE: &str = "paxosclusters.synod.dev";
@@ -231,11 +231,11 @@ pub fn run(arguments: &Arguments) -> Result<String, PluginError> {
         Command::Why(asked) => why::run(asked),
         Command::Members(asked) => {
             let answer = asked.cluster.leader_says("members")?;
-            Ok(asked.output.of(|| show::members(&answer), &answer))
+            Ok(asked.output.of(|| tables::members(&answer), &answer))
         }
         Command::History(asked) => {
             let answer = asked.cluster.leader_says("history")?;
-            Ok(asked.output.of(|| show::history(&answer), &answer))
+            Ok(asked.output.of(|| tables::history(&answer), &answer))
         }
         Command::Append(append) => {
             let mut command = vec!["append", "-o", append.asked.format(), "--"];
@@ -265,11 +265,11 @@ fn status(asked: &Asked) -> Result<String, PluginError> {
         "cluster": { "spec": object["spec"], "status": object["status"] },
         "members": by_pod(&answers),
     });
-    Ok(asked.output.of(|| show::status(&object, &answers), &all))
+    Ok(asked.output.of(|| tables::status(&object, &answers), &all))
 }
 
 /// The answers as JSON, by pod.
-fn by_pod(answers: &[show::Answer]) -> BTreeMap<&String, Value> {
+fn by_pod(answers: &[tables::Answer]) -> BTreeMap<&String, Value> {
     let answer = |answer: &Result<Value, PluginError>| match answer {
         Ok(status) => status.clone(),
         Err(why) => json!({ "error": why.to_string() }),
@@ -363,7 +363,7 @@ impl Cluster {
         Ok(serde_json::from_str(&text)?)
     }
 
-    fn ask_all(&self, pods: &[String], command: &str) -> Vec<show::Answer> {
+    fn ask_all(&self, pods: &[String], command: &str) -> Vec<tables::Answer> {
         std::thread::scope(|scope| {
             let asked: Vec<_> =
                 pods.iter().map(|pod| (pod, scope.spawn(move || self.ask(pod, command)))).collect();

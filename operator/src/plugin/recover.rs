@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::show::Answer;
+use super::tables::Answer;
 use super::{Asked, Cluster, PluginError, awaited_for};
 
 /// The resource.

@@ -13,7 +13,7 @@ use k8s_openapi::jiff::Timestamp;
 use serde_json::Value;
 
 use super::{Cluster, Format, PluginError, why};
-use crate::names::{CONTAINER, LABEL_CLUSTER, PORT_HEALTH};
+use crate::model::names::{CONTAINER, LABEL_CLUSTER, PORT_HEALTH};
 
 /// Lines of each container's log.
 const LINES: &str = "--tail=5000";

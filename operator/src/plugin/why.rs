@@ -3,7 +3,8 @@
 use k8s_openapi::jiff::Timestamp;
 use serde_json::{Value, json};
 
-use super::show::{self, Answer};
+use super::tables;
+use super::tables::Answer;
 use super::{Asked, Cluster, PluginError};
 
 /// The page that explains every reason. Its advice is what this command prints.
@@ -47,14 +48,16 @@ pub fn explain_status(object: &Value, now: Timestamp) -> String {
 fn find(object: &Value, answers: &[Answer]) -> Value {
     let status = &object["status"];
     let mut troubles = Vec::new();
-    if show::is_unseen(object) {
+    if tables::is_unseen(object) {
         troubles.push(json!({
             "condition": "Ready", "effect": "No operator has looked at the newest spec", "reason": "Unseen",
             "message": UNSEEN,
         }));
     }
     for (kind, bad, effect) in TROUBLES {
-        let Some(condition) = show::condition(status, kind).filter(|c| c["status"] == bad) else { continue };
+        let Some(condition) = tables::condition(status, kind).filter(|c| c["status"] == bad) else {
+            continue;
+        };
         let same = |known: &Value| {
             known["reason"] == condition["reason"] && known["message"] == condition["message"]
         };
@@ -75,7 +78,7 @@ fn find(object: &Value, answers: &[Answer]) -> Value {
         Some(json!({ "pod": pod, "reason": why }))
     });
     json!({
-        "ready": !show::is_unseen(object) && show::condition(status, "Ready").is_some_and(|c| c["status"] == "True"),
+        "ready": !tables::is_unseen(object) && tables::condition(status, "Ready").is_some_and(|c| c["status"] == "True"),
         "troubles": troubles, "operation": status["operation"], "members": members.collect::<Vec<_>>(),
         "leftoverPVCs": status["leftoverPVCs"],
     })

@@ -9,11 +9,11 @@ mod voters;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 
-use crate::apply::Outcome;
 use crate::build;
 use crate::crd::{Condition, ConditionType, OperationType, PaxosClusterStatus, Reason, ReplacePolicy};
-use crate::names::MemberId;
-use crate::observation::MemberState;
+use crate::model::names::MemberId;
+use crate::model::observed::MemberState;
+use crate::plan::Outcome;
 use crate::plan::{Cause, GateKind, Plan, Step, View, majority};
 
 use super::{Rejection, whole_seconds};
@@ -162,7 +162,7 @@ fn unready(view: &View<'_>, plan: &Plan, outcome: &Outcome) -> Option<(Reason, S
         return Some(told);
     }
     if let Some(step) = &plan.step {
-        return Some((doing(plan), crate::apply::describe(view.desired, step)));
+        return Some((doing(plan), crate::plan::describe(view.desired, step)));
     }
     if *outcome == Outcome::Again && !mutant!(ReadyAtOnce) {
         return Some((

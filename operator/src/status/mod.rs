@@ -12,13 +12,14 @@ use std::collections::BTreeSet;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use k8s_openapi::jiff::Timestamp;
 
-use crate::apply::Outcome;
 use crate::crd::{
     BootstrapMember, BootstrapStatus, LeftoverPvc, LeftoverReason, MemberRole, MemberStatus, OperationStatus,
     PaxosClusterStatus, Reason,
 };
-use crate::names::MemberId;
-use crate::observation::{MemberState, Observed, PvcFacts};
+use crate::model::names::MemberId;
+use crate::model::observed::{MemberState, Observed, PvcFacts};
+use crate::model::rejection::Rejection;
+use crate::plan::Outcome;
 use crate::plan::{Operation, Plan, Step, View};
 use crate::validate::{Desired, Part};
 
@@ -26,15 +27,6 @@ pub use conditions::{contested, invalid, restored, unseen};
 
 /// Shortest time between two writes that change only positions, in seconds.
 const POSITIONS_SECONDS: i64 = 30;
-
-/// Something that the API server rejected, or that the spec asks for but is impossible: a person has to act.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Rejection {
-    /// The reason in the condition.
-    pub reason: Reason,
-    /// The server's message, and what to do.
-    pub message: String,
-}
 
 /// The status after this reconcile.
 pub fn compose(
@@ -131,7 +123,7 @@ fn operation(
     let waiting_for = match (outcome, &plan.gate, &plan.step) {
         (Outcome::Refused(why), _, _) => why.clone(),
         (_, Some(gate), _) => gate.message.clone(),
-        (_, None, Some(step)) => crate::apply::describe(desired, step),
+        (_, None, Some(step)) => crate::plan::describe(desired, step),
         (_, None, None) => String::new(),
     };
     let previous = observed.status.operation.as_ref().filter(|p| p.kind == kind && p.member == member);

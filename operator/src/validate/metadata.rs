@@ -3,7 +3,7 @@
 
 use super::{Invalid, Part};
 use crate::crd::{CustomMetadata, PaxosClusterSpec};
-use crate::names::LABEL_MANAGED_BY;
+use crate::model::names::LABEL_MANAGED_BY;
 
 /// The metadata for every object, and that for the PVCs.
 pub(super) fn resolve(

@@ -15,8 +15,8 @@ use synod_types::{ElectionSettings, parse_duration};
 use thiserror::Error;
 
 use crate::crd::{AutoGrow, CustomMetadata, PaxosCluster, PaxosClusterSpec, Scrub, Sidecar, TlsMode};
-use crate::names::ClusterName;
-use crate::settings::{Retention, Settings};
+use crate::model::names::ClusterName;
+use crate::model::settings::{Retention, Settings};
 
 pub use quantity::parse_quantity;
 

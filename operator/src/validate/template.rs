@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value};
 
 use super::{objects, text};
-use crate::names::{CONTAINER, ClusterName, PVC};
+use crate::model::names::{CONTAINER, ClusterName, PVC};
 
 /// Refuses reserved names and fields. `secrets` are the Secrets that contain the members' keys.
 pub(super) fn check(

@@ -1,31 +1,30 @@
 //! The deterministic simulator of the operator (docs: operator.md, "How it is tested").
 //!
-//! The operator's real reconcile (reads, validation, plan, objects, writes, status, and the time of the next
-//! one) runs against an API server, controllers, kubelets, volumes and members in memory. It stops at each of
-//! its calls: there one seed decides whether it is killed, paused, refused or continued, beside another
-//! operator. Each call is checked against the true state, and when the faults end, the world must reach the
-//! state in the spec.
+//! The operator's real reconcile runs against an in-memory API server, controllers, kubelets, volumes and members. It is
+//! suspended at each request, where the seed decides whether it is killed, paused, rejected or resumed, possibly beside a
+//! second operator. Each request is checked against the true state, and after the faults the cluster must converge to its
+//! spec. A [`run::Scenario`] runs the same parts from a script.
 //!
-//! | file | what |
+//! | module | content |
 //! |---|---|
-//! | `api.rs` | the API server: versions, UIDs, generations, apply, evictions |
-//! | `world.rs` | nodes, volumes, controllers, scheduler, kubelets |
-//! | `members.rs` | members, their disks and logs, by the protocol's rules |
-//! | `operator.rs` | one operator, stopped at every call, and its watches |
-//! | `director.rs` | what goes wrong, what people do, and peace |
-//! | `faults.rs` | the kinds of faults, and how often each took effect |
-//! | `rules.rs` | what must hold |
-//! | `run.rs` | one seed |
+//! | [`api`] | the API server: versions, UIDs, generations, apply, evictions |
+//! | [`members`] | members, their disks and logs |
+//! | [`world`] | nodes, volumes, controllers, scheduler, kubelets |
+//! | [`operator`] | one operator process, and its watches |
+//! | [`invariants`] | what must always hold |
+//! | [`nemesis`] | injects faults and user actions |
+//! | [`faults`] | the kinds of faults, and how often each took effect |
+//! | [`run`], [`sweep`] | one seed or scenario; many seeds |
 //!
-//! `operator/src/mutants.rs` defines the mutants, and `mutants.txt` the seed or unit test that kills each.
+//! `operator/src/mutants.rs` defines the mutants, and `mutants.txt` the seed or test that kills each.
 #![forbid(unsafe_code)]
 
 pub mod api;
-pub mod director;
 pub mod faults;
+pub mod invariants;
 pub mod members;
+pub mod nemesis;
 pub mod operator;
-pub mod rules;
 pub mod run;
 pub mod sweep;
 pub mod trace;

@@ -4,15 +4,15 @@
 //! of it. The guarantees of the core are taken for granted here, because it has its own simulator. Requests
 //! of the operator are checked by the core's rules, and refused as the sidecar would refuse them.
 
-mod asked;
-mod forming;
-mod leading;
+mod bootstrap;
+mod leader;
+mod requests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use synod_operator::names::{ClusterId, MemberId};
-use synod_operator::observation::{Config, ConfigMember, MemberState};
-use synod_operator::settings::{InForce, Settings};
+use synod_operator::model::names::{ClusterId, MemberId};
+use synod_operator::model::observed::{Config, ConfigMember, MemberState};
+use synod_operator::model::settings::{InForce, Settings};
 use uuid::Uuid;
 
 /// Time without a leader after which a new one is elected, in milliseconds.

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -14,14 +14,15 @@ use kube::Client;
 use kube::api::DynamicObject;
 use kube::client::Body;
 use kube::runtime::watcher::Event;
+use parking_lot::Mutex;
 use serde_json::Value;
 use synod_operator::build::Kind;
+use synod_operator::context::metrics::Metrics;
 use synod_operator::context::{Context, Environment, Settings};
-use synod_operator::controller::reconcile;
+use synod_operator::controller::cluster::{reconcile, requeue_after};
 use synod_operator::error::Error;
 use synod_operator::members::{MemberError, MemberRequest, MemberResponse, Members, Target};
-use synod_operator::metrics::Metrics;
-use synod_operator::names::LABEL_CLUSTER;
+use synod_operator::model::names::LABEL_CLUSTER;
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
@@ -63,17 +64,13 @@ struct Given {
     queue: Queue,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 impl Environment for Given {
     fn now(&self) -> Timestamp {
-        Timestamp::from_millisecond(lock(&self.clock).now).unwrap_or_default()
+        Timestamp::from_millisecond(self.clock.lock().now).unwrap_or_default()
     }
 
     fn fresh_id(&self) -> Uuid {
-        let mut clock = lock(&self.clock);
+        let mut clock = self.clock.lock();
         clock.ids += 1;
         Uuid::from_u128(u128::from(clock.ids) << 64 | 0xc0de)
     }
@@ -87,7 +84,7 @@ impl Members for Given {
     ) -> BoxFuture<'a, Result<MemberResponse, MemberError>> {
         let (reply, answer) = oneshot::channel();
 
-        lock(&self.queue).push_back(Call::Ask { target: Box::new(target.clone()), ask, reply });
+        self.queue.lock().push_back(Call::Ask { target: Box::new(target.clone()), ask, reply });
         Box::pin(async move { answer.await.unwrap_or(Err(MemberError::Malformed("cut off".into()))) })
     }
 }
@@ -108,7 +105,7 @@ fn client(queue: &Queue) -> Client {
                 body: serde_json::from_slice(&body).unwrap_or(Value::Null),
             };
             let (reply, answer) = oneshot::channel();
-            lock(&queue).push_back(Call::Api(request, reply));
+            queue.lock().push_back(Call::Api(request, reply));
             let (code, text) = answer.await??;
             let body = Body::from(text);
             Ok::<_, Box<dyn std::error::Error + Send + Sync>>(
@@ -210,7 +207,7 @@ impl Operator {
     pub fn begin_recovery(&mut self, name: &'static str) {
         let context = Arc::clone(&self.context);
         self.reconcile = Some(Box::pin(async move {
-            synod_operator::recovery::reconcile(&context, crate::api::NAMESPACE, name).await
+            synod_operator::controller::recovery::reconcile(&context, crate::api::NAMESPACE, name).await
         }));
     }
 
@@ -218,7 +215,7 @@ impl Operator {
     pub async fn go_on(&mut self) -> Turn {
         for _ in 0..TURNS {
             let Some(reconcile) = self.reconcile.as_mut() else { return Turn::Ends(None, None) };
-            let call = lock(&self.queue).pop_front();
+            let call = self.queue.lock().pop_front();
             if let Some(call) = call {
                 return Turn::Calls(call);
             }
@@ -232,19 +229,13 @@ impl Operator {
 
     /// Puts back a call that was not made yet.
     pub fn give_back(&mut self, call: Call) {
-        lock(&self.queue).push_front(call);
+        self.queue.lock().push_front(call);
     }
 
     fn end(&mut self, result: Result<Option<Duration>, Error>) -> Turn {
         (self.reconcile, self.seen) = (None, None);
         let why = result.as_ref().err().map(ToString::to_string);
-        let pause = synod_operator::controller::requeue_after(
-            &self.context,
-            crate::api::NAMESPACE,
-            "demo",
-            &self.uid,
-            &result,
-        );
+        let pause = requeue_after(&self.context, crate::api::NAMESPACE, "demo", &self.uid, &result);
         Turn::Ends(Some(if self.again { Duration::ZERO } else { pause }), why)
     }
 
@@ -314,7 +305,7 @@ impl Operator {
             return object["metadata"]["labels"][LABEL_CLUSTER] == "demo";
         }
         self.uid = crate::world::uid(object);
-        let spoken = synod_operator::watch_cache::spec_hash(&metadata(object));
+        let spoken = synod_operator::context::watch_cache::spec_hash(&metadata(object));
         let news = spoken != self.spoken;
         self.spoken = spoken;
         news

@@ -1,24 +1,26 @@
 //! Runs one seed: several minutes of faults, then a quiet period in which the world must reach the
 //! state in the spec.
 
+mod convergence;
 mod incidents;
-mod peace;
 mod policies;
 mod scenario;
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use synod_operator::members::{MemberError, MemberRequest};
 use synod_sim::random::Random;
 
 use crate::api::patch::rejection;
 use crate::api::{CLUSTER, Objects, Request, Server};
-use crate::director::{self, Director, Profile};
 use crate::faults::{Fault, FaultCounts};
+use crate::invariants::{Rules, Violation};
 use crate::members::Process;
+use crate::nemesis;
+use crate::nemesis::{Director, Profile};
 use crate::operator::{Call, Clock, Operator, Seen, Turn};
-use crate::rules::{Rules, Violation};
 use crate::trace::{Trace, short, shown};
 use crate::world::World;
 
@@ -77,9 +79,9 @@ fn runtime() -> tokio::runtime::Runtime {
 
 async fn live(seed: u64, keep: bool) -> Outcome {
     let mut random = Random::new(seed);
-    let (manners, profile) = (director::manners(&mut random), Profile::of(&mut random));
+    let (manners, profile) = (nemesis::manners(&mut random), Profile::of(&mut random));
     let nodes = 4 + random.below(6);
-    let spec = director::first_spec(&mut random);
+    let spec = nemesis::first_spec(&mut random);
     let (force, retirement, catch_up) = (random.below(4_000), random.below(8_000), random.below(12_000));
     let mut world = World::new(random, manners, nodes);
     let millis = |n: u64| i64::try_from(n).unwrap_or(0);
@@ -170,7 +172,7 @@ impl Run {
 
     fn at(&mut self, now: i64) {
         self.world.now = now;
-        self.clock.lock().unwrap_or_else(PoisonError::into_inner).now = now;
+        self.clock.lock().now = now;
     }
 
     fn tick_if_due(&mut self) {

@@ -1,13 +1,13 @@
 //! Many seeds on several threads.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
-use std::sync::PoisonError;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
+use parking_lot::Mutex;
+
 use crate::faults::FaultCounts;
-use crate::rules::Violation;
+use crate::invariants::Violation;
 use crate::run::{Outcome, run};
 
 /// One in this many seeds is run twice, because a run must be a function of its seed.
@@ -61,7 +61,7 @@ pub fn sweep(seeds: Seeds, plant: &(dyn Fn() + Sync), tell: &(dyn Fn(&Outcome) +
             }
             let outcome = sampled(seed);
             tell(&outcome);
-            let mut sums = sums.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut sums = sums.lock();
             sums.seeds += 1;
             sums.calls += outcome.calls;
             sums.looks += outcome.looks;
@@ -81,7 +81,7 @@ pub fn sweep(seeds: Seeds, plant: &(dyn Fn() + Sync), tell: &(dyn Fn(&Outcome) +
             scope.spawn(work);
         }
     });
-    sums.into_inner().unwrap_or_else(PoisonError::into_inner)
+    sums.into_inner()
 }
 
 fn sampled(seed: u64) -> Outcome {

@@ -8,14 +8,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use synod_operator::names::{ANNOTATION_REPLACE, ClusterId, MemberId};
+use synod_operator::model::names::{ANNOTATION_REPLACE, ClusterId, MemberId};
 use synod_sim::random::Random;
 
 use crate::api::{BUDGET, CLUSTER, NODES, PODS, SET, Server, VOLUMES, is_ready, selects, stamp};
 use crate::faults::{Fault, FaultCounts};
 use crate::members::Members;
-use crate::rules::LAG;
 
+/// Time that members and controllers may need to report the true state, in milliseconds.
+pub const LAG: i64 = 8_000;
+/// The annotation of claims that a person made without the operator's marks.
+pub const BY_HAND: &str = "example.com/by-hand";
 /// Time that a pod needs to stop, in milliseconds.
 const GRACE: i64 = 2_000;
 
@@ -459,7 +462,8 @@ impl World {
     }
 }
 
-const ACTIVE: synod_operator::observation::MemberState = synod_operator::observation::MemberState::Active;
+const ACTIVE: synod_operator::model::observed::MemberState =
+    synod_operator::model::observed::MemberState::Active;
 
 fn condition(kind: &str, holds: bool, now: i64) -> Value {
     let word = if holds { "True" } else { "False" };

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::Mutex;
 
+use parking_lot::Mutex;
 use serde_json::Value;
 use synod_operator::mutants::{self, Mutant};
 use synod_opsim::sweep::guarded;
@@ -141,7 +141,7 @@ fn failure(unit_tests: &Path, check: Check, mutant: Option<Mutant>) -> Option<&'
 fn map_in_parallel<T: Sync, R: Send>(items: &[T], map: impl Fn(&T) -> R + Sync) -> Vec<R> {
     let mut results: Vec<Option<R>> = items.iter().map(|_| None).collect();
     let queue = Mutex::new(items.iter().zip(&mut results));
-    let next = || queue.lock().expect("no thread panics with the lock").next();
+    let next = || queue.lock().next();
     std::thread::scope(|scope| {
         for _ in 0..2 {
             scope.spawn(|| {

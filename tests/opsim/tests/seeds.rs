@@ -17,7 +17,7 @@ fn run_range(count: u64) -> Sums {
     sums
 }
 
-/// Properties: those of `synod_opsim::rules` (docs: operator.md, "How it is tested").
+/// Properties: those of `synod_opsim::invariants` (docs: operator.md, "How it is tested").
 #[test]
 fn a_small_fixed_range_of_seeds_breaks_no_rule() {
     run_range(12);

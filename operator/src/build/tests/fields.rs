@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use kube::CustomResourceExt;
 use serde_json::{Value, json};
 
-use super::super::{apply_supporting_objects, stateful_set};
+use super::super::{stateful_set, supporting_objects};
 use crate::crd::{
     AppNetworkPolicy, Budget, ClientService, CustomMetadata, PaxosCluster, PaxosClusterSpec, PodSecurity,
     Retention, Sidecar, TlsMode, Tracing, WhenDeleted,
@@ -94,8 +94,7 @@ fn effect(change: impl FnOnce(&mut PaxosClusterSpec)) -> String {
     let mut world = World::formed(3);
     world.desired = desired(3, change);
     let set = stateful_set(&world.desired, 3, None).value;
-    let around: Vec<Value> =
-        apply_supporting_objects(&world.desired, 3).into_iter().map(|o| o.value).collect();
+    let around: Vec<Value> = supporting_objects(&world.desired, 3).into_iter().map(|o| o.value).collect();
     format!("{set} {around:?} {:?}", world.plan())
 }
 
@@ -123,9 +122,9 @@ fn o25_no_field_of_the_schema_is_without_a_test() {
     assert_eq!(leaves, tested);
     let tests = [
         include_str!("../../../../tests/opsim/tests/scenarios/membership.rs"),
-        include_str!("../../plan/tests/losses.rs"),
+        include_str!("../../plan/tests/replacement.rs"),
         include_str!("../../plan/tests/volumes.rs"),
-        include_str!("../../status/tests/mod.rs"),
+        include_str!("../../status/tests.rs"),
     ];
     for (field, test) in ELSEWHERE {
         assert!(

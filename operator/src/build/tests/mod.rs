@@ -196,7 +196,7 @@ fn the_authoritys_key_is_mounted_nowhere() {
 #[test]
 fn the_set_keeps_its_pvcs_and_restarts_nobody_by_itself() {
     let metadata = json!({ "name": "data" });
-    let existing = crate::observation::PvcTemplate { size: "5Gi".into(), storage_class: None, metadata };
+    let existing = crate::model::observed::PvcTemplate { size: "5Gi".into(), storage_class: None, metadata };
     let set = stateful_set(&desired(3, |_| {}), 2, Some(&existing)).value;
     let spec = &set["spec"];
     assert_eq!(
@@ -226,7 +226,7 @@ fn equal_content_has_an_equal_hash_and_a_change_has_another() {
 #[test]
 fn the_peers_file_names_every_ordinal_that_may_exist_soon() {
     let peers = |replicas, size| {
-        let objects = apply_supporting_objects(&desired(replicas, |_| {}), size);
+        let objects = supporting_objects(&desired(replicas, |_| {}), size);
         let map = objects.into_iter().find(|o| o.kind == Kind::ConfigMap).unwrap();
         map.value["data"]["peers"].as_str().unwrap().lines().map(str::to_owned).collect::<Vec<_>>()
     };
@@ -239,7 +239,7 @@ fn the_peers_file_names_every_ordinal_that_may_exist_soon() {
 #[test]
 fn services_and_policies_are_made_only_when_asked_for() {
     let bare = desired(3, |_| {});
-    let kinds: Vec<Kind> = apply_supporting_objects(&bare, 3).iter().map(|o| o.kind).collect();
+    let kinds: Vec<Kind> = supporting_objects(&bare, 3).iter().map(|o| o.kind).collect();
     assert_eq!(kinds, [Kind::ConfigMap, Kind::Service]);
     assert_eq!(unwanted(&bare).len(), 2);
     let full = desired(3, |spec| {
@@ -250,7 +250,7 @@ fn services_and_policies_are_made_only_when_asked_for() {
     });
     assert!(unwanted(&full).is_empty());
     let policy =
-        apply_supporting_objects(&full, 3).into_iter().find(|o| o.kind == Kind::NetworkPolicy).unwrap().value;
+        supporting_objects(&full, 3).into_iter().find(|o| o.kind == Kind::NetworkPolicy).unwrap().value;
     let ingress = policy["spec"]["ingress"].as_array().unwrap();
     assert_eq!(ingress[0], json!({ "ports": [{ "port": 80 }] }));
     assert_eq!(ingress[2]["ports"][0]["port"], 7401);
@@ -264,11 +264,8 @@ fn services_and_policies_are_made_only_when_asked_for() {
 #[test]
 fn an_empty_list_of_ingress_rules_makes_a_policy() {
     let closed = desired(3, |s| s.network_policy = Some(AppNetworkPolicy::default()));
-    let policy = apply_supporting_objects(&closed, 3)
-        .into_iter()
-        .find(|o| o.kind == Kind::NetworkPolicy)
-        .unwrap()
-        .value;
+    let policy =
+        supporting_objects(&closed, 3).into_iter().find(|o| o.kind == Kind::NetworkPolicy).unwrap().value;
     assert_eq!(policy["spec"]["ingress"].as_array().unwrap().len(), 3, "peers, operator, health: {policy}");
     assert_eq!(policy["spec"]["policyTypes"], json!(["Ingress"]), "the pods reach what they did before");
 }
@@ -282,11 +279,8 @@ fn egress_rules_leave_what_members_need() {
         s.network_policy = Some(policy);
         s.tracing = Some(crate::crd::Tracing { endpoint: "http://collector.monitoring:4317".into() });
     });
-    let policy = apply_supporting_objects(&closed, 3)
-        .into_iter()
-        .find(|o| o.kind == Kind::NetworkPolicy)
-        .unwrap()
-        .value;
+    let policy =
+        supporting_objects(&closed, 3).into_iter().find(|o| o.kind == Kind::NetworkPolicy).unwrap().value;
     assert_eq!(policy["spec"]["policyTypes"], json!(["Ingress", "Egress"]));
     let egress = policy["spec"]["egress"].as_array().unwrap();
     let ports = |rule: &Value| -> Vec<i64> {
@@ -345,7 +339,7 @@ fn the_set_says_what_size_the_operator_wrote() {
 
 #[test]
 fn the_headless_service_publishes_members_that_are_not_ready() {
-    let objects = apply_supporting_objects(&desired(3, |_| {}), 3);
+    let objects = supporting_objects(&desired(3, |_| {}), 3);
     let service = &objects.iter().find(|o| o.kind == Kind::Service).unwrap().value;
     assert_eq!(service["spec"]["clusterIP"], "None");
     assert_eq!(service["spec"]["publishNotReadyAddresses"], true);

@@ -10,13 +10,13 @@ use uuid::Uuid;
 use crate::crd::{
     BootstrapMember, BootstrapStatus, OperationStatus, OperationType, PaxosCluster, PaxosClusterSpec,
 };
-use crate::names::{ClusterId, MemberId};
-use crate::observation::{
+use crate::model::names::{ClusterId, MemberId};
+use crate::model::observed::{
     Ballot, Config, ConfigMember, DiskSpace, MemberState, NodeFacts, Observed, Peer, PodFacts, PvcFacts,
     Removed, Report, SetFacts, Trouble, TroubleKind, Trust,
 };
+use crate::model::settings::InForce;
 use crate::plan::{GateKind, Plan, Step, plan};
-use crate::settings::InForce;
 use crate::validate::{Desired, validate};
 
 /// The cluster's id in these tests.

@@ -1,17 +1,17 @@
 //! Tests of the plan: data in, data out. Each one names the rule or the failure mode that
 //! it checks (docs: operator-rules.md).
 
-mod bootstrap_members;
+mod bootstrap;
 mod budgets;
-mod courses;
 mod deletion;
-mod gates;
-mod leading;
 mod learners;
-mod losses;
+mod order;
+mod progress;
+mod replacement;
+mod swapped_volumes;
+mod unreachable_leader;
+mod waits;
 
 pub(crate) mod fixture;
 mod rejections;
-mod swapped;
-mod unhindered;
 mod volumes;

@@ -3,9 +3,9 @@
 use k8s_openapi::jiff::SignedDuration;
 
 use super::fixture::World;
-use crate::apply::Outcome;
 use crate::crd::OperationType;
-use crate::observation::{TroubleKind, Write};
+use crate::model::observed::{TroubleKind, Write};
+use crate::plan::Outcome;
 use crate::plan::{GateKind, Step};
 use crate::status;
 

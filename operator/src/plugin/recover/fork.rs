@@ -7,8 +7,8 @@ use serde_json::Value;
 use synod_types::MemberState;
 
 use super::{Recover, WATCHED, progress, rejected};
-use crate::names::{ANNOTATION_NAMESPACE, LABEL_CLUSTER, LABEL_MANAGED_BY, MANAGED_BY};
-use crate::plugin::{Asked, Cluster, Format, PluginError, awaited_for, show};
+use crate::model::names::{ANNOTATION_NAMESPACE, LABEL_CLUSTER, LABEL_MANAGED_BY, MANAGED_BY};
+use crate::plugin::{Asked, Cluster, Format, PluginError, awaited_for, tables};
 
 /// The kinds that the operator builds, in the order of deletion. Pods come last: the operator waits while one is left.
 const KINDS: &str = "secrets,configmaps,services,networkpolicies,poddisruptionbudgets,statefulsets,pods";
@@ -72,7 +72,7 @@ fn has_copied_volumes(cluster: &Cluster) -> Result<bool, PluginError> {
     let found = awaited_for(WATCHED, || {
         let object = cluster.object()?;
         let (status, log) = (&object["status"], &object["status"]["clusterId"]);
-        let available = show::condition(status, "Available").cloned().unwrap_or_default();
+        let available = tables::condition(status, "Available").cloned().unwrap_or_default();
         if available["status"] == "True" {
             return Ok(Some(false));
         }

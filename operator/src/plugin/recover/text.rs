@@ -3,7 +3,8 @@
 use serde_json::Value;
 
 use crate::plugin::Cluster;
-use crate::plugin::show::{self, Answer};
+use crate::plugin::tables;
+use crate::plugin::tables::Answer;
 
 /// What would be kept and lost, and the command that carries it out.
 pub(super) fn report(cluster: &Cluster, report: &Value, answers: &[Answer]) -> String {
@@ -12,7 +13,7 @@ pub(super) fn report(cluster: &Cluster, report: &Value, answers: &[Answer]) -> S
     let (last, digest) = (number("lastIndex"), report["digest"].as_str().unwrap_or_default());
     let survivors: Vec<String> =
         list("survivors").iter().filter_map(|s| s["pod"].as_str().map(str::to_owned)).collect();
-    let mut table = show::table();
+    let mut table = tables::table();
     let mut row = |name: &str, value: String| {
         table.add_row(vec![name.to_owned(), value]);
     };
@@ -37,7 +38,7 @@ pub(super) fn report(cluster: &Cluster, report: &Value, answers: &[Answer]) -> S
     );
     let destroyed: Vec<String> =
         list("mustBeDestroyed").iter().filter_map(|id| id.as_str().map(str::to_owned)).collect();
-    let mut missing = show::table();
+    let mut missing = tables::table();
     missing.set_header(vec!["POD", "MEMBER", "WHAT IS THERE NOW"]);
     let mut homes: Vec<_> = destroyed.iter().map(|id| (home(id, answers), id)).collect();
     homes.sort_by_key(|(pod, _)| pod.as_ref().map(|pod| (pod.len(), pod.clone())));
@@ -51,8 +52,8 @@ pub(super) fn report(cluster: &Cluster, report: &Value, answers: &[Answer]) -> S
          the log goes on by itself, and nothing is lost. Only if all of them are destroyed\n\
          for good, go on with:\n\n  {} \\\n    --approve {digest} --destroyed {}\n",
         cluster.name,
-        show::finish(&table),
-        show::finish(&missing),
+        tables::finish(&table),
+        tables::finish(&missing),
         cluster.command("recover"),
         destroyed.join(","),
     )

@@ -3,7 +3,7 @@
 
 use super::{ConditionValue, says, with_undecided};
 use crate::crd::{ConditionType, Reason};
-use crate::observation::{MemberState, Report};
+use crate::model::observed::{MemberState, Report};
 use crate::plan::{GateKind, Plan, View, majority};
 
 /// An election is stuck after this many election timeouts, but not before [`MIN_ELECTION_SECONDS`].

@@ -4,12 +4,12 @@
 use serde_json::{Value, json};
 
 use super::Run;
-use super::peace::HELP_AFTER;
+use super::convergence::HELP_AFTER;
 use crate::api::{CLUSTER, PODS, PVCS};
-use crate::director::orphan_objects;
 use crate::faults::Fault;
+use crate::invariants::{RECOUNTED, why};
 use crate::members::Process;
-use crate::rules::{RECOUNTED, why};
+use crate::nemesis::orphan_objects;
 use crate::world::uid;
 
 /// Time after which `why` must name the cause, in milliseconds. Kubernetes needs 40 s to notice a lost node.

@@ -4,10 +4,10 @@
 use serde_json::{Value, json};
 
 use super::Run;
-use super::peace::{HELP_AFTER, PEACE};
+use super::convergence::{HELP_AFTER, PEACE};
 use crate::api::{CLUSTER, PODS};
-use crate::director::Rejection;
 use crate::faults::Fault;
+use crate::nemesis::Rejection;
 
 /// The requests that a policy refuses: the method, a part of the path, and the fault that is counted.
 const POLICIES: [(&str, &str, Fault); 5] = [

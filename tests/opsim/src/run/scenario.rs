@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 use synod_operator::members::{MemberError, MemberRequest, Target};
-use synod_operator::names::MemberId;
+use synod_operator::model::names::MemberId;
 use synod_sim::random::Random;
 use tokio::runtime::Runtime;
 
 use super::Run;
 use crate::api::patch::merge_patch;
 use crate::api::{CLUSTER, PODS, PVCS, Request, SET, Server};
-use crate::director::{Profile, Rejection};
 use crate::faults::Fault;
+use crate::nemesis::{Profile, Rejection};
 use crate::operator::{Call, Operator, Seen, Turn};
 use crate::trace::Trace;
 use crate::world::{Manners, World, ordinal, uid};
@@ -253,7 +253,7 @@ impl Scenario {
     pub fn declare_lost(&mut self, ordinal: u32) {
         let member = self.member(ordinal);
         self.run.rules.declared.insert(member);
-        crate::director::declare(self, member);
+        crate::nemesis::declare(self, member);
     }
 
     /// Empties the disk at an ordinal. Its pod starts a new member.

@@ -1,9 +1,9 @@
 //! Objects without an owner, and objects restored from a backup. docs: decisions/0120.
 
 use serde_json::{Value, json};
-use synod_operator::names::{ANNOTATION_NAMESPACE, ClusterName};
+use synod_operator::model::names::{ANNOTATION_NAMESPACE, ClusterName};
 use synod_opsim::api::{BUDGET, CLUSTER, CONFIG_MAP, SET};
-use synod_opsim::director::orphan_objects;
+use synod_opsim::nemesis::orphan_objects;
 use synod_opsim::run::Scenario;
 use synod_opsim::world::uid;
 

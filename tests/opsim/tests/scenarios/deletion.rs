@@ -86,7 +86,7 @@ fn unlabelled_pvcs_follow_the_retention_policies_once_used() {
     s.apply(json!({ "replicas": 3 }));
     assert_eq!(s.object(&pvc(3)), Value::Null);
     assert_eq!(s.status()["leftoverPVCs"], json!([{ "name": "data-demo-6", "reason": "Unidentified" }]));
-    assert!(synod_opsim::rules::why(&s).contains("`kubectl delete pvc data-demo-6`"));
+    assert!(synod_opsim::invariants::why(&s).contains("`kubectl delete pvc data-demo-6`"));
     assert_eq!(delete(&mut s), 3);
     assert_eq!(s.object(&pvc(6)), unused, "it may be another application's");
 }

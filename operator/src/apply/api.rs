@@ -1,0 +1,40 @@
+//! Clients and parameters of the operator's writes.
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ManagedFieldsEntry;
+use kube::Api;
+use kube::api::{ApiResource, DynamicObject, PatchParams};
+use kube::core::GroupVersionKind;
+
+use crate::build::Kind;
+use crate::context::Context;
+use crate::model::names::FIELD_MANAGER;
+use crate::validate::Desired;
+
+/// Parameters of every apply: one field manager, whose values win for the fields that it names.
+pub(super) fn applying() -> PatchParams {
+    PatchParams::apply(FIELD_MANAGER).force()
+}
+
+/// Parameters of every merge patch.
+pub(super) fn merging() -> PatchParams {
+    PatchParams { field_manager: Some(FIELD_MANAGER.into()), ..PatchParams::default() }
+}
+
+/// An untyped API for a kind, because the applied objects are raw JSON.
+pub(super) fn api(ctx: &Context, desired: &Desired, kind: Kind) -> Api<DynamicObject> {
+    let (group, version, name, plural) = match kind {
+        Kind::Service => ("", "v1", "Service", "services"),
+        Kind::ConfigMap => ("", "v1", "ConfigMap", "configmaps"),
+        Kind::Secret => ("", "v1", "Secret", "secrets"),
+        Kind::NetworkPolicy => ("networking.k8s.io", "v1", "NetworkPolicy", "networkpolicies"),
+        Kind::StatefulSet => ("apps", "v1", "StatefulSet", "statefulsets"),
+        Kind::PodDisruptionBudget => ("policy", "v1", "PodDisruptionBudget", "poddisruptionbudgets"),
+    };
+    let resource = ApiResource::from_gvk_with_plural(&GroupVersionKind::gvk(group, version, name), plural);
+    Api::namespaced_with(ctx.client.clone(), &desired.name.namespace, &resource)
+}
+
+/// Whether a field manager has set fields of a pod template.
+pub(super) fn owns_template(entry: &ManagedFieldsEntry) -> bool {
+    entry.fields_v1.as_ref().is_some_and(|fields| fields.0["f:spec"]["f:template"].is_object())
+}

@@ -1,0 +1,89 @@
+//! Makes Kubernetes recalculate the disruption budget.
+//!
+//! It does so when a pod that the budget selects changes, but not when a pod stops being selected: until then it would allow one
+//! disruption too many. An annotation on the budget names the pods that count, and writing it triggers the calculation.
+
+use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
+use kube::api::Patch;
+use kube::{Api, ResourceExt};
+use serde_json::json;
+
+use crate::context::Context;
+use crate::error::{Error, gone_is_fine};
+use crate::model::names::{ANNOTATION_COUNTED, LABEL_COUNTED, LABEL_ROLE};
+use crate::model::observed::Observed;
+use crate::observe::ownership::owned;
+use crate::plan::RoleLabel;
+use crate::validate::Desired;
+
+use super::Applier;
+use super::api::merging;
+
+/// Key of the annotation in the operator's memory.
+const KEY: &str = "Counted";
+
+/// Brings the annotation up to date; `written` are the labels that have changed since the reads. Every reconcile calls this,
+/// since the one that wrote a label may have ended right after it.
+pub(super) async fn recount(
+    applier: &mut Applier<'_>,
+    observed: &Observed,
+    written: &[RoleLabel],
+) -> Result<(), Error> {
+    let counted = observed.pods.iter().filter(|(ordinal, pod)| {
+        written.iter().find(|label| label.ordinal == **ordinal).map_or(pod.counted, |label| label.counted)
+    });
+    match observed.budget {
+        Some(_) => annotate(applier, counted.map(|(ordinal, _)| *ordinal).collect()).await,
+        None => Ok(()),
+    }
+}
+
+/// Takes the pods whose `labels` are not `counted` out of the budget; `labels` has every pod that it counts now. This can
+/// only forbid evictions of the others, so it needs no fresh reads. The next reconcile reports a rejection.
+pub(crate) async fn uncount(ctx: &Context, desired: &Desired, labels: &[RoleLabel]) -> Result<(), Error> {
+    let mut applier = Applier { ctx, desired, rejections: &mut Vec::new() };
+    let (counted, lost): (Vec<_>, Vec<_>) = labels.iter().partition(|label| label.counted);
+    for label in lost {
+        match label_pod(ctx, desired, label).await {
+            Err(error) if error.rejection().is_some() => return Ok(()),
+            result => result?,
+        }
+    }
+    annotate(&mut applier, counted.into_iter().map(|label| label.ordinal).collect()).await
+}
+
+async fn annotate(applier: &mut Applier<'_>, counted: Vec<u32>) -> Result<(), Error> {
+    let (ctx, name) = (applier.ctx, &applier.desired.name);
+    let pods = counted.into_iter().map(|ordinal| name.pod(ordinal)).collect::<Vec<_>>().join(",");
+    if ctx.applied_within(&name.uid, KEY, &pods, i64::MAX) || mutant!(BudgetNotRecounted) {
+        return Ok(());
+    }
+    let work = async {
+        let budgets: Api<PodDisruptionBudget> = Api::namespaced(ctx.client.clone(), &name.namespace);
+        let failed = || Error::api(format!("having the disruption budget {} counted again", name.name));
+        let live = budgets.get_opt(&name.name).await.map_err(failed())?;
+        if let Some(live) = live.filter(|live| owned(&live.metadata, &name.uid))
+            && live.annotations().get(ANNOTATION_COUNTED).map_or("", String::as_str) != pods
+        {
+            let patch =
+                json!({ "metadata": { "uid": live.uid(), "annotations": { ANNOTATION_COUNTED: pods } } });
+            gone_is_fine(budgets.patch(&name.name, &merging(), &Patch::Merge(&patch)).await)
+                .map_err(failed())?;
+        }
+        ctx.applied(&name.uid, KEY, &pods, None);
+        Ok(())
+    };
+    applier.attempt(KEY, &pods, work).await.map(drop)
+}
+
+pub(super) async fn label_pod(ctx: &Context, desired: &Desired, label: &RoleLabel) -> Result<(), Error> {
+    let pod = desired.name.pod(label.ordinal);
+    let counted = (label.role == "voter" && !label.counted).then_some("false");
+    let labels = json!({ LABEL_ROLE: label.role, LABEL_COUNTED: counted });
+    let patch = json!({ "metadata": { "uid": label.uid, "labels": labels } });
+    let pods: Api<Pod> = Api::namespaced(ctx.client.clone(), &desired.name.namespace);
+    let patched = pods.patch(&pod, &merging(), &Patch::Merge(&patch)).await;
+    gone_is_fine(patched).map_err(Error::api(format!("labelling pod {pod}")))?;
+    Ok(())
+}

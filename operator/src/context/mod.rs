@@ -1,0 +1,473 @@
+//! State that all reconciles share: the API client, the members, the settings, the metrics, and a memory that
+//! may be lost at any time.
+
+mod cache;
+mod leases;
+pub mod metrics;
+pub mod rollout_slots;
+pub mod watch_cache;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use k8s_openapi::jiff::Timestamp;
+use kube::Client;
+use kube::runtime::events::{Recorder, Reporter};
+use parking_lot::Mutex;
+use uuid::Uuid;
+
+use crate::build::Kind;
+use crate::crd::{PaxosCluster, PaxosClusterStatus};
+use crate::members::{GrpcMembers, Members};
+use crate::model::observed::NodeFacts;
+use crate::validate::Desired;
+use metrics::Metrics;
+
+use crate::model::rejection::Rejection;
+use crate::tls::Pair;
+use rollout_slots::RolloutSlots;
+use watch_cache::WatchCache;
+
+pub use cache::{CachedReads, Raw};
+pub(crate) use cache::{Inherited, LeaderPoll};
+pub use leases::Leases;
+
+/// Seconds for which an applied object that is not watched is assumed to be unchanged.
+const TRUST_SECONDS: i64 = 600;
+/// Seconds for which earlier reads are reused while no watch reports a change.
+const CACHED_READS_SECONDS: i64 = 1_800;
+/// Seconds for which the list of nodes is reused.
+const NODES_SECONDS: i64 = 10;
+/// Seconds between two reconciles of a cluster after which anything may have happened in between. A cluster with a silent
+/// member is reconciled every ten seconds.
+const BREAK_SECONDS: i64 = 30;
+/// Seconds for which a member must follow no leader before its pod counts as cut off.
+const CUT_OFF_SECONDS: i64 = 60;
+/// Seconds for which a rejected write is not retried, since a person has to act first.
+const REJECTED_SECONDS: i64 = 30;
+
+/// The operator's settings, given at its start.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Settings {
+    /// Image of the sidecar for specs that name none.
+    pub sidecar_image: String,
+    /// DNS domain of the Kubernetes cluster.
+    pub cluster_domain: String,
+    /// Namespaces to watch; empty: all of them.
+    pub namespaces: Vec<String>,
+    /// Number of clusters that may be rolled at the same time because this operator builds their pods
+    /// differently from the previous version.
+    pub max_rollouts: usize,
+    /// Namespace and name of this operator's lease, with a slash in between. It names the installation.
+    pub lease: String,
+}
+
+/// Time and randomness, which tests replace.
+pub trait Environment: Send + Sync {
+    /// The time.
+    fn now(&self) -> Timestamp;
+    /// A random id.
+    fn fresh_id(&self) -> Uuid;
+}
+
+/// The system's time and randomness.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SystemEnvironment;
+
+impl Environment for SystemEnvironment {
+    fn now(&self) -> Timestamp {
+        Timestamp::now()
+    }
+
+    fn fresh_id(&self) -> Uuid {
+        Uuid::new_v4()
+    }
+}
+
+/// State that all reconciles share. Every external effect of a reconcile goes through
+/// `client`, `members` or `outside`.
+pub struct Context {
+    /// The API client.
+    pub client: Client,
+    /// The connections to the members.
+    pub members: Arc<dyn Members>,
+    /// Time and randomness.
+    pub outside: Arc<dyn Environment>,
+    /// Settings.
+    pub settings: Settings,
+    /// Metrics.
+    pub metrics: Arc<Metrics>,
+    /// Writes Events.
+    pub recorder: Recorder,
+    /// The existing objects, as the watches report them.
+    pub watched: WatchCache,
+    /// The leases of other operators.
+    pub leases: Leases,
+    /// The clusters that are being rolled because of this operator's version.
+    pub rollout_slots: RolloutSlots,
+    nodes: Mutex<Option<(Timestamp, Option<Nodes>)>>,
+    cached_reads: Mutex<BTreeMap<(String, String), Arc<CachedReads>>>,
+    polls: Mutex<BTreeMap<(String, String), LeaderPoll>>,
+    memory: Mutex<BTreeMap<String, Memory>>,
+}
+
+/// Memory about one cluster, by its UID. It saves writes and reads, and no decision depends on it.
+#[derive(Default)]
+struct Memory {
+    /// Applied objects.
+    applied: BTreeMap<String, Applied>,
+    /// Writes that the API server rejected: the hash of the content, the time, and the rejection.
+    rejected: BTreeMap<String, (String, Timestamp, Rejection)>,
+    /// The operator's own pair, and the CA that issued it.
+    pair: Option<(String, Pair)>,
+    /// Time of the last write of the status.
+    status_written: Option<Timestamp>,
+    /// Number of consecutive failed reconciles.
+    failures: u32,
+    /// The last step, in words, and how many times in a row it was taken.
+    repeated: (String, u32),
+    /// The last gate that was waited for, and how many times in a row.
+    waited: (String, u32),
+    /// The first and the last reconcile of a series without a long break.
+    reconciles: Option<(Timestamp, Timestamp)>,
+    /// Whether the cluster waits for a rollout slot.
+    awaits_rollout_slot: bool,
+    /// Pods whose members follow no leader, by UID, and the time since which every reconcile has found them so.
+    cut_off: BTreeMap<String, Timestamp>,
+    /// Time since which every reconcile has found a quorum without a leader.
+    leaderless_since: Option<Timestamp>,
+    /// The last time at which no pod was missing.
+    complete_at: Option<Timestamp>,
+}
+
+/// The existing nodes.
+type Nodes = Arc<BTreeMap<String, NodeFacts>>;
+
+/// An applied object.
+#[derive(Clone, Debug, PartialEq)]
+struct Applied {
+    /// Hash of its content.
+    hash: String,
+    /// The object's stamp after the write: a different one means that someone else has changed it.
+    stamp: Option<String>,
+    /// Time of the write.
+    at: Timestamp,
+}
+
+impl Context {
+    /// A context for one run of the controller.
+    pub fn new(client: Client, settings: Settings, metrics: Arc<Metrics>) -> Context {
+        Context::with(
+            client,
+            settings,
+            metrics,
+            Arc::new(GrpcMembers::default()),
+            Arc::new(SystemEnvironment),
+        )
+    }
+
+    /// A context with the given members, time and randomness.
+    pub fn with(
+        client: Client,
+        settings: Settings,
+        metrics: Arc<Metrics>,
+        members: Arc<dyn Members>,
+        outside: Arc<dyn Environment>,
+    ) -> Context {
+        let reporter =
+            Reporter { controller: "synod-operator".into(), instance: std::env::var("POD_NAME").ok() };
+        let recorder = Recorder::new(client.clone(), reporter);
+        Context {
+            rollout_slots: RolloutSlots::new(settings.max_rollouts),
+            client,
+            members,
+            outside,
+            settings,
+            metrics,
+            recorder,
+            watched: WatchCache::default(),
+            leases: Leases::default(),
+            nodes: Mutex::default(),
+            cached_reads: Mutex::default(),
+            polls: Mutex::default(),
+            memory: Mutex::default(),
+        }
+    }
+
+    fn memory<T>(&self, uid: &str, act: impl FnOnce(&mut Memory) -> T) -> T {
+        act(self.memory.lock().entry(uid.to_owned()).or_default())
+    }
+
+    /// The current time.
+    pub fn now(&self) -> Timestamp {
+        self.outside.now()
+    }
+
+    /// Forgets a deleted cluster.
+    pub fn forget(&self, namespace: &str, name: &str, uid: &str) {
+        self.memory.lock().remove(uid);
+        self.rollout_slots.forget(uid);
+        self.metrics.forget(namespace, name);
+        self.invalidate_reads(namespace, name);
+        self.take_poll(namespace, name);
+    }
+
+    /// Stores what the next poll of a cluster's leader compares with.
+    pub(crate) fn set_poll(&self, namespace: &str, name: &str, poll: LeaderPoll) {
+        self.polls.lock().insert((namespace.to_owned(), name.to_owned()), poll);
+    }
+
+    /// Removes and returns it.
+    pub(crate) fn take_poll(&self, namespace: &str, name: &str) -> Option<LeaderPoll> {
+        self.polls.lock().remove(&(namespace.to_owned(), name.to_owned()))
+    }
+
+    /// How many changes of a cluster the watches have reported; `None` if they do not run.
+    pub fn change_count(&self, namespace: &str, name: &str) -> Option<u64> {
+        self.watched.change_count(namespace, name)
+    }
+
+    /// What was last read, if the cluster was stable then and no watch has reported a change since.
+    pub fn cached_reads(&self, namespace: &str, name: &str) -> Option<Arc<CachedReads>> {
+        let key = (namespace.to_owned(), name.to_owned());
+        let known = self.cached_reads.lock().get(&key).cloned()?;
+        let is_recent = self.now().duration_since(known.at).as_secs() < CACHED_READS_SECONDS;
+        (is_recent && self.change_count(namespace, name) == Some(known.change_count)).then_some(known)
+    }
+
+    /// Remembers what was read of a stable cluster. `change_count` is the number of reported
+    /// changes before the reads.
+    pub fn cache_reads(
+        &self,
+        namespace: &str,
+        name: &str,
+        change_count: Option<u64>,
+        cluster: PaxosCluster,
+        raw: Raw,
+    ) {
+        let Some(change_count) = change_count else { return };
+        let cached_reads = CachedReads { cluster, raw, change_count, at: self.now() };
+        self.cached_reads.lock().insert((namespace.to_owned(), name.to_owned()), Arc::new(cached_reads));
+    }
+
+    /// Forgets what was read, so that the next reconcile reads it again.
+    pub fn invalidate_reads(&self, namespace: &str, name: &str) {
+        self.cached_reads.lock().remove(&(namespace.to_owned(), name.to_owned()));
+    }
+
+    /// The nodes, if they were read recently.
+    pub fn nodes(&self) -> Option<Option<Nodes>> {
+        let now = self.now();
+        let known = self.nodes.lock();
+        let (at, nodes) = known.as_ref()?;
+        (now.duration_since(*at).as_secs() < NODES_SECONDS || mutant!(NodesReadOnce)).then(|| nodes.clone())
+    }
+
+    /// Remembers the nodes.
+    pub fn cache_nodes(&self, nodes: Option<Nodes>) {
+        *self.nodes.lock() = Some((self.now(), nodes));
+    }
+
+    /// Records whether a cluster waits for a rollout slot.
+    pub fn set_awaits_rollout_slot(&self, uid: &str, waits: bool) {
+        self.memory(uid, |m| m.awaits_rollout_slot = waits);
+    }
+
+    /// Whether a cluster waits for a rollout slot.
+    pub fn awaits_rollout_slot(&self, uid: &str) -> bool {
+        self.memory(uid, |m| m.awaits_rollout_slot)
+    }
+
+    /// Records a reconcile of a cluster. Returns the first one since the last long break.
+    pub fn watched_since(&self, uid: &str) -> Timestamp {
+        let now = self.now();
+        self.memory(uid, |m| {
+            let continues = |(_, last): &(_, Timestamp)| now.duration_since(*last).as_secs() <= BREAK_SECONDS;
+            let since = m.reconciles.filter(continues).map_or(now, |(since, _)| since);
+            m.reconciles = Some((since, now));
+            since
+        })
+    }
+
+    /// Records the pods whose members follow no leader. Returns those that have been found so for a while.
+    pub fn cut_off(&self, uid: &str, pods: BTreeSet<String>) -> BTreeSet<String> {
+        let now = self.now();
+        self.memory(uid, |m| {
+            m.cut_off.retain(|pod, _| pods.contains(pod));
+            let since = pods.into_iter().map(|pod| (*m.cut_off.entry(pod.clone()).or_insert(now), pod));
+            since
+                .filter(|(at, _)| now.duration_since(*at).as_secs() >= CUT_OFF_SECONDS)
+                .map(|(_, pod)| pod)
+                .collect()
+        })
+    }
+
+    /// Records whether a quorum answers without a leader. Returns for how many seconds that has been so.
+    pub fn leaderless(&self, uid: &str, is_leaderless: bool) -> i64 {
+        let now = self.now();
+        self.memory(uid, |m| {
+            m.leaderless_since = is_leaderless.then(|| m.leaderless_since.unwrap_or(now));
+            m.leaderless_since.map_or(0, |since| now.duration_since(since).as_secs())
+        })
+    }
+
+    /// Records whether the StatefulSet has all its pods. Returns the last time at which it had.
+    pub fn last_complete(&self, uid: &str, is_complete: bool) -> Option<Timestamp> {
+        let now = self.now();
+        self.memory(uid, |m| {
+            m.complete_at = is_complete.then_some(now).or(m.complete_at);
+            m.complete_at
+        })
+    }
+
+    /// Whether exactly this content was applied by us and is still in place. `stamp` is the object's current
+    /// one; without it (the object is not watched, or not yet) the write is trusted for a while.
+    pub fn is_applied(&self, uid: &str, object: &str, hash: &str, stamp: Option<&str>) -> bool {
+        let now = self.now();
+        self.memory(uid, |m| {
+            m.applied.get(object).is_some_and(|a| {
+                let same = match stamp {
+                    Some(stamp) => a.stamp.as_deref() == Some(stamp),
+                    None => now.duration_since(a.at).as_secs() < TRUST_SECONDS,
+                };
+                a.hash == hash && same
+            })
+        })
+    }
+
+    /// Whether exactly this content was applied by us less than `seconds` ago.
+    pub fn applied_within(&self, uid: &str, object: &str, hash: &str, seconds: i64) -> bool {
+        let now = self.now();
+        self.memory(uid, |m| {
+            let applied = m.applied.get(object);
+            applied.is_some_and(|a| a.hash == hash && now.duration_since(a.at).as_secs() < seconds)
+        })
+    }
+
+    /// Remembers an applied object, and its stamp after the write.
+    pub fn applied(&self, uid: &str, object: &str, hash: &str, stamp: Option<String>) {
+        let applied = Applied { hash: hash.to_owned(), stamp, at: self.now() };
+        self.memory(uid, |m| {
+            m.rejected.remove(object);
+            m.applied.insert(object.to_owned(), applied)
+        });
+    }
+
+    /// The API server's rejection of exactly this content, if there was one recently.
+    pub fn rejected(&self, uid: &str, object: &str, hash: &str) -> Option<Rejection> {
+        self.rejected_within(uid, object, hash, REJECTED_SECONDS)
+    }
+
+    /// The same, also while the next try is due.
+    pub fn rejected_or_due(&self, uid: &str, object: &str, hash: &str) -> Option<Rejection> {
+        self.rejected_within(uid, object, hash, 2 * REJECTED_SECONDS)
+    }
+
+    fn rejected_within(&self, uid: &str, object: &str, hash: &str, seconds: i64) -> Option<Rejection> {
+        let now = self.now();
+        self.memory(uid, |m| {
+            let (tried, at, rejection) = m.rejected.get(object)?;
+            let is_recent = now.duration_since(*at).as_secs() < seconds;
+            (tried == hash && is_recent).then(|| rejection.clone())
+        })
+    }
+
+    /// Whether the API server has recently rejected any write of this object.
+    pub fn recently_rejected(&self, uid: &str, object: &str) -> bool {
+        let now = self.now();
+        self.memory(uid, |m| {
+            m.rejected
+                .get(object)
+                .is_some_and(|(_, at, _)| now.duration_since(*at).as_secs() < REJECTED_SECONDS)
+        })
+    }
+
+    /// Remembers a rejection.
+    pub fn note_rejection(&self, uid: &str, object: &str, hash: &str, rejection: Rejection) {
+        let now = self.now();
+        self.memory(uid, |m| m.rejected.insert(object.to_owned(), (hash.to_owned(), now, rejection)));
+    }
+
+    /// Forgets a rejection after a success, or when the object is no longer wanted.
+    pub fn note_success(&self, uid: &str, object: &str) {
+        self.memory(uid, |m| m.rejected.remove(object));
+    }
+
+    /// Counts how many times in a row the same step was taken, including this time.
+    pub fn repeats(&self, uid: &str, step: &str) -> u32 {
+        self.memory(uid, |m| count(&mut m.repeated, step))
+    }
+
+    /// Counts how many times in a row the same gate was waited for, including this time.
+    pub fn waits(&self, uid: &str, gate: &str) -> u32 {
+        self.memory(uid, |m| count(&mut m.waited, gate))
+    }
+
+    /// The operator's pair for this cluster, if this CA issued it.
+    pub fn pair(&self, uid: &str, ca: &str) -> Option<Pair> {
+        self.memory(uid, |m| m.pair.as_ref().filter(|(a, _)| a == ca).map(|(_, p)| p.clone()))
+    }
+
+    /// The operator's pair for this cluster, whichever CA issued it: all that remains
+    /// of a lost CA.
+    pub fn last_pair(&self, uid: &str) -> Option<Pair> {
+        self.memory(uid, |m| m.pair.as_ref().map(|(_, p)| p.clone()))
+    }
+
+    /// Remembers the operator's pair for this cluster.
+    pub fn cache_pair(&self, uid: &str, ca: &str, pair: Pair) {
+        self.memory(uid, |m| m.pair = Some((ca.to_owned(), pair)));
+    }
+
+    /// Time of the operator's last write of the status.
+    pub fn status_written(&self, uid: &str) -> Option<Timestamp> {
+        self.memory(uid, |m| m.status_written)
+    }
+
+    /// Remembers that the status was written.
+    pub fn wrote_status(&self, uid: &str, at: Timestamp) {
+        self.memory(uid, |m| m.status_written = Some(at));
+    }
+
+    /// Counts a failure, and returns the number of consecutive ones.
+    pub fn failed(&self, uid: &str) -> u32 {
+        self.memory(uid, |m| {
+            m.failures = m.failures.saturating_add(1);
+            m.failures
+        })
+    }
+
+    /// Resets the number of consecutive failures.
+    pub fn succeeded(&self, uid: &str) {
+        self.memory(uid, |m| m.failures = 0);
+    }
+}
+
+fn count(row: &mut (String, u32), what: &str) -> u32 {
+    if row.0 == what {
+        row.1 = row.1.saturating_add(1);
+    } else {
+        *row = (what.to_owned(), 1);
+    }
+    row.1
+}
+
+/// The status of a cluster; an empty one if there is none yet.
+pub(crate) fn status_of(cluster: &PaxosCluster) -> PaxosClusterStatus {
+    cluster.status.clone().unwrap_or_default()
+}
+
+/// Key of an object in the operator's memory.
+pub(crate) fn key(kind: Kind, name: &str) -> String {
+    format!("{kind:?}/{name}")
+}
+
+/// Key of the disruption budget.
+pub(crate) fn budget_key(desired: &Desired) -> String {
+    key(Kind::PodDisruptionBudget, &desired.name.name)
+}
+
+/// Key of the StatefulSet.
+pub(crate) fn set_key(desired: &Desired) -> String {
+    key(Kind::StatefulSet, &desired.name.name)
+}

@@ -1,0 +1,250 @@
+//! The objects of all clusters as the watches report them, with a stamp for each and nothing else. A
+//! reconcile compares the stamp with the one that its own write left. So an object that someone
+//! changed or deleted is restored at once, and an unchanged one costs no request. docs:
+//! operator-rules.md, "Objects it owns".
+
+use std::collections::hash_map::DefaultHasher;
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{Hash, Hasher};
+
+use kube::ResourceExt;
+use kube::runtime::watcher::Event;
+use parking_lot::Mutex;
+
+use crate::build::Kind;
+
+/// Stamp of an object that does not exist.
+const ABSENT: &str = "absent";
+
+/// The known objects of each kind.
+#[derive(Default)]
+pub struct WatchCache {
+    kinds: Mutex<BTreeMap<(Kind, String), Known>>,
+    change_count: Mutex<ChangeCounts>,
+}
+
+/// Number of changes that the watches have reported for each cluster.
+#[derive(Default)]
+struct ChangeCounts {
+    /// Watches, by plural and scope, that have read a complete list.
+    complete: BTreeSet<(&'static str, String)>,
+    /// By namespace and name of the cluster. A count is kept as long as the process runs, since a missing one
+    /// must not look like 0.
+    counts: BTreeMap<(String, String), u64>,
+    /// Hash of what users last specified in each PaxosCluster.
+    spec_hash: BTreeMap<(String, String), u64>,
+}
+
+/// Number of watches that report changes of a cluster: PaxosClusters, StatefulSets, pods, PVCs and budgets.
+const WATCHES: usize = 5;
+
+/// The objects of one kind that one watch has reported.
+#[derive(Default)]
+struct Known {
+    /// Whether the watch has read a complete list.
+    complete: bool,
+    /// The stamps, by namespace and name.
+    stamps: BTreeMap<(String, String), String>,
+    /// The list that is currently being read.
+    pending: BTreeMap<(String, String), String>,
+}
+
+impl WatchCache {
+    /// Processes an event of a watch. `scope` is the namespace that it watches, or empty for all of them.
+    pub fn note<K: ResourceExt>(&self, kind: Kind, scope: &str, event: &Event<K>) {
+        let key = |object: &K| (object.namespace().unwrap_or_default(), object.name_any());
+        let mut kinds = self.kinds.lock();
+        let known = kinds.entry((kind, scope.to_owned())).or_default();
+        match event {
+            Event::Init => known.pending.clear(),
+            Event::InitApply(object) => {
+                known.pending.insert(key(object), stamp(object));
+            }
+            Event::InitDone => {
+                known.stamps = std::mem::take(&mut known.pending);
+                known.complete = true;
+            }
+            Event::Apply(object) => {
+                known.stamps.insert(key(object), stamp(object));
+            }
+            Event::Delete(object) => {
+                known.stamps.remove(&key(object));
+            }
+        }
+    }
+
+    /// Counts an event of a watch. `cluster` returns the namespace and name of the cluster that
+    /// an object belongs to.
+    pub fn count<K>(
+        &self,
+        plural: &'static str,
+        scope: &str,
+        event: &Event<K>,
+        cluster: impl Fn(&K) -> Option<(String, String)>,
+    ) {
+        let mut change_count = self.change_count.lock();
+        match event {
+            Event::Init => {}
+            // Objects that were deleted while the watch was interrupted are missing from the new
+            // list, without an event.
+            Event::InitDone => {
+                change_count.complete.insert((plural, scope.to_owned()));
+                change_count.counts.values_mut().for_each(|count| *count += 1);
+            }
+            Event::InitApply(object) | Event::Apply(object) | Event::Delete(object) => {
+                if let Some(key) = cluster(object) {
+                    *change_count.counts.entry(key).or_default() += 1;
+                }
+            }
+        }
+    }
+
+    /// Counts an event of the watch of PaxosClusters. Changes of the status do not count: the operator knows
+    /// the one that it wrote, and does not overwrite that of another operator.
+    pub fn count_spec_change<K: ResourceExt>(&self, scope: &str, event: &Event<K>) {
+        let key = |cluster: &K| (cluster.namespace().unwrap_or_default(), cluster.name_any());
+        if let Event::InitApply(cluster) | Event::Apply(cluster) = event {
+            let mut change_count = self.change_count.lock();
+            let before = change_count.spec_hash.insert(key(cluster), spec_hash(cluster));
+            if matches!(event, Event::Apply(_)) && before == Some(spec_hash(cluster)) {
+                return;
+            }
+        }
+        self.count("paxosclusters", scope, event, |cluster| Some(key(cluster)));
+    }
+
+    /// Number of changes reported for a cluster; `None` until every watch has read its list.
+    pub fn change_count(&self, namespace: &str, name: &str) -> Option<u64> {
+        let change_count = self.change_count.lock();
+        let covers = |scope: &str| scope.is_empty() || scope == namespace;
+        let complete = change_count.complete.iter().filter(|(_, scope)| covers(scope)).count();
+        let count = change_count.counts.get(&(namespace.to_owned(), name.to_owned()));
+        (complete >= WATCHES).then(|| count.copied().unwrap_or(0))
+    }
+
+    /// Replaces the stamp `old` of an object, which a watch has repeated after a newer one, unless the watch has
+    /// reported another one since. Nothing else would replace it while the object does not change.
+    pub fn correct(&self, kind: Kind, namespace: &str, name: &str, old: &str, stamp: &str) {
+        let mut kinds = self.kinds.lock();
+        let key = (namespace.to_owned(), name.to_owned());
+        for scope in [namespace, ""] {
+            let known = kinds.get_mut(&(kind, scope.to_owned())).and_then(|known| known.stamps.get_mut(&key));
+            if let Some(known) = known.filter(|known| *known == old) {
+                stamp.clone_into(known);
+            }
+        }
+    }
+
+    /// The stamp of an object, or `absent` if it does not exist; `None` if that is not known.
+    pub fn stamp(&self, kind: Kind, namespace: &str, name: &str) -> Option<String> {
+        let kinds = self.kinds.lock();
+        let own = kinds.get(&(kind, namespace.to_owned()));
+        let known = own.or_else(|| kinds.get(&(kind, String::new()))).filter(|k| k.complete)?;
+        let stamp = known.stamps.get(&(namespace.to_owned(), name.to_owned()));
+        Some(stamp.cloned().unwrap_or_else(|| ABSENT.to_owned()))
+    }
+}
+
+/// Hash of what users specify in an object: the generation, the annotations, and whether it is being deleted.
+pub fn spec_hash(cluster: &impl ResourceExt) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    cluster.meta().generation.hash(&mut hasher);
+    cluster.annotations().hash(&mut hasher);
+    cluster.meta().deletion_timestamp.is_some().hash(&mut hasher);
+    cluster.uid().hash(&mut hasher);
+    hasher.finish()
+}
+
+/// A value that changes with the object: its UID, and its generation if it has one (so that a new status does
+/// not count), else its resource version.
+pub fn stamp<K: ResourceExt>(object: &K) -> String {
+    let meta = object.meta();
+    let version = match meta.generation {
+        Some(generation) => format!("g{generation}"),
+        None => meta.resource_version.clone().unwrap_or_default(),
+    };
+    format!("{}/{version}", meta.uid.as_deref().unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use k8s_openapi::api::core::v1::ConfigMap;
+
+    fn map(version: &str) -> ConfigMap {
+        let mut map = ConfigMap::default();
+        map.metadata.namespace = Some("ns".into());
+        map.metadata.name = Some("a".into());
+        map.metadata.uid = Some("u".into());
+        map.metadata.resource_version = Some(version.into());
+        map
+    }
+
+    #[test]
+    fn what_is_not_known_yet_is_not_taken_for_absent() {
+        let watched = WatchCache::default();
+        let read = || watched.stamp(Kind::ConfigMap, "ns", "a");
+        assert_eq!(read(), None);
+        watched.note(Kind::ConfigMap, "", &Event::<ConfigMap>::Init);
+        watched.note(Kind::ConfigMap, "", &Event::InitApply(map("1")));
+        assert_eq!(read(), None, "the list is not complete");
+        watched.note(Kind::ConfigMap, "", &Event::<ConfigMap>::InitDone);
+        assert_eq!(read().as_deref(), Some("u/1"));
+        watched.note(Kind::ConfigMap, "", &Event::Apply(map("2")));
+        assert_eq!(read().as_deref(), Some("u/2"));
+        watched.note(Kind::ConfigMap, "", &Event::Delete(map("2")));
+        assert_eq!(read().as_deref(), Some("absent"));
+        assert_eq!(watched.stamp(Kind::Service, "ns", "a"), None, "another kind");
+    }
+
+    /// Found by the operator's simulator, seed 42126: a Service was written at every reconcile.
+    #[test]
+    fn a_state_that_a_watch_repeats_is_corrected_once() {
+        let watched = WatchCache::default();
+        watched.note(Kind::ConfigMap, "", &Event::<ConfigMap>::Init);
+        watched.note(Kind::ConfigMap, "", &Event::<ConfigMap>::InitDone);
+        watched.note(Kind::ConfigMap, "", &Event::Apply(map("1")));
+        let correct = || watched.correct(Kind::ConfigMap, "ns", "a", "u/1", "u/2");
+        correct();
+        assert_eq!(watched.stamp(Kind::ConfigMap, "ns", "a").as_deref(), Some("u/2"));
+        watched.note(Kind::ConfigMap, "", &Event::Delete(map("2")));
+        correct();
+        assert_eq!(watched.stamp(Kind::ConfigMap, "ns", "a").as_deref(), Some("absent"));
+    }
+
+    #[test]
+    fn a_list_that_is_read_again_drops_what_went_meanwhile() {
+        let watched = WatchCache::default();
+        watched.note(Kind::ConfigMap, "ns", &Event::Apply(map("1")));
+        watched.note(Kind::ConfigMap, "ns", &Event::<ConfigMap>::Init);
+        watched.note(Kind::ConfigMap, "ns", &Event::<ConfigMap>::InitDone);
+        assert_eq!(watched.stamp(Kind::ConfigMap, "ns", "a").as_deref(), Some("absent"));
+    }
+
+    #[test]
+    fn what_is_told_of_a_cluster_is_counted_once_every_watch_runs() {
+        let watched = WatchCache::default();
+        let own = |_: &ConfigMap| Some(("ns".to_owned(), "demo".to_owned()));
+        let read = || watched.change_count("ns", "demo");
+        for plural in ["a", "b", "c", "d", "e"] {
+            assert_eq!(read(), None);
+            watched.count(plural, "", &Event::InitApply(map("1")), own);
+            watched.count(plural, "", &Event::InitDone, own);
+        }
+        let before = read().unwrap();
+        watched.count("a", "", &Event::Apply(map("2")), |_| Some(("ns".into(), "other".into())));
+        assert_eq!(read(), Some(before), "of another cluster");
+        watched.count("a", "", &Event::Delete(map("2")), own);
+        assert_eq!(read(), Some(before + 1));
+        watched.count("a", "", &Event::InitDone, own);
+        assert_eq!(read(), Some(before + 2), "what went while nobody watched");
+    }
+
+    #[test]
+    fn a_status_that_changes_is_no_news() {
+        let (mut one, mut two) = (map("1"), map("2"));
+        one.metadata.generation = Some(3);
+        two.metadata.generation = Some(3);
+        assert_eq!(stamp(&one), stamp(&two));
+    }
+}

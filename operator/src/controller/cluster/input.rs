@@ -1,0 +1,125 @@
+//! The first stages of a reconcile: fetch the PaxosCluster, validate it, and read its objects.
+
+use std::ops::ControlFlow;
+use std::time::Duration;
+
+use kube::{Api, ResourceExt};
+
+use super::publish::{announce_changes, report_other_operator, report_read_error, unreadable, write_status};
+use super::requeue::LONGEST;
+use crate::apply::finalizer;
+use crate::context::{Context, Raw, status_of};
+use crate::crd::{PaxosCluster, Reason};
+use crate::error::Error;
+use crate::model::rejection::Rejection;
+use crate::observe::installation;
+use crate::observe::read;
+use crate::status;
+use crate::validate::{Desired, validate};
+
+/// A valid PaxosCluster that this operator runs, and its objects.
+pub(crate) struct Input {
+    pub(crate) api: Api<PaxosCluster>,
+    pub(crate) cluster: PaxosCluster,
+    pub(crate) desired: Desired,
+    pub(crate) raw: Raw,
+    /// Whether `cluster` and `raw` were read by an earlier reconcile. Nothing may be written based on them.
+    pub(crate) is_cached: bool,
+    /// Number of changes that the watches had reported before the reads.
+    pub(crate) change_count: Option<u64>,
+}
+
+/// Loads the input of a reconcile. Breaks with the time until the next one if there is nothing to plan.
+pub(crate) async fn load(
+    ctx: &Context,
+    ns: &str,
+    name: &str,
+) -> Result<ControlFlow<Option<Duration>, Input>, Error> {
+    let api: Api<PaxosCluster> = Api::namespaced(ctx.client.clone(), ns);
+    let (change_count, cached) = (ctx.change_count(ns, name), ctx.cached_reads(ns, name));
+    let cluster = match &cached {
+        Some(cached) => cached.cluster.clone(),
+        None => match fetch(ctx, &api, ns, name).await? {
+            ControlFlow::Continue(cluster) => cluster,
+            ControlFlow::Break(delay) => return Ok(ControlFlow::Break(delay)),
+        },
+    };
+    // Cached reads exist only for clusters that this operator runs.
+    if cached.is_none()
+        && let Some(other) = installation::other(ctx, &status_of(&cluster)).await?
+    {
+        // Its rollout slot, if it has one, counts against the other operator's limit.
+        ctx.rollout_slots.end(&cluster.uid().unwrap_or_default());
+        report_other_operator(ctx, &api, &cluster, &other).await?;
+        return Ok(ControlFlow::Break(Some(LONGEST)));
+    }
+    let stop = |reason, message| reject(ctx, &api, &cluster, Rejection { reason, message });
+    let desired = match validate(&cluster, &ctx.settings.sidecar_image, &ctx.settings.cluster_domain) {
+        Ok(desired) => desired,
+        Err(invalid) => return stop(Reason::InvalidSpec, invalid.to_string()).await,
+    };
+    let raw = match &cached {
+        Some(cached) => cached.raw.clone(),
+        None => match read(ctx, &desired, cluster.metadata.deletion_timestamp.is_some()).await {
+            Ok(raw) => raw,
+            Err(error @ Error::RestoredCopy { .. }) => {
+                return stop(Reason::RestoredCopy, error.to_string()).await;
+            }
+            Err(error) => return Err(report_read_error(ctx, &api, &cluster, error).await),
+        },
+    };
+    let (desired, is_cached) = (raw.resolve(desired), cached.is_some());
+    Ok(ControlFlow::Continue(Input { api, cluster, desired, raw, is_cached, change_count }))
+}
+
+/// The PaxosCluster as the API server has it; the time until the next reconcile if it is gone or cannot be read.
+async fn fetch(
+    ctx: &Context,
+    api: &Api<PaxosCluster>,
+    ns: &str,
+    name: &str,
+) -> Result<ControlFlow<Option<Duration>, PaxosCluster>, Error> {
+    match api.get_opt(name).await {
+        Ok(Some(mut fresh)) => {
+            fresh.metadata.managed_fields = None;
+            Ok(ControlFlow::Continue(fresh))
+        }
+        Ok(None) => Ok(ControlFlow::Break(None)),
+        Err(kube::Error::SerdeError(why)) => {
+            let meta = api.get_metadata_opt(name).await.map_err(Error::api("reading the PaxosCluster"))?;
+            meta.iter().filter_map(ResourceExt::uid).for_each(|uid| ctx.rollout_slots.end(&uid));
+            if let Some(meta) = meta
+                && finalizer::let_go(ctx, &meta.metadata).await?
+            {
+                return Ok(ControlFlow::Break(Some(Duration::ZERO)));
+            }
+            unreadable(ctx, ns, name, &why.to_string()).await?;
+            Ok(ControlFlow::Break(Some(LONGEST)))
+        }
+        Err(error) => Err(Error::api("reading the PaxosCluster")(error)),
+    }
+}
+
+/// Reports a spec that cannot be followed at all, or restored objects. Returns the time until the next reconcile.
+async fn reject(
+    ctx: &Context,
+    api: &Api<PaxosCluster>,
+    fresh: &PaxosCluster,
+    rejection: Rejection,
+) -> Result<ControlFlow<Option<Duration>, Input>, Error> {
+    // Nothing is rolled here until the spec is corrected.
+    ctx.rollout_slots.end(&fresh.uid().unwrap_or_default());
+    if finalizer::let_go(ctx, &fresh.metadata).await? {
+        return Ok(ControlFlow::Break(Some(Duration::ZERO)));
+    }
+    let generation = fresh.metadata.generation.unwrap_or(0);
+    let (old, now) = (status_of(fresh), ctx.now());
+    let mut new = match rejection.reason {
+        Reason::RestoredCopy => status::restored(&old, generation, now, &rejection.message),
+        reason => status::invalid(&old, generation, now, reason, &rejection.message),
+    };
+    new.operator = Some(ctx.settings.lease.clone());
+    announce_changes(ctx, fresh, &new).await;
+    write_status(ctx, api, fresh, new).await?;
+    Ok(ControlFlow::Break(Some(LONGEST)))
+}

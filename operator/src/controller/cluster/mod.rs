@@ -1,0 +1,131 @@
+//! The controller of PaxosClusters. `watches` triggers a reconcile, which is this pipeline:
+//!
+//! ```text
+//! validate -> observe -> plan -> build, apply -> status -> requeue
+//! (pure)      (reads)    (pure)  (writes)        (writes)
+//! ```
+
+mod input;
+mod poll;
+pub(super) mod publish;
+mod requeue;
+mod watches;
+
+use std::ops::ControlFlow;
+use std::time::{Duration, Instant};
+
+use tracing::debug;
+
+use crate::apply::{self, finalizer};
+use crate::context::Context;
+use crate::error::Error;
+use crate::model::observed::Observed;
+use crate::observe::{add_durations, dereference};
+use crate::plan::{self, GateKind, Outcome, Plan};
+use crate::validate::Desired;
+
+use crate::status;
+
+use input::Input;
+use publish::{announce_changes, announce_step, is_due, write_status};
+pub use requeue::requeue_after;
+pub(super) use watches::run;
+
+/// Reconciles a cluster once, from fresh reads to the status, and takes at most one step. Returns the time
+/// until the next reconcile, unless a change triggers it earlier; `None` if the cluster is gone. Between two
+/// reconciles it only polls the leader.
+///
+/// # Errors
+/// If the API server does not answer, or a member rejects a request.
+pub async fn reconcile(ctx: &Context, ns: &str, name: &str) -> Result<Option<Duration>, Error> {
+    if let Some(pause) = poll::run(ctx, ns, name).await? {
+        return Ok(Some(pause));
+    }
+    let started = Instant::now();
+    ctx.metrics.reconcile();
+    let result = run_pipeline(ctx, ns, name).await;
+    ctx.metrics.took(started.elapsed().as_secs_f64());
+    result
+}
+
+async fn run_pipeline(ctx: &Context, ns: &str, name: &str) -> Result<Option<Duration>, Error> {
+    let reread = || {
+        ctx.invalidate_reads(ns, name);
+        Ok(Some(Duration::ZERO))
+    };
+
+    // Validate.
+    let Input { api, cluster, desired, raw, is_cached, change_count } =
+        match input::load(ctx, ns, name).await? {
+            ControlFlow::Continue(input) => input,
+            ControlFlow::Break(delay) => return Ok(delay),
+        };
+
+    // Observe.
+    let mut read = dereference(ctx, &cluster, &desired, raw.clone()).await;
+    add_durations(ctx, &desired, &mut read.observed);
+
+    // Plan. Never act on cached reads.
+    let plan = plan::plan(&desired, &read.observed);
+    if is_cached && (plan.step.is_some() || !plan.pvcs.is_empty() || plan.finalizer.is_some()) {
+        return reread();
+    }
+    log_plan(ctx, &desired, &plan);
+
+    // Build and apply.
+    let mut rejections = read.rejections.clone();
+    if finalizer::update(ctx, &desired, &cluster.metadata, &plan, &mut rejections).await? {
+        return reread();
+    }
+    let result = apply::execute(ctx, &desired, &read, &plan, &mut rejections).await;
+    let outcome = result.as_ref().cloned().unwrap_or(Outcome::Nothing);
+    read.observed.awaits_rollout_slot = ctx.awaits_rollout_slot(&desired.name.uid);
+
+    // Status. Never write it from cached reads: it would keep reporting health while a watch lags.
+    let mut status = status::compose(&desired, &read.observed, &plan, &outcome, &rejections);
+    status.operator = Some(ctx.settings.lease.clone());
+    if is_cached && is_due(ctx, &cluster, &status) && !mutant!(ToldByOldReads) {
+        return reread();
+    }
+    let is_ready = status.conditions.iter().any(|c| c.type_ == "Ready" && c.status == "True");
+    // A failed reconcile still reports what the cluster waits for, but has not confirmed that it is Ready.
+    let mut written = None;
+    if result.is_ok() || !is_ready {
+        announce_changes(ctx, &cluster, &status).await;
+        written = write_status(ctx, &api, &cluster, status).await?;
+    }
+    result?;
+    if let (Some(step), Outcome::Done) = (&plan.step, &outcome) {
+        announce_step(ctx, &cluster, &desired, step).await;
+    }
+
+    // Requeue.
+    let is_idle = outcome == Outcome::Nothing;
+    if !is_idle {
+        ctx.invalidate_reads(ns, name);
+    } else if written.is_some() || !is_cached {
+        ctx.cache_reads(ns, name, change_count, written.unwrap_or(cluster), raw);
+    }
+    if is_rollout_over(&desired, &read.observed, &plan, is_idle) {
+        ctx.rollout_slots.end(&desired.name.uid);
+    }
+    let delay = requeue::after_success(ctx, &desired, &read.observed, &plan, &outcome, is_ready);
+    Ok(Some(poll::start(ctx, desired, &read, change_count, delay)))
+}
+
+/// Whether a cluster releases its rollout slot: it is stable, or it waits for its user.
+fn is_rollout_over(desired: &Desired, observed: &Observed, plan: &Plan, nothing_done: bool) -> bool {
+    let still = matches!(&plan.gate, Some(gate) if gate.forbids_writes() || matches!(gate.kind, GateKind::Hibernated | GateKind::RestartBlocked));
+    // Not `Ready`: a rejected size or Service, or a full disk, may last, and says nothing of the pods.
+    let stable = || plan::View::new(desired, observed).is_rolled_out();
+    still || (plan.step.is_none() && nothing_done && stable())
+}
+
+fn log_plan(ctx: &Context, desired: &Desired, plan: &Plan) {
+    if let Some(gate) = &plan.gate {
+        ctx.metrics.gate(gate.kind);
+        debug!(gate = gate.kind.as_str(), size = plan.size, "waits: {}", gate.message);
+    } else if let Some(step) = &plan.step {
+        debug!(step = step.as_str(), size = plan.size, "next: {}", plan::describe(desired, step));
+    }
+}

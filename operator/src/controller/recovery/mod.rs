@@ -1,0 +1,382 @@
+//! Recoveries from a quorum that is lost permanently: the controller of [`PaxosRecovery`]. Only a person starts
+//! one, and only the report that this person has approved is carried out. docs: operator-rules.md, rule 13.
+
+pub mod plan;
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use kube::api::{Patch, PatchParams, PostParams};
+use kube::core::PartialObjectMeta;
+use kube::runtime::controller::{Action, Controller};
+use kube::runtime::events::EventType;
+use kube::runtime::{WatchStreamExt, predicates, reflector, watcher};
+use kube::{Api, ResourceExt};
+use serde_json::json;
+use synod_proto::admin::v1::PlanRecoveryResponse;
+use tokio::sync::watch;
+use tracing::{Instrument, debug, info, info_span, warn};
+
+use crate::context::{Context, status_of};
+use crate::controller::cluster::publish::announce;
+use crate::controller::runtime::{catch_panic, scoped, stopped};
+use crate::crd::{
+    PaxosCluster, PaxosRecovery, PaxosRecoveryStatus, Phase, RecoveryOrder, RecoveryReport, SurvivorStatus,
+};
+use crate::error::Error;
+use crate::members::{MemberError, MemberRequest, MemberResponse};
+use crate::model::names::{ClusterId, MemberId};
+use crate::observe::installation;
+use crate::observe::{Dereferenced, dereference, read};
+use crate::validate::{Desired, validate};
+
+use plan::{Cluster, Facts, Plan, Step};
+
+/// Time until the next reconcile while pods or a person are awaited.
+const REQUEUE_INTERVAL: Duration = Duration::from_secs(10);
+/// The same for a rejected recovery: whether its reason is gone. A change of the spec is seen at once.
+const REQUEUE_AFTER_FAILURE: Duration = Duration::from_secs(30);
+/// Time until the next reconcile after a failure.
+const AFTER_FAILURE: Duration = Duration::from_secs(5);
+/// Time limit of requests to the API server.
+const RECONCILE_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Runs the controller of one namespace, or of all, until `stop` becomes true.
+pub async fn run(ctx: Arc<Context>, namespace: Option<String>, stop: watch::Receiver<bool>) {
+    let recoveries: Api<PartialObjectMeta<PaxosRecovery>> = scoped(&ctx, namespace.as_deref());
+    let (reader, writer) = reflector::store();
+    let wanted = watcher(recoveries, watcher::Config::default())
+        .default_backoff()
+        .reflect(writer)
+        .applied_objects()
+        .predicate_filter(predicates::generation, kube::runtime::PredicateConfig::default());
+    Controller::for_stream(wanted, reader)
+        .graceful_shutdown_on(stopped(stop))
+        .run(reconcile_and_requeue, on_error, ctx)
+        .for_each(|result| async move {
+            if let Err(error) = result {
+                debug!(%error, "the controller of recoveries reports");
+            }
+        })
+        .await;
+}
+
+async fn reconcile_and_requeue(
+    recovery: Arc<PartialObjectMeta<PaxosRecovery>>,
+    ctx: Arc<Context>,
+) -> Result<Action, Infallible> {
+    let (ns, name) = (recovery.namespace().unwrap_or_default(), recovery.name_any());
+    let span = info_span!("reconcile", object = format!("paxosrecovery/{ns}/{name}"));
+    let result = catch_panic(reconcile(&ctx, &ns, &name)).instrument(span.clone()).await;
+    Ok(match result {
+        Ok(Some(pause)) => Action::requeue(pause),
+        Ok(None) => Action::await_change(),
+        Err(error) => {
+            span.in_scope(|| warn!(%error, "the recovery will be tried again"));
+            Action::requeue(AFTER_FAILURE)
+        }
+    })
+}
+
+/// Never called: failures are logged, and tried again.
+fn on_error(_: Arc<PartialObjectMeta<PaxosRecovery>>, error: &Infallible, _: Arc<Context>) -> Action {
+    match *error {}
+}
+
+/// Reconciles a recovery once, from fresh reads to the status, and takes at most one step. Returns the time
+/// until the next reconcile; `None` if only a change of the object matters.
+///
+/// # Errors
+/// If the API server does not answer.
+pub async fn reconcile(ctx: &Context, ns: &str, name: &str) -> Result<Option<Duration>, Error> {
+    let api: Api<PaxosRecovery> = Api::namespaced(ctx.client.clone(), ns);
+    let read = in_time(async { api.get_opt(name).await.map_err(Error::api("reading the PaxosRecovery")) });
+    let read = read.await?;
+    let Some(recovery) = read.filter(|r| r.metadata.deletion_timestamp.is_none()) else { return Ok(None) };
+    let status = recovery.status.clone().unwrap_or_default();
+    if matches!(status.phase, Some(Phase::Recovered | Phase::GivenUp)) {
+        return Ok(None);
+    }
+    let place = in_time(TargetCluster::of(ctx, ns, &recovery)).await?;
+    let facts = Facts {
+        spec: recovery.spec.clone(),
+        generation: recovery.metadata.generation.unwrap_or(0),
+        status: status.clone(),
+        cluster: place.as_ref().map(TargetCluster::facts).map_err(Clone::clone),
+        fresh_id: ctx.outside.fresh_id(),
+    };
+    let plan = plan::plan(&facts);
+    let outcome = match (&plan.step, &place) {
+        (Some(step), Ok(place)) => place.take(ctx, &facts, step).await?,
+        _ => Outcome::Nothing,
+    };
+    let new = compose(&facts, &plan, &outcome);
+    if new != status {
+        tell(ctx, &recovery, &new).await;
+        let mut object = recovery.clone();
+        object.status = Some(new);
+        let params = PostParams {
+            field_manager: Some(crate::model::names::FIELD_MANAGER.into()),
+            ..PostParams::default()
+        };
+        let written = api.replace_status(name, &params, &object);
+        in_time(async { written.await.map_err(Error::api("writing the status of the PaxosRecovery")) })
+            .await?;
+    }
+    Ok(match (&outcome, plan.phase) {
+        (Outcome::Done | Outcome::Surveyed(_), _) => Some(Duration::ZERO),
+        (_, Phase::Recovered | Phase::GivenUp) => None,
+        (_, Phase::Refused) => Some(REQUEUE_AFTER_FAILURE),
+        _ => Some(REQUEUE_INTERVAL),
+    })
+}
+
+/// Gives requests to the API server a limit: a dead connection must not block a recovery. What a member is asked has
+/// limits of its own.
+async fn in_time<T>(work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    tokio::time::timeout(RECONCILE_TIMEOUT, work).await.unwrap_or(Err(Error::TooLong))
+}
+
+/// The result of a step.
+#[derive(Clone, Debug, PartialEq)]
+enum Outcome {
+    /// There was no step.
+    Nothing,
+    /// It was done.
+    Done,
+    /// A survivor has reported.
+    Surveyed(Box<RecoveryReport>),
+    /// The member rejects the request, and nothing has changed: a person has to look at it.
+    Refused(String),
+    /// The member does not answer, or is not ready for it.
+    Later(String),
+}
+
+/// The status after this reconcile.
+fn compose(facts: &Facts, plan: &Plan, outcome: &Outcome) -> PaxosRecoveryStatus {
+    let mut status = facts.status.clone();
+    status.observed_generation = Some(facts.generation);
+    (status.phase, status.message) = (Some(plan.phase), plan.message.clone());
+    let order = facts.cluster.as_ref().ok().and_then(|cluster| cluster.order.as_ref());
+    if let Some(order) = order.filter(|_| plan.phase != Phase::GivenUp) {
+        // Another PaxosRecovery may have begun it, and is gone.
+        status.new_cluster_id = Some(order.new_cluster_id.clone());
+    }
+    let begun = order.is_some();
+    match (outcome, &plan.step) {
+        (Outcome::Surveyed(report), _) => status.report = Some((**report).clone()),
+        (Outcome::Done, Some(Step::Begin(order))) => {
+            status.new_cluster_id = Some(order.new_cluster_id.clone())
+        }
+        (Outcome::Refused(why), _) => {
+            // The log is as it was: the next report shows what has changed.
+            (status.report, status.new_cluster_id) = (None, None);
+            (status.phase, status.message) = (Some(Phase::Refused), why.clone());
+        }
+        (Outcome::Later(why), _) => status.message = format!("{}: {why}", plan.message),
+        // A report is of the moment in which these survivors answered.
+        _ if !begun && matches!(plan.phase, Phase::Refused | Phase::Waiting | Phase::GivenUp) => {
+            status.report = None
+        }
+        _ => {}
+    }
+    status
+}
+
+/// Sends an Event for each new phase or message.
+async fn tell(ctx: &Context, recovery: &PaxosRecovery, new: &PaxosRecoveryStatus) {
+    let old = recovery.status.clone().unwrap_or_default();
+    let Some(phase) = new.phase.filter(|phase| old.phase != Some(*phase) || old.message != new.message)
+    else {
+        return;
+    };
+    let type_ =
+        if matches!(phase, Phase::Refused | Phase::GivenUp) { EventType::Warning } else { EventType::Normal };
+    let reason = format!("{phase:?}");
+    info!(phase = reason, "{}", new.message);
+    announce(ctx, recovery, type_, &reason, &reason, &new.message).await;
+}
+
+/// The PaxosCluster of a recovery, and how to reach its members.
+struct TargetCluster {
+    cluster: PaxosCluster,
+    desired: Desired,
+    read: Dereferenced,
+}
+
+impl TargetCluster {
+    /// Reads the cluster; the inner error says why it cannot be recovered.
+    async fn of(
+        ctx: &Context,
+        ns: &str,
+        recovery: &PaxosRecovery,
+    ) -> Result<Result<TargetCluster, String>, Error> {
+        let name = &recovery.spec.cluster_ref.name;
+        let api: Api<PaxosCluster> = Api::namespaced(ctx.client.clone(), ns);
+        let cluster = api.get_opt(name).await.map_err(Error::api("reading the PaxosCluster"))?;
+        let Some(cluster) = cluster else {
+            return Ok(Err(format!("there is no PaxosCluster {name} in this namespace")));
+        };
+        if let Some(other) = installation::other(ctx, &status_of(&cluster)).await? {
+            return Ok(Err(format!("the operator {other} runs PaxosCluster {name}, and has to recover it")));
+        }
+        if cluster.metadata.deletion_timestamp.is_some() {
+            return Ok(Err(format!("PaxosCluster {name} is being deleted")));
+        }
+        if cluster.spec.paused {
+            return Ok(Err(format!("PaxosCluster {name} is paused: set its spec.paused to false")));
+        }
+        let desired = match validate(&cluster, &ctx.settings.sidecar_image, &ctx.settings.cluster_domain) {
+            Ok(desired) => desired,
+            Err(invalid) => return Ok(Err(format!("PaxosCluster {name} is invalid: {invalid}"))),
+        };
+        let raw = read(ctx, &desired, false).await?;
+        let desired = raw.resolve(desired);
+        let read = dereference(ctx, &cluster, &desired, raw).await;
+        Ok(Ok(TargetCluster { cluster, desired, read }))
+    }
+
+    fn facts(&self) -> Cluster {
+        let observed = &self.read.observed;
+        let pod = |ordinal: &u32| self.desired.name.pod(*ordinal);
+        let is_silent = |ordinal: &u32| observed.silent.contains_key(ordinal);
+        let serving = observed.pods.iter().filter(|(o, p)| is_silent(o) && p.serving && !p.deleting);
+        Cluster {
+            id: observed.status.cluster_id.as_deref().and_then(|id| id.parse().ok()),
+            reports: observed.reports.iter().map(|(ordinal, r)| (pod(ordinal), r.clone())).collect(),
+            silent: observed.silent.iter().map(|(ordinal, why)| (pod(ordinal), why.clone())).collect(),
+            serving: serving.map(|(ordinal, _)| pod(ordinal)).collect(),
+            without_space: observed.without_space.iter().map(pod).collect(),
+            order: observed.status.recovery.clone(),
+        }
+    }
+
+    async fn take(&self, ctx: &Context, facts: &Facts, step: &Step) -> Result<Outcome, Error> {
+        let old = self.read.observed.status.cluster_id.as_deref().and_then(|id| id.parse::<ClusterId>().ok());
+        let Some(cluster) = old else { return Ok(Outcome::Nothing) };
+        match step {
+            Step::Begin(order) => {
+                self.write(ctx, json!({ "recovery": order })).await?;
+                Ok(Outcome::Done)
+            }
+            Step::GiveUp => {
+                self.write(ctx, json!({ "recovery": null })).await?;
+                Ok(Outcome::Done)
+            }
+            Step::HandOver { cluster: new } => self.hand_over(ctx, cluster, *new).await,
+            Step::Survey { pod } => {
+                let survivors = plan::survivors(&facts.spec).into_iter().collect();
+                let asked = self.ask(ctx, pod, MemberRequest::PlanRecovery { cluster, survivors }).await;
+                Ok(match asked {
+                    Ok(MemberResponse::Recovery(planned)) => {
+                        Outcome::Surveyed(Box::new(self.report(pod, &planned)))
+                    }
+                    Ok(_) => Outcome::Later("its answer is no report".to_owned()),
+                    Err(error) => not_done(&error),
+                })
+            }
+            Step::Recover(order) => {
+                let outcome = match order_for(cluster, order) {
+                    Some(ask) => self.ask(ctx, &order.pod, ask).await,
+                    None => {
+                        return Ok(Outcome::Refused("status.recovery is not as it was written".to_owned()));
+                    }
+                };
+                let outcome = outcome.map_or_else(|error| not_done(&error), |_| Outcome::Done);
+                if matches!(outcome, Outcome::Refused(_)) {
+                    // Nothing has changed on its disk, so that another plan may be approved.
+                    self.write(ctx, json!({ "recovery": null })).await?;
+                }
+                Ok(outcome)
+            }
+        }
+    }
+
+    /// Changes the status of the PaxosCluster, if nobody has written it since it was read.
+    async fn write(&self, ctx: &Context, status: serde_json::Value) -> Result<(), Error> {
+        let (ns, name) = (&self.desired.name.namespace, &self.desired.name.name);
+        let patch =
+            json!({ "metadata": { "resourceVersion": self.cluster.resource_version() }, "status": status });
+        let params = PatchParams {
+            field_manager: Some(crate::model::names::FIELD_MANAGER.into()),
+            ..PatchParams::default()
+        };
+        let api: Api<PaxosCluster> = Api::namespaced(ctx.client.clone(), ns);
+        let patch = Patch::Merge(&patch);
+        let patched = api.patch_status(name, &params, &patch);
+        in_time(async { patched.await.map_err(Error::api("writing the recovery into the PaxosCluster")) })
+            .await?;
+        // The operator's own writes of a status are no news to the cluster's reconcile, but this one is.
+        let changed = || Some((ns.clone(), name.clone()));
+        ctx.watched.count("paxosrecoveries", ns, &watcher::Event::Apply(()), |()| changed());
+        Ok(())
+    }
+
+    async fn ask(&self, ctx: &Context, pod: &str, ask: MemberRequest) -> Result<MemberResponse, MemberError> {
+        let ordinal = self.desired.name.ordinal_of_pod(pod).unwrap_or(u32::MAX);
+        self.read.send(ctx, &self.desired, ordinal, ask).await
+    }
+
+    /// Makes the new log that of the PaxosCluster.
+    async fn hand_over(&self, ctx: &Context, old: ClusterId, new: ClusterId) -> Result<Outcome, Error> {
+        let mut former = status_of(&self.cluster).former_cluster_ids;
+        former.push(old.to_string());
+        let status = json!({ "clusterId": new.to_string(), "formerClusterIds": former, "recovery": null });
+        self.write(ctx, status).await?;
+        Ok(Outcome::Done)
+    }
+
+    fn report(&self, pod: &str, planned: &PlanRecoveryResponse) -> RecoveryReport {
+        let number = |n: u64| i64::try_from(n).unwrap_or(i64::MAX);
+        let reports = &self.read.observed.reports;
+        let home =
+            |member: u64| reports.iter().find(|(_, r)| r.member.0 == member).map(|(ordinal, _)| *ordinal);
+        let survivors = planned.survivors.iter().map(|survivor| SurvivorStatus {
+            pod: home(survivor.member).map(|ordinal| self.desired.name.pod(ordinal)).unwrap_or_default(),
+            member_id: MemberId(survivor.member).to_string(),
+            chosen_through: number(survivor.chosen_through),
+            last_slot: number(survivor.last_slot),
+        });
+        RecoveryReport {
+            digest: planned.digest.clone(),
+            pod: pod.to_owned(),
+            survivors: survivors.collect(),
+            last_index: number(planned.last_index),
+            unsure_slots: number(planned.kept_through.saturating_sub(planned.chosen_through)),
+            lost_slots: number(planned.lost_slots),
+            lost_chosen_slots: number(planned.lost_chosen_slots),
+            lost_checkpoints: planned.lost_checkpoints.iter().map(|index| number(*index)).collect(),
+            must_be_destroyed: planned.must_be_destroyed.iter().map(|id| MemberId(*id).to_string()).collect(),
+        }
+    }
+}
+
+/// The request that carries out a recorded recovery; `None` if it cannot be read.
+fn order_for(cluster: ClusterId, order: &RecoveryOrder) -> Option<MemberRequest> {
+    let ids = |ids: &[String]| ids.iter().map(|id| id.parse().ok()).collect::<Option<Vec<MemberId>>>();
+    Some(MemberRequest::Recover {
+        cluster,
+        survivors: ids(&order.survivors)?,
+        digest: order.digest.clone(),
+        destroyed: ids(&order.destroyed)?,
+        new: order.new_cluster_id.parse().ok()?,
+    })
+}
+
+/// A rejection needs a person, and nothing has changed; everything else is tried again.
+fn not_done(error: &MemberError) -> Outcome {
+    match error {
+        MemberError::Refused { code: tonic::Code::FailedPrecondition, message, .. } => {
+            Outcome::Refused(message.clone())
+        }
+        // The same code also says that the member is busy, maybe with this very request.
+        MemberError::Refused { code: tonic::Code::ResourceExhausted, message, .. }
+            if message.contains("DISK_FULL") =>
+        {
+            Outcome::Refused(message.clone())
+        }
+        other => Outcome::Later(other.to_string()),
+    }
+}

@@ -1,0 +1,52 @@
+//! Helpers that the controllers of all resources share.
+
+use std::panic::AssertUnwindSafe;
+
+use futures::FutureExt;
+use k8s_openapi::NamespaceResourceScope;
+use kube::{Api, Resource};
+use tokio::sync::watch;
+
+use crate::context::Context;
+use crate::error::Error;
+
+/// The API of one namespace, or of all.
+pub(crate) fn scoped<K>(ctx: &Context, namespace: Option<&str>) -> Api<K>
+where
+    K: Resource<Scope = NamespaceResourceScope>,
+    K::DynamicType: Default,
+{
+    match namespace {
+        Some(ns) => Api::namespaced(ctx.client.clone(), ns),
+        None => Api::all(ctx.client.clone()),
+    }
+}
+
+/// Runs a reconcile so that a panic in it is its failure, and not the end of this process, which would come again after
+/// each restart and stop all clusters.
+pub(crate) async fn catch_panic<T>(work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    AssertUnwindSafe(work).catch_unwind().await.unwrap_or_else(|panic| {
+        let text = panic.downcast_ref::<String>().cloned();
+        let text = text.or_else(|| panic.downcast_ref::<&str>().map(ToString::to_string));
+        Err(Error::Panicked(text.unwrap_or_default()))
+    })
+}
+
+/// Completes when `stop` becomes true, or its sender is dropped.
+pub(crate) async fn stopped(mut stop: watch::Receiver<bool>) {
+    let _ = stop.wait_for(|stop| *stop).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// O26: a panic must not end the reconciles of other clusters, which share this process.
+    #[tokio::test]
+    async fn a_panic_is_the_failure_of_one_reconcile() {
+        let pods: Vec<u32> = Vec::new();
+        let failed = catch_panic(async { Ok(pods[7]) }).await.unwrap_err();
+        assert!(matches!(&failed, Error::Panicked(why) if why.contains("out of bounds")), "{failed}");
+        assert_eq!(catch_panic(async { Ok(7) }).await.unwrap(), 7);
+    }
+}

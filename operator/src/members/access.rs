@@ -1,0 +1,53 @@
+//! The operator's credentials for the members of a cluster.
+
+use super::{Credentials, Target};
+use crate::model::observed::{PodFacts, Trust};
+use crate::tls::Pair;
+use crate::validate::Desired;
+
+/// How the operator connects to members.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Access {
+    /// Over TLS, with one of these sets of credentials, newest first.
+    Tls(Vec<MemberAccess>),
+    /// `tls.mode: Disabled`.
+    Plain,
+    /// There is no CA yet, so no pod can have started.
+    NotYet,
+}
+
+/// One set of credentials for the members.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MemberAccess {
+    /// What a member shows about its own trust by accepting them.
+    pub trust: Trust,
+    /// The operator's certificate and the CA that it trusts.
+    pub credentials: Credentials,
+}
+
+impl MemberAccess {
+    pub(crate) fn new(trust: Trust, ca: String, pair: Pair) -> MemberAccess {
+        MemberAccess { trust, credentials: Credentials { ca, pair } }
+    }
+}
+
+/// How to reach the member in a pod, with the credentials that correspond to `trust` or with the only ones;
+/// `None` while the pod has no address.
+pub fn target(
+    desired: &Desired,
+    ordinal: u32,
+    pod: &PodFacts,
+    access: &Access,
+    trust: Trust,
+) -> Option<Target> {
+    let credentials = match access {
+        Access::Tls(candidates) => {
+            let candidate = candidates.iter().find(|w| w.trust == trust).or(candidates.first())?;
+            Some(candidate.credentials.clone())
+        }
+        Access::Plain => None,
+        Access::NotYet => return None,
+    };
+    let name = &desired.name;
+    Some(Target { pod: name.pod(ordinal), ip: pod.ip.clone()?, host: name.dialled(ordinal), credentials })
+}

@@ -1,0 +1,440 @@
+//! The observed state as plain data, so that the stages that evaluate it need no client.
+//!
+//! [`crate::observe`] fills it from fresh reads of the API server and of each member's admin port.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::str::FromStr;
+
+use k8s_openapi::api::core::v1::{Taint, Toleration};
+use k8s_openapi::jiff::Timestamp;
+use serde_json::Value;
+use synod_types::ParseError;
+pub use synod_types::{Ballot, MemberState};
+use uuid::Uuid;
+
+use crate::crd::PaxosClusterStatus;
+use crate::model::names::{ClusterId, MemberId};
+use crate::model::settings::InForce;
+
+/// Everything that one reconcile knows.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Observed {
+    /// Time of the reads.
+    pub now: Timestamp,
+    /// Time since which this operator has reconciled the cluster without a long break. It cannot know what happened before.
+    pub watched_since: Timestamp,
+    /// A random id for the plan, in case it needs one: the plan itself has no randomness.
+    pub fresh_id: Uuid,
+    /// Generation of the PaxosCluster.
+    pub generation: i64,
+    /// Whether the PaxosCluster is being deleted.
+    pub deleting: bool,
+    /// Whether it has the finalizer by which its deletion waits for the operator.
+    pub held: bool,
+    /// Whether its deletion leaves its objects in place (`kubectl delete --cascade=orphan`).
+    pub orphans: bool,
+    /// The members in the annotation `synod.dev/replace`. An id may stay there after its member was replaced: no other
+    /// member ever has it.
+    pub replace: BTreeSet<MemberId>,
+    /// The annotation `synod.dev/transfer-leader`, if it names a leadership.
+    pub transfer: Option<Transfer>,
+    /// The annotation `synod.dev/rotate-ca`. A value that differs from the last one carried out
+    /// requests a new CA.
+    pub rotate: Option<String>,
+    /// The current status.
+    pub status: PaxosClusterStatus,
+    /// The StatefulSet, if there is one.
+    pub set: Option<SetFacts>,
+    /// The pods, by ordinal.
+    pub pods: BTreeMap<u32, PodFacts>,
+    /// The PVCs, by ordinal.
+    pub pvcs: BTreeMap<u32, PvcFacts>,
+    /// The members' reports, by ordinal.
+    pub reports: BTreeMap<u32, Report>,
+    /// Why the other members did not answer, by ordinal.
+    pub silent: BTreeMap<u32, String>,
+    /// Those of them that wait for space on their disks before they start.
+    pub without_space: BTreeSet<u32>,
+    /// `minAvailable` of our disruption budget, if there is one.
+    pub budget: Option<i32>,
+    /// Whether the budget lacks its owner, or has other metadata than the spec requests.
+    pub budget_outdated: bool,
+    /// Whether the API server rejected our budget recently. The rejection is reported, and nothing
+    /// waits for the budget.
+    pub budget_rejected: bool,
+    /// Writes of steps that the API server rejected recently, with its messages.
+    pub rejected: BTreeMap<Write, String>,
+    /// Whether this operator builds the pods differently from the previous version, and other
+    /// clusters are rolled first.
+    pub awaits_rollout_slot: bool,
+    /// Whether the API server has rejected the StatefulSet's template lately.
+    pub template_rejected: bool,
+    /// UIDs of the pods whose members have run for a while without following the leader.
+    pub cut_off: BTreeSet<String>,
+    /// Seconds for which every reconcile has found a quorum that answers and has no leader.
+    pub leaderless_seconds: i64,
+    /// Why pods could not be created (FailedCreate events), newest first.
+    pub failed_creates: Vec<String>,
+    /// The existing nodes, by name; `None` if the operator may not read them.
+    pub nodes: Option<BTreeMap<String, NodeFacts>>,
+}
+
+/// A write that a step consists of: to the pod or the PVC of an ordinal, or to the number of pods.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Write {
+    /// Labels the pod.
+    Label(u32),
+    /// Evicts or deletes the pod.
+    Stop(u32),
+    /// Marks, retires or deletes the PVC.
+    Pvc(u32),
+    /// Changes the replicas of the StatefulSet.
+    Size,
+}
+
+impl Write {
+    /// The key under which a rejection is remembered, and the UID of the object: the next one of that name is tried at once.
+    pub(crate) fn key(self, observed: &Observed) -> (String, &str) {
+        let uid = match self {
+            Write::Label(ordinal) | Write::Stop(ordinal) => observed.pods.get(&ordinal).map(|p| &p.uid),
+            Write::Pvc(ordinal) => observed.pvcs.get(&ordinal).map(|c| &c.uid),
+            Write::Size => observed.set.as_ref().map(|s| &s.uid),
+        };
+        (format!("{self:?}"), uid.map_or("", String::as_str))
+    }
+}
+
+/// A node.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct NodeFacts {
+    /// Its labels. Volumes are bound by these, never by the node's name.
+    pub labels: BTreeMap<String, String>,
+    /// Whether a person declared the node shut down (taint `node.kubernetes.io/out-of-service`).
+    pub out_of_service: bool,
+    /// Whether its Ready condition is false or unknown.
+    pub not_ready: bool,
+    /// The taints that keep new pods away, including that of a cordon.
+    pub taints: Vec<Taint>,
+}
+
+/// Why a node accepts no new pod of this cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Obstacle {
+    /// The node.
+    pub node: String,
+    /// The reason.
+    pub kind: ObstacleKind,
+}
+
+/// Reasons why a node accepts no new pod.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ObstacleKind {
+    /// It is not ready.
+    NotReady,
+    /// It is cordoned.
+    Cordoned,
+    /// It has a taint with this key, which the pod does not tolerate.
+    Tainted(String),
+    /// Unknown: reading the node failed.
+    Unreadable,
+}
+
+/// The volumeClaimTemplate of a StatefulSet, which is immutable.
+#[derive(Clone, Debug, PartialEq)]
+pub struct PvcTemplate {
+    /// The storage request.
+    pub size: String,
+    /// The storage class.
+    pub storage_class: Option<String>,
+    /// Its name, labels and annotations.
+    pub metadata: Value,
+}
+
+/// The StatefulSet.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct SetFacts {
+    /// Its UID.
+    pub uid: String,
+    /// The resourceVersion, on which writes are conditional.
+    pub resource_version: String,
+    /// `spec.replicas`.
+    pub replicas: u32,
+    /// The replicas that the operator last wrote; `None` if an older operator did. If they differ from
+    /// `replicas`, someone else has changed those.
+    pub applied_size: Option<u32>,
+    /// The generation of the PaxosCluster from which its pods were built; `None` if an
+    /// older operator built them.
+    pub made_from: Option<i64>,
+    /// Hash of its pod template as an operator built it; `None` if an older operator did.
+    pub template: Option<String>,
+    /// Whether it has the annotation of a cluster that holds a rollout slot.
+    pub has_turn: bool,
+    /// `metadata.generation`.
+    pub generation: i64,
+    /// `status.observedGeneration`: the generation to which `update_revision` applies.
+    pub observed_generation: i64,
+    /// `status.updateRevision`. `currentRevision` is never used, because it becomes stale under OnDelete.
+    pub update_revision: String,
+    /// Whether it is being deleted.
+    pub deleting: bool,
+    /// Whether it has fields that the operator never sets, and that contradict those that it sets.
+    pub contradicts: bool,
+    /// Its volumeClaimTemplate.
+    pub pvc_template: Option<PvcTemplate>,
+}
+
+/// A pod.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct PodFacts {
+    /// Its UID, which deletes and evictions carry.
+    pub uid: String,
+    /// Time at which it was created.
+    pub created: Option<Timestamp>,
+    /// Whether a container has ever run in it.
+    pub began: bool,
+    /// Its address; `None` before it has one.
+    pub ip: Option<String>,
+    /// Its node; `None` before it has one.
+    pub node: Option<String>,
+    /// The zone of its node; `None` where nodes have none, and before Kubernetes 1.35.
+    pub zone: Option<String>,
+    /// Whether it is Ready, including the application's containers.
+    pub ready: bool,
+    /// Time since which it is Ready; `None` if it is not.
+    pub ready_since: Option<Timestamp>,
+    /// Whether it is being deleted.
+    pub deleting: bool,
+    /// The end of its grace period; `None` if it is not being deleted.
+    pub stops_by: Option<Timestamp>,
+    /// Its `controller-revision-hash`.
+    pub revision: String,
+    /// Its label `synod.dev/role`.
+    pub role: Option<String>,
+    /// Whether it has the label by which the disruption budget counts it.
+    pub counted: bool,
+    /// Whether the kubelet reports that the member's own container is ready, which means that it participates. It is false
+    /// if the kubelet itself is silent.
+    pub serving: bool,
+    /// Whether the kubelet reports that the member's own container has started, and is not ready.
+    pub idle: bool,
+    /// Why it cannot run; `None` if it can.
+    pub trouble: Option<Trouble>,
+    /// The newest warning Event, as `REASON: message`, while it is scheduled and has no address.
+    pub warning: Option<String>,
+    /// Whether Kubernetes has marked it not ready because its kubelet stopped reporting.
+    pub node_is_silent: bool,
+    /// Its tolerations, including those that admission has added.
+    pub tolerations: Vec<Toleration>,
+    /// Why no node that can use its volume would accept it. Checked only if it is unschedulable or due for a restart.
+    pub obstacle: Option<Obstacle>,
+}
+
+/// Why a pod cannot run.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Trouble {
+    /// The kind of problem.
+    pub kind: TroubleKind,
+    /// The message of the kubelet or the scheduler.
+    pub message: String,
+}
+
+/// Kinds of problems that keep a pod from running.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TroubleKind {
+    /// An image cannot be fetched.
+    Image,
+    /// A container fails repeatedly, or cannot be created.
+    Crash,
+    /// No node can run the pod.
+    Unschedulable,
+    /// The pod has ended.
+    Failed,
+}
+
+/// A PVC.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct PvcFacts {
+    /// Its UID, which deletes carry.
+    pub uid: String,
+    /// Its resourceVersion. Decisions about a disk are carried out only if nobody has
+    /// changed the PVC since.
+    pub version: String,
+    /// Whether it is being deleted.
+    pub deleting: bool,
+    /// Its label `synod.dev/retired`: the removed member.
+    pub retired: Option<String>,
+    /// Its annotation `synod.dev/member-id`.
+    pub member: Option<MemberId>,
+    /// Its annotation `synod.dev/cluster-id`.
+    pub cluster: Option<ClusterId>,
+    /// Whether these marks name no volume, because an older operator wrote them. They may describe an earlier
+    /// volume. Marks that name another volume are ignored.
+    pub has_old_marks: bool,
+    /// The requested size in bytes.
+    pub requested: u64,
+    /// The volume's size in bytes; 0 while unknown.
+    pub capacity: u64,
+    /// Time since which the kubelet has yet to grow its file system; `None` if it does not.
+    pub grows_since: Option<Timestamp>,
+    /// Whether it is owned by our PaxosCluster.
+    pub owned: bool,
+    /// Whether it is owned by an earlier PaxosCluster of the same name, and will be deleted as that one was.
+    pub inherited: bool,
+    /// Its volume; `None` before it has one.
+    pub volume: Option<String>,
+    /// Whether its volume is bound to a node that does not exist. This is checked only if a
+    /// member does not answer.
+    pub stranded: bool,
+    /// Whether it lacks the cluster's label, and was found by its name.
+    pub unlabelled: bool,
+    /// The merge patch that brings its labels and annotations up to date.
+    pub metadata_patch: Option<Value>,
+}
+
+/// A leadership that a person ends. No other one has its ballot, so a request is carried out at most once.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Transfer {
+    /// The ballot.
+    pub ballot: Ballot,
+    /// The pod that shall lead next; `None`: any.
+    pub to: Option<String>,
+}
+
+impl FromStr for Transfer {
+    type Err = ParseError;
+
+    /// Parses `ROUND.MEMBER` or `ROUND.MEMBER/POD`, with the ballot as `synod status` prints it.
+    fn from_str(text: &str) -> Result<Transfer, ParseError> {
+        let (ballot, to) = text.split_once('/').map_or((text, None), |(ballot, to)| (ballot, Some(to)));
+        Ok(Transfer { ballot: ballot.parse()?, to: to.map(str::to_owned) })
+    }
+}
+
+/// The status that one member reported.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Report {
+    /// Its id.
+    pub member: MemberId,
+    /// Number of its starts.
+    pub incarnation: u64,
+    /// Its state.
+    pub state: MemberState,
+    /// The cluster on its disk.
+    pub cluster: Option<ClusterId>,
+    /// Digest of the genesis; empty if unknown.
+    pub genesis_digest: Vec<u8>,
+    /// Whether it considers itself the leader.
+    pub leads: bool,
+    /// The leader it knows.
+    pub leader: Option<MemberId>,
+    /// That leader's ballot.
+    pub ballot: Ballot,
+    /// Last slot up to which it knows every slot to be chosen.
+    pub chosen_through: u64,
+    /// The last application index that it has applied.
+    pub last_index: u64,
+    /// The newest configuration that it has applied.
+    pub config: Option<Config>,
+    /// Whether that configuration is in force.
+    pub in_force: bool,
+    /// Its view of its peers.
+    pub peers: Vec<Peer>,
+    /// The members that were removed by chosen entries.
+    pub removed: Vec<Removed>,
+    /// Whether it is ready, as `/readyz` defines it.
+    pub ready: bool,
+    /// Why it is not ready, or fenced.
+    pub reason: String,
+    /// Version of the sidecar.
+    pub version: String,
+    /// The space on its disk.
+    pub room: DiskSpace,
+    /// Free bytes on its disk.
+    pub free_bytes: u64,
+    /// Size of its disk; 0 from sidecars that do not say.
+    pub disk_bytes: u64,
+    /// Whether its disk has completed no write for seconds. It answers its peers all the same, and stores nothing.
+    pub disk_hangs: bool,
+    /// How far it has followed a change of the CA.
+    pub trust: Trust,
+    /// The replicated settings; `None` before it knows a log, and from sidecars without such settings.
+    pub settings: Option<InForce>,
+}
+
+/// The space on a member's disk.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum DiskSpace {
+    /// Enough, or not reported.
+    #[default]
+    Plenty,
+    /// Less than four times the reserve.
+    Low,
+    /// Less than the reserve: appends are rejected.
+    Full,
+}
+
+/// How far a member has followed a change of the CA. The handshake with it shows this.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Trust {
+    /// It knows only the old CA.
+    Old,
+    /// It accepts certificates of the new CA, but still presents one of the old.
+    Both,
+    /// It presents a certificate of the newest CA.
+    #[default]
+    Newest,
+}
+
+/// A configuration of the cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Config {
+    /// Its version. A change names the version that it is based on.
+    pub version: u64,
+    /// Its members.
+    pub members: Vec<ConfigMember>,
+}
+
+impl Config {
+    /// The given member; `None` if it is not in this configuration.
+    pub fn get(&self, member: MemberId) -> Option<&ConfigMember> {
+        self.members.iter().find(|m| m.member == member)
+    }
+
+    /// The members that vote.
+    pub fn voters(&self) -> impl Iterator<Item = &ConfigMember> {
+        self.members.iter().filter(|m| m.voter)
+    }
+}
+
+/// A member in a configuration.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConfigMember {
+    /// Its id.
+    pub member: MemberId,
+    /// The pod for which it was added, which never serves as an identity.
+    pub name: String,
+    /// Whether it votes.
+    pub voter: bool,
+}
+
+/// The leader's view of a peer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Peer {
+    /// The peer.
+    pub member: MemberId,
+    /// Whether it is connected to the leader.
+    pub connected: bool,
+    /// Whether it is caught up with the log.
+    pub caught_up: bool,
+}
+
+/// A removed member.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Removed {
+    /// Its id.
+    pub member: MemberId,
+    /// The version of the configuration without it.
+    pub version: u64,
+    /// Whether a quorum without it has stored everything that it voted for, so that its disk may be deleted.
+    pub retired: bool,
+}

@@ -1,0 +1,97 @@
+//! Reads the causes that Kubernetes reports only in Events.
+
+use std::collections::BTreeMap;
+
+use k8s_openapi::api::core::v1::Event;
+use k8s_openapi::jiff::Timestamp;
+use kube::Api;
+use kube::api::ListParams;
+
+use crate::context::Context;
+use crate::model::names::ClusterName;
+use crate::model::observed::{PodFacts, PvcFacts, SetFacts, TroubleKind};
+
+/// Largest number of Events that are read of one object.
+const EVENTS: u32 = 100;
+
+/// Seconds after which an Event says nothing about the present. Controllers repeat what still fails at least every 17
+/// minutes.
+const EVENT_SECONDS: i64 = 1_200;
+
+/// Why the StatefulSet controller cannot create a missing pod, newest first.
+pub(super) async fn failed_creates(
+    ctx: &Context,
+    name: &ClusterName,
+    set: Option<&SetFacts>,
+    pods: usize,
+) -> Vec<String> {
+    let short = set.filter(|set| usize::try_from(set.replicas).unwrap_or(0) > pods);
+    // A failure from before all pods existed says nothing about the one that is missing now.
+    let since = ctx.last_complete(&name.uid, short.is_none());
+    match short {
+        Some(set) => events(ctx, &name.namespace, &set.uid, Some("FailedCreate"), since).await,
+        None => Vec::new(),
+    }
+}
+
+/// Sets [`PodFacts::warning`]: the kubelet reports mounts and sandboxes only in Events.
+pub(super) async fn add_warnings(ctx: &Context, name: &ClusterName, pods: &mut BTreeMap<u32, PodFacts>) {
+    for pod in pods.values_mut().filter(|p| p.node.is_some() && p.ip.is_none() && p.trouble.is_none()) {
+        let warnings = events(ctx, &name.namespace, &pod.uid, None, None).await;
+        pod.warning = warnings.into_iter().find(|warning| !warning.starts_with("FailedScheduling"));
+    }
+}
+
+/// The scheduler does not say why a pod's PVC has no volume, but the PVC's Events do. Only the first pod in trouble is
+/// reported in the status.
+pub(super) async fn add_pvc_warning(
+    ctx: &Context,
+    name: &ClusterName,
+    pods: &mut BTreeMap<u32, PodFacts>,
+    pvcs: &BTreeMap<u32, PvcFacts>,
+) {
+    let first = pods.iter_mut().find_map(|(ordinal, pod)| Some((*ordinal, pod.trouble.as_mut()?)));
+    let Some((ordinal, trouble)) = first else { return };
+    if trouble.kind == TroubleKind::Unschedulable
+        && trouble.message.contains("PersistentVolumeClaim")
+        && let Some(pvc) = pvcs.get(&ordinal)
+        && let Some(warning_text) =
+            events(ctx, &name.namespace, &pvc.uid, None, None).await.into_iter().next()
+    {
+        trouble.message = format!("{}; {}: {warning_text}", trouble.message, name.pvc(ordinal));
+    }
+}
+
+/// The warnings about an object, newest first and none from before `since`. Quota and admission are reported only on the
+/// StatefulSet, mounts and sandboxes only on the pod. Best effort: without the right to read Events,
+/// the status contains less detail.
+async fn events(
+    ctx: &Context,
+    namespace: &str,
+    uid: &str,
+    reason: Option<&str>,
+    since: Option<Timestamp>,
+) -> Vec<String> {
+    let events: Api<Event> = Api::namespaced(ctx.client.clone(), namespace);
+    let mut selector = format!("involvedObject.uid={uid},type=Warning");
+    if let Some(reason) = reason {
+        selector.push_str(&format!(",reason={reason}"));
+    }
+    let Ok(list) = events.list(&ListParams::default().fields(&selector).limit(EVENTS)).await else {
+        return Vec::new();
+    };
+    let oldest = (ctx.now().as_second() - EVENT_SECONDS).max(since.map_or(0, Timestamp::as_second));
+    let warning_text = |e: Event| {
+        // An old Event is obsolete: controllers repeat those that still apply.
+        if e.last_timestamp.as_ref().is_some_and(|at| at.0.as_second() < oldest) {
+            return None;
+        }
+        let message = e.message?;
+        let description =
+            if reason.is_some() { message } else { format!("{}: {message}", e.reason.unwrap_or_default()) };
+        Some((e.last_timestamp, description))
+    };
+    let mut found: Vec<_> = list.items.into_iter().filter_map(warning_text).collect();
+    found.sort_by(|a, b| b.0.cmp(&a.0));
+    found.into_iter().map(|(_, message)| message).collect()
+}

@@ -1,0 +1,33 @@
+//! Which operator runs a PaxosCluster if several are installed for its namespace (docs: decisions/0091).
+//!
+//! Two installations would undo each other's changes without end. So the first one that reconciles a cluster
+//! writes the name of its lease to `status.operator`. Another one changes nothing, and says so in the condition
+//! `Contested`, for as long as that lease is in use.
+
+use k8s_openapi::api::coordination::v1::Lease;
+
+use kube::Api;
+
+use crate::context::Context;
+use crate::crd::PaxosClusterStatus;
+use crate::error::{Error, code};
+
+/// The name of the other operator that runs this cluster; `None` if this one runs it, or may begin to.
+///
+/// # Errors
+/// If the API server does not answer.
+pub async fn other(ctx: &Context, status: &PaxosClusterStatus) -> Result<Option<String>, Error> {
+    let Some(other) = status.operator.as_ref().filter(|name| **name != ctx.settings.lease) else {
+        return Ok(None);
+    };
+    let Some((namespace, name)) = other.split_once('/') else { return Ok(None) };
+    let api: Api<Lease> = Api::namespaced(ctx.client.clone(), namespace);
+    let in_use = match api.get_opt(name).await {
+        Ok(Some(lease)) => ctx.leases.is_in_use(other, lease.spec, ctx.now()),
+        Ok(None) => false,
+        // Without the right to read the lease, only a person can tell that the other operator is gone.
+        Err(error) if code(&error) == Some(403) => true,
+        Err(error) => return Err(Error::api("reading the lease of another operator")(error)),
+    };
+    Ok(in_use.then(|| other.clone()))
+}

@@ -1,0 +1,71 @@
+//! Asks the members for their status.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::future::join_all;
+
+use crate::context::Context;
+use crate::members::{Access, target};
+use crate::members::{MemberError, MemberRequest, MemberResponse};
+use crate::model::observed::{PodFacts, Report, Trust};
+use crate::validate::Desired;
+
+/// What the members reported, by ordinal. [`crate::model::observed::Observed`] describes the fields.
+#[derive(Default)]
+pub(super) struct StatusReports {
+    pub(super) reports: BTreeMap<u32, Report>,
+    pub(super) silent: BTreeMap<u32, String>,
+    pub(super) without_space: BTreeSet<u32>,
+}
+
+/// Asks the members of all pods in parallel.
+pub(super) async fn ask(
+    ctx: &Context,
+    desired: &Desired,
+    pods: &BTreeMap<u32, PodFacts>,
+    access: &Access,
+) -> StatusReports {
+    let requests = pods
+        .iter()
+        .map(|(ordinal, pod)| async move { (*ordinal, report(ctx, desired, *ordinal, pod, access).await) });
+    let mut responses = StatusReports::default();
+    for (ordinal, response) in join_all(requests).await {
+        match response {
+            Ok(report) => drop(responses.reports.insert(ordinal, report)),
+            Err(None) => drop(responses.silent.insert(ordinal, "it has no address yet".to_owned())),
+            Err(Some(error)) => {
+                responses.without_space.extend(matches!(error, MemberError::DiskFull).then_some(ordinal));
+                responses.silent.insert(ordinal, error.to_string());
+            }
+        }
+    }
+    responses
+}
+
+/// Asks one member, trying one set of credentials after the other. The error is `None` if it cannot be asked yet.
+async fn report(
+    ctx: &Context,
+    desired: &Desired,
+    ordinal: u32,
+    pod: &PodFacts,
+    access: &Access,
+) -> Result<Report, Option<MemberError>> {
+    let trusts: Vec<Trust> = match access {
+        Access::Tls(candidates) => candidates.iter().map(|w| w.trust).collect(),
+        Access::Plain | Access::NotYet => vec![Trust::Newest],
+    };
+    let mut last = None;
+    for trust in trusts {
+        let Some(target) = target(desired, ordinal, pod, access, trust) else { break };
+        last = Some(match ctx.members.ask(&target, MemberRequest::Status).await {
+            Ok(MemberResponse::Report(report)) => return Ok(Report { trust, ..*report }),
+            Ok(MemberResponse::Done | MemberResponse::Recovery(_)) => {
+                MemberError::Malformed("it is no report".to_owned())
+            }
+            // It has accepted these credentials.
+            Err(full @ MemberError::DiskFull) => return Err(Some(full)),
+            Err(error) => error,
+        });
+    }
+    Err(last)
+}

@@ -1,0 +1,111 @@
+//! Finds out whether a pod can be scheduled on a node that can use its volume. docs: operator-rules.md, rule 9.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, Toleration};
+use kube::Api;
+use kube::api::ListParams;
+
+use super::nodes;
+use crate::context::Context;
+use crate::error::code;
+use crate::model::observed::{NodeFacts, Observed, Obstacle, ObstacleKind, PodFacts, TroubleKind};
+use crate::plan::View;
+use crate::validate::Desired;
+
+/// Sets [`PodFacts::obstacle`] of the pods that are unschedulable or due for a restart.
+pub(super) async fn add_obstacles(ctx: &Context, desired: &Desired, observed: &mut Observed) {
+    let view = View::new(desired, observed);
+    let mut found = Vec::new();
+    for (ordinal, pod) in observed.pods.iter().filter(|(_, pod)| !pod.deleting) {
+        let is_unschedulable = pod.trouble.as_ref().is_some_and(|t| t.kind == TroubleKind::Unschedulable);
+        if is_unschedulable || (pod.node.is_some() && view.needs_restart(*ordinal)) {
+            let volume = observed.pvcs.get(ordinal).and_then(|pvc| pvc.volume.as_deref());
+            found.push((*ordinal, obstacle(ctx, desired, observed, pod, volume).await));
+        }
+    }
+    for (ordinal, obstacle) in found {
+        observed.pods.entry(ordinal).and_modify(|pod| pod.obstacle = obstacle);
+    }
+}
+
+async fn obstacle(
+    ctx: &Context,
+    desired: &Desired,
+    observed: &Observed,
+    pod: &PodFacts,
+    volume: Option<&str>,
+) -> Option<Obstacle> {
+    let tolerations = tolerations(desired, pod);
+    // Usually the pod's own node accepts it again, and nothing else has to be read.
+    let own = match &pod.node {
+        Some(node) => Some(node_obstacle(ctx, node, &tolerations).await?),
+        None => None,
+    };
+    let Some(all) = list_nodes(ctx, &observed.pods, false).await else { return own };
+    let Some(volume) = read_volume(ctx, volume).await else { return own };
+    let others = all
+        .iter()
+        .filter(|(name, node)| pod.node.as_ref() != Some(*name) && nodes::can_use(&volume, name, node));
+    let obstacles: Option<Vec<Obstacle>> =
+        others.map(|(name, node)| nodes::obstacle(name, node, &tolerations)).collect();
+    own.into_iter().chain(obstacles?).next()
+}
+
+/// Reads a node itself, since the cached list may be older than a cordon.
+async fn node_obstacle(ctx: &Context, name: &str, tolerations: &[Toleration]) -> Option<Obstacle> {
+    match Api::<Node>::all(ctx.client.clone()).get_opt(name).await {
+        Ok(node) => nodes::obstacle(name, &nodes::node_facts(&node?), tolerations),
+        // An installation without the right to read nodes must still be able to restart pods.
+        Err(error) if code(&error) == Some(403) => None,
+        Err(_) => Some(Obstacle { node: name.to_owned(), kind: ObstacleKind::Unreadable }),
+    }
+}
+
+/// The tolerations of the next pod: those of the spec, and those that admission has added to this one.
+fn tolerations(desired: &Desired, pod: &PodFacts) -> Vec<Toleration> {
+    let listed = desired.spec.template.as_ref().and_then(|template| template.get("spec")?.get("tolerations"));
+    let mut all: Vec<Toleration> =
+        listed.and_then(|list| serde_json::from_value(list.clone()).ok()).unwrap_or_default();
+    all.extend(pod.tolerations.iter().cloned());
+    all
+}
+
+/// A PersistentVolume; `None` if it cannot be read.
+pub(super) async fn read_volume(ctx: &Context, name: Option<&str>) -> Option<PersistentVolume> {
+    Api::all(ctx.client.clone()).get_opt(name?).await.ok()?
+}
+
+/// The nodes, read once for all clusters that need them within a few seconds; `None` if the operator may not
+/// read them, in which case a person has to declare a node lost. If a pod's node is missing from the list,
+/// the node may be newer than the list, so it counts as gone only if it does not exist now either. While a
+/// member is `lost`, the nodes are always read again. docs: operator-rules.md, "Rights".
+pub(super) async fn list_nodes(
+    ctx: &Context,
+    pods: &BTreeMap<u32, PodFacts>,
+    lost: bool,
+) -> Option<Arc<BTreeMap<String, NodeFacts>>> {
+    if let Some(known) = ctx.nodes().filter(|_| !lost || mutant!(NodesReadOnce)) {
+        let lacks = |nodes: &BTreeMap<String, NodeFacts>| {
+            pods.values().filter_map(|p| p.node.as_ref()).any(|node| !nodes.contains_key(node))
+        };
+        if !known.as_deref().is_some_and(lacks) {
+            return known;
+        }
+    }
+    let api: Api<Node> = Api::all(ctx.client.clone());
+    let read = match api.list(&ListParams::default()).await {
+        // The operator itself runs on a node, so an empty list cannot be right.
+        Ok(list) if list.items.is_empty() => None,
+        Ok(list) => Some(Arc::new(nodes::facts(&list.items))),
+        Err(e) => {
+            if code(&e) != Some(403) {
+                tracing::debug!(error = %e, "nodes cannot be read");
+            }
+            None
+        }
+    };
+    ctx.cache_nodes(read.clone());
+    read
+}

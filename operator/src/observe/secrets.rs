@@ -1,0 +1,131 @@
+//! Reads a cluster's CA, and issues the operator's own pair from it.
+
+use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::jiff::Timestamp;
+use kube::Api;
+use time::OffsetDateTime;
+
+use crate::build::Kind;
+use crate::context::Context;
+use crate::crd::TlsMode;
+use crate::error::Error;
+use crate::model::observed::Trust;
+use crate::observe::ownership::check_owner;
+use crate::tls::{CertificateAuthority, Pair, bundle, is_unfit, tls_id};
+use crate::validate::Desired;
+
+use crate::members::{Access, MemberAccess};
+
+/// The operator's credentials for the members of this cluster, and the id in its managed certificates, if there are any.
+pub(super) async fn access(ctx: &Context, desired: &Desired) -> Result<(Access, Option<String>), Error> {
+    match desired.spec.tls.mode {
+        TlsMode::Disabled => Ok((Access::Plain, None)),
+        TlsMode::Provided => Ok((provided(ctx, desired).await?, None)),
+        TlsMode::Managed => {
+            let stored = ca(ctx, desired).await?;
+            let pairs = secret(ctx, desired, &desired.name.tls_secret()).await?;
+            let trusted = pairs.map(|secret| text(&secret, "ca.crt")).unwrap_or_default();
+            let id = stored.as_ref().map(|stored| stored.ca.cluster().tls_id.clone());
+            Ok((managed(ctx, desired, stored, bundle(&trusted))?, id.or_else(|| tls_id(&trusted))))
+        }
+    }
+}
+
+/// Credentials for the members of a cluster with managed TLS, newest first. While the CA changes, the
+/// credentials that a member accepts show how far it has followed. docs: operator-rules.md, "TLS".
+fn managed(
+    ctx: &Context,
+    desired: &Desired,
+    stored: Option<Stored>,
+    standing: Vec<String>,
+) -> Result<Access, Error> {
+    let name = &desired.name;
+    let Some(stored) = stored else {
+        let pair = ctx.last_pair(&name.uid);
+        return Ok(match (pair, standing.is_empty()) {
+            (Some(pair), false) => Access::Tls(vec![MemberAccess::new(Trust::Old, standing.concat(), pair)]),
+            _ => Access::NotYet,
+        });
+    };
+    let newest = stored.ca.pair().certificate.clone();
+    let now = offset(ctx.now());
+    let old = match &stored.previous {
+        Some(previous) => Some(previous.operator(now)?),
+        None => ctx.last_pair(&name.uid),
+    };
+    let pair = match ctx.pair(&name.uid, &newest).filter(|p| !is_unfit(&p.certificate, now)) {
+        Some(pair) => pair,
+        None => stored.ca.operator(now)?,
+    };
+    let settled = standing.is_empty() || standing == bundle(&newest);
+    let mut ways = vec![MemberAccess::new(Trust::Newest, newest.clone(), pair.clone())];
+    if settled {
+        ctx.cache_pair(&name.uid, &newest, pair);
+    } else {
+        let mut both = bundle(&newest);
+        both.extend(standing.into_iter().filter(|c| !bundle(&newest).contains(c)));
+        ways.push(MemberAccess::new(Trust::Both, both.concat(), pair));
+        ways.extend(old.map(|pair| MemberAccess::new(Trust::Old, both.concat(), pair)));
+    }
+    Ok(Access::Tls(ways))
+}
+
+/// The stored CA of a cluster.
+pub(crate) struct Stored {
+    /// The newest one.
+    pub(crate) ca: CertificateAuthority,
+    /// The previous one, while the members change over.
+    pub(crate) previous: Option<CertificateAuthority>,
+    /// The Secret.
+    pub(crate) secret: Secret,
+}
+
+/// The stored CA of a cluster, if there is one.
+pub(crate) async fn ca(ctx: &Context, desired: &Desired) -> Result<Option<Stored>, Error> {
+    let Some(secret) = secret(ctx, desired, &desired.name.ca_secret()).await? else { return Ok(None) };
+    let pair = |crt, key| Pair { certificate: text(&secret, crt), key: text(&secret, key) };
+    let ca = CertificateAuthority::stored(&desired.name, pair("ca.crt", "ca.key"))?;
+    let previous = pair("previous.crt", "previous.key");
+    let previous = Some(previous).filter(|p| !p.key.is_empty());
+    let previous = previous.and_then(|pair| CertificateAuthority::stored(&desired.name, pair).ok());
+    Ok(Some(Stored { ca, previous, secret }))
+}
+
+/// A Secret of this cluster, if there is one.
+pub(crate) async fn secret(ctx: &Context, desired: &Desired, name: &str) -> Result<Option<Secret>, Error> {
+    let secrets: Api<Secret> = Api::namespaced(ctx.client.clone(), &desired.name.namespace);
+    let secret = secrets.get_opt(name).await.map_err(Error::api(format!("reading the Secret {name}")))?;
+    if let Some(secret) = &secret {
+        check_owner(&secret.metadata, desired, Kind::Secret)?;
+    }
+    Ok(secret)
+}
+
+/// Converts the time to the type that certificates use.
+pub(crate) fn offset(now: Timestamp) -> OffsetDateTime {
+    OffsetDateTime::from_unix_timestamp(now.as_second()).unwrap_or(OffsetDateTime::UNIX_EPOCH)
+}
+
+async fn provided(ctx: &Context, desired: &Desired) -> Result<Access, Error> {
+    let hint = "it must hold ca.crt, operator.crt and operator.key, and <pod>.crt and <pod>.key for each pod";
+    let name = desired.spec.tls.secret_name.clone().unwrap_or_default();
+    let secrets: Api<Secret> = Api::namespaced(ctx.client.clone(), &desired.name.namespace);
+    let secret = secrets.get_opt(&name).await.map_err(Error::api(format!("reading the Secret {name}")))?;
+    let Some(secret) = secret else {
+        return Err(Error::Secret { secret: name, why: "does not exist".into(), hint });
+    };
+    let (ca, certificate, key) =
+        (text(&secret, "ca.crt"), text(&secret, "operator.crt"), text(&secret, "operator.key"));
+    for (field, value) in [("ca.crt", &ca), ("operator.crt", &certificate), ("operator.key", &key)] {
+        if value.is_empty() {
+            return Err(Error::Secret { secret: name, why: format!("has no {field}"), hint });
+        }
+    }
+    Ok(Access::Tls(vec![MemberAccess::new(Trust::Newest, ca, Pair { certificate, key })]))
+}
+
+/// A field of a Secret as text; empty if it is missing or not text.
+pub(crate) fn text(secret: &Secret, field: &str) -> String {
+    let bytes = secret.data.as_ref().and_then(|d| d.get(field)).map(|b| b.0.clone()).unwrap_or_default();
+    String::from_utf8(bytes).unwrap_or_default()
+}

@@ -1,0 +1,493 @@
+//! Rules that must always hold. They are checked at every call of an operator, against the true
+//! state and against what the operator can have known: changes less than [`LAG`] before its reads do
+//! not count against it.
+
+mod causes;
+mod deletion;
+mod drains;
+mod readiness;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+use synod_operator::members::MemberRequest;
+use synod_operator::model::names::{ClusterId, MemberId};
+
+use crate::api::{CLUSTER, Objects, PODS, PVCS, Request, SET};
+use crate::members::majority;
+use crate::operator::Seen;
+use crate::world::{LAG, Node, World, has_crashing_application, ordinal};
+
+pub use causes::why;
+pub use drains::RECOUNTED;
+pub use readiness::{is_available, is_ready};
+
+use deletion::is_former;
+
+/// Time that an unobstructed operator may need to act, in milliseconds.
+const PATIENCE: i64 = 60_000;
+
+/// A broken rule.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Violation {
+    /// The rule.
+    pub rule: &'static str,
+    /// The evidence.
+    pub evidence: String,
+}
+
+/// Past states that the rules need.
+#[derive(Debug, Default)]
+pub struct Rules {
+    /// The first broken rule.
+    pub broken: Option<Violation>,
+    unhealthy: BTreeMap<MemberId, i64>,
+    /// The last time at which each cause that `why` may name was true.
+    causes: BTreeMap<String, i64>,
+    true_at: BTreeMap<&'static str, i64>,
+    /// Time since which no operator was obstructed.
+    free_since: i64,
+    /// Values of the spec, and the start time of each.
+    wanted: Vec<(i64, Value)>,
+    /// Members that a person declared lost.
+    pub declared: BTreeSet<MemberId>,
+    /// The last revision that an operator wrote from its own build.
+    revision: Option<String>,
+    /// Time of the last change of the set of voters.
+    pub voters_changed: i64,
+    voters: BTreeSet<MemberId>,
+    /// Logs that were given up with their PaxosCluster.
+    pub writes: u64,
+}
+
+/// The state before a call.
+#[derive(Debug)]
+pub struct Before {
+    log: Option<ClusterId>,
+    voters: BTreeSet<MemberId>,
+    healthy: BTreeSet<MemberId>,
+    objects: Objects,
+    leader: Option<MemberId>,
+    configured: BTreeSet<MemberId>,
+}
+
+impl Rules {
+    /// The state before the first event.
+    pub fn since(start: i64) -> Rules {
+        Rules { free_since: start, ..Rules::default() }
+    }
+
+    /// Records that an operator is obstructed until then, at least.
+    pub fn obstruct(&mut self, until: i64) {
+        self.free_since = self.free_since.max(until);
+    }
+
+    fn fail(&mut self, rule: &'static str, evidence: impl Into<String>) {
+        if self.broken.is_none() {
+            self.broken = Some(Violation { rule, evidence: evidence.into() });
+        }
+    }
+
+    /// Records the current state, after every second and every call.
+    pub fn note(&mut self, world: &World) {
+        if let Some(why) = world.members.broken.first().cloned() {
+            self.fail("what was chosen stays", why);
+        }
+        let log = world.log().and_then(|id| world.members.logs.get(&id));
+        let voters = log.map(|l| l.voters()).unwrap_or_default();
+        if voters != self.voters {
+            (self.voters, self.voters_changed) = (voters.clone(), world.now);
+        }
+        self.unhealthy.retain(|m, _| voters.contains(m));
+        for member in voters {
+            if world.is_healthy(member) {
+                self.unhealthy.remove(&member);
+            } else {
+                self.unhealthy.entry(member).or_insert(world.now);
+            }
+        }
+        let now = world.now;
+        let spec = world.spec();
+        if self.wanted.last().is_none_or(|(_, known)| known != spec) {
+            self.wanted.push((now, spec.clone()));
+            // Facts about the previous spec say nothing about this one.
+            self.true_at.remove("Ready");
+        }
+        let leads = world.log().is_some_and(|id| world.members.leading(id).is_some());
+        for (what, holds) in
+            [("Ready", is_ready(world).is_ok()), ("Available", is_available(world)), ("quorum", leads)]
+        {
+            if holds {
+                self.true_at.insert(what, now);
+            }
+        }
+        // A full disk may get space just after the quorum was lost, and before its leader can know of the loss (seed 301).
+        if let Some(at) =
+            self.true_at.get("quorum").copied().filter(|_| !leads && readiness::leader_has_space(world))
+        {
+            self.true_at.insert("Available", at);
+        }
+        self.one_log(world);
+    }
+
+    fn one_log(&mut self, world: &World) {
+        if world.members.logs.len() < 2 {
+            return;
+        }
+        // Disks that were deleted with their PaxosCluster may take a while to go.
+        let pvcs = world.server.under(PVCS);
+        let former = pvcs.iter().filter(|(_, pvc)| is_former(world, pvc));
+        let former: BTreeSet<&str> = former.filter_map(|(_, c)| c["spec"]["volumeName"].as_str()).collect();
+        let alive = |id: &ClusterId| {
+            let log = &world.members.logs[id];
+            let votes = |m: &MemberId| log.voters().contains(m);
+            let disks = world.members.disks.iter().filter(|(volume, _)| !former.contains(volume.as_str()));
+            disks.into_iter().any(|(_, d)| d.log() == Some(*id) && votes(&d.member) && !d.fenced)
+        };
+        let alive: Vec<_> = world.members.logs.keys().filter(|id| alive(id)).collect();
+        if alive.len() > 1 {
+            self.fail("one PaxosCluster is one log", format!("two logs were formed: {alive:?}"));
+        }
+    }
+
+    /// All specs that were requested since then.
+    fn specs_since(&self, since: i64) -> impl Iterator<Item = &Value> {
+        let at = self.wanted.iter().rposition(|(from, _)| *from <= since).unwrap_or(0);
+        self.wanted[at..].iter().map(|(_, spec)| spec)
+    }
+
+    fn replicas_since(&self, since: i64) -> (u64, u64) {
+        let all = self.specs_since(since).map(|s| s["replicas"].as_u64().unwrap_or(0));
+        let all: Vec<u64> = all.collect();
+        (all.iter().copied().min().unwrap_or(0), all.iter().copied().max().unwrap_or(0))
+    }
+
+    fn known_down(&self, member: MemberId, seen: &Seen) -> bool {
+        self.unhealthy.get(&member).is_some_and(|since| *since < seen.since - LAG)
+    }
+
+    /// The state before a call.
+    pub fn before(&self, world: &World) -> Before {
+        let id = world.log();
+        let log = id.and_then(|id| world.members.logs.get(&id));
+        let voters = log.map(|l| l.voters()).unwrap_or_default();
+        Before {
+            healthy: voters.iter().copied().filter(|m| world.is_healthy(*m)).collect(),
+            leader: id.and_then(|id| world.members.leading(id)).map(|(_, p)| p.member),
+            configured: log
+                .map(|l| l.config().members.iter().map(|m| m.member).collect())
+                .unwrap_or_default(),
+            objects: world.server.snapshot(),
+            log: id,
+            voters,
+        }
+    }
+
+    /// Checks a completed call to the API server.
+    pub fn api(&mut self, world: &World, seen: &Seen, before: &Before, request: &Request) {
+        if request.method == "GET" || request.query.contains("dryRun") || request.path.contains("/events") {
+            return;
+        }
+        self.writes += 1;
+        let created = format!("{}/demo", request.path);
+        let path = if created == SET { SET } else { request.path.as_str() };
+        let only_holds = |body: &Value| {
+            let fields =
+                body["metadata"].as_object().map(|m| m.keys().map(String::as_str).collect::<Vec<_>>());
+            body.as_object().is_some_and(|b| b.len() == 1)
+                && fields.is_some_and(|fields| fields == ["finalizers", "resourceVersion"])
+        };
+        if path == CLUSTER && !only_holds(&request.body) {
+            self.fail("the operator writes no spec", format!("{} {}", request.method, request.body));
+        }
+        if let Some(object) = path.strip_suffix("/status").filter(|p| *p == CLUSTER) {
+            self.status(
+                world,
+                seen,
+                &world.server.get(object).map(|c| c["status"].clone()).unwrap_or_default(),
+            );
+            return;
+        }
+        let evicts = path.ends_with("/eviction");
+        let deletes = request.method == "DELETE";
+        let object = path.trim_end_matches("/eviction");
+        let paused = self.specs_since(seen.since).all(|s| s["paused"] == true);
+        let restrains = evicts || deletes || path == SET || path.starts_with(PODS);
+        if paused && restrains {
+            self.fail("a paused cluster is left alone", format!("{} {path}", request.method));
+        }
+        let body = &request.body;
+        let options = if evicts { &body["deleteOptions"] } else { body };
+        let exact = options["preconditions"]["uid"].is_string();
+        if (evicts || deletes) && (path.starts_with(PODS) || path.starts_with(PVCS)) && !exact {
+            self.fail("deletes and evictions carry the UID", format!("{} {path}", request.method));
+        }
+        if path == SET && !deletes {
+            self.set_written(world, seen, before, body);
+        }
+        if deletes && object.starts_with(PVCS) {
+            self.pvc_deleted(world, seen, before, object);
+        }
+        if (deletes || evicts) && object.starts_with(PODS) {
+            let force = options["gracePeriodSeconds"] == 0;
+            self.pod_deleted(world, seen, before, object, evicts, force);
+        }
+        let pvc = object.replace("pods/", "persistentvolumeclaims/data-");
+        if !before.objects.get(pvc.as_str()).is_some_and(|pvc| is_former(world, pvc)) {
+            self.quorum(world, seen, before, &format!("{} {path}", request.method));
+        }
+    }
+
+    /// Checks that a quorum that existed, as far as the operator can know, still exists after its call.
+    fn quorum(&mut self, world: &World, seen: &Seen, before: &Before, what: &str) {
+        let Some(log) = before.log.and_then(|id| world.members.logs.get(&id)) else { return };
+        let voters = log.voters();
+        let had = before.voters.iter().filter(|m| !self.known_down(**m, seen)).count();
+        let taken: BTreeSet<MemberId> =
+            before.healthy.iter().copied().filter(|m| voters.contains(m) && !world.is_healthy(*m)).collect();
+        if (taken.is_empty() && voters == before.voters) || had < majority(before.voters.len()) {
+            return;
+        }
+        let left = voters.iter().filter(|m| !self.known_down(**m, seen) && !taken.contains(m)).count();
+        let hibernates = self.specs_since(seen.since).any(|s| s["replicas"] == 0);
+        let restarts_few = voters.len() <= 2 && voters == before.voters;
+        if left < majority(voters.len()) && !hibernates && !restarts_few {
+            let evidence = format!("{what}: {left} of {} voters are left", voters.len());
+            self.fail("the operator takes no quorum", evidence);
+        }
+        let others = voters.iter().filter(|m| !taken.contains(m) && self.known_down(**m, seen));
+        let second = !taken.is_empty() && others.count() > 0 && voters == before.voters;
+        if second && !hibernates && !restarts_few {
+            self.fail("one disruption at a time", format!("{what}: {taken:?} while others are down"));
+        }
+    }
+
+    fn set_written(&mut self, world: &World, seen: &Seen, before: &Before, body: &Value) {
+        let Some(old) = before.objects.get(SET) else {
+            self.revision = world.server.object(SET).map(|s| s.revision().to_owned());
+            return;
+        };
+        let generation = |set: &Value| set["metadata"]["generation"].clone();
+        let changed = world.server.get(SET).map(generation) != Some(generation(old));
+        if !body["metadata"]["resourceVersion"].is_string() && changed {
+            self.fail("the set is written by its version", "no resourceVersion");
+        }
+        if body["spec"]["template"].is_object() {
+            self.revision = world.server.object(SET).map(|s| s.revision().to_owned());
+        }
+        let size = world.server.get(SET).and_then(|s| s["spec"]["replicas"].as_u64()).unwrap_or(0);
+        if old["spec"]["replicas"].as_u64().unwrap_or(0) <= size {
+            // This write removes no pod. An earlier one removes those beyond the size.
+            return;
+        }
+        let hibernates = self.specs_since(seen.since).any(|s| s["replicas"] == 0);
+        let going = before.configured.iter().find(|m| {
+            let home = world.members.process_of(**m).filter(|(_, p)| ordinal(&p.pod) >= size);
+            home.is_some_and(|(_, p)| goes(&before.objects, &format!("{PVCS}/data-{}", p.pod), seen))
+        });
+        if let Some(member) = going {
+            self.fail(
+                "no pod goes that would take needed data along",
+                format!("{member} at a size of {size}"),
+            );
+        }
+        if hibernates {
+            return;
+        }
+        let homeless = before.configured.iter().filter(|m| {
+            let home = world.members.process_of(**m).map(|(_, p)| ordinal(&p.pod));
+            home.is_some_and(|home| home >= size)
+        });
+        if let Some(member) = homeless.copied().next() {
+            self.fail("a configured member keeps its pod", format!("{member} at a size of {size}"));
+        }
+    }
+
+    fn pvc_deleted(&mut self, world: &World, seen: &Seen, before: &Before, path: &str) {
+        let Some(pvc) = before.objects.get(path) else { return };
+        let Some(disk) = pvc["spec"]["volumeName"].as_str().and_then(|v| world.members.disks.get(v)) else {
+            return;
+        };
+        let member = disk.member;
+        for log in world.members.logs.values() {
+            let votes = log.config().get(member).is_some();
+            let lingers = log.removed.iter().any(|r| r.member == member && !r.retired);
+            if votes || lingers {
+                let evidence = format!("{path}: member {member}, configured {votes}, not retired {lingers}");
+                self.fail("no claim goes whose data are needed", evidence);
+            }
+        }
+        let (_, most) = self.replicas_since(seen.since);
+        let retains = self.specs_since(seen.since).all(|s| s["storage"]["whenScaled"] == "Retain");
+        if retains && ordinal(path) >= most && !self.declared.contains(&member) && !disk.fenced {
+            self.fail("whenScaled Retain keeps the claim", path.to_owned());
+        }
+    }
+
+    fn pod_deleted(
+        &mut self,
+        world: &World,
+        seen: &Seen,
+        before: &Before,
+        path: &str,
+        evicts: bool,
+        force: bool,
+    ) {
+        let Some(pod) = before.objects.get(path) else { return };
+        let pvc = path.replace("pods/", "persistentvolumeclaims/data-");
+        // Kubernetes deletes it, too, and everything on it.
+        if before.objects.get(pvc.as_str()).is_some_and(|pvc| is_former(world, pvc)) {
+            return;
+        }
+        let volume = before.objects.get(pvc.as_str()).and_then(|c| c["spec"]["volumeName"].as_str());
+        let member = volume.and_then(|v| world.members.disks.get(v)).map(|d| d.member);
+        let node = pod["spec"]["nodeName"].as_str().and_then(|n| world.nodes.get(n));
+        let configured = member.is_some_and(|m| before.configured.contains(&m));
+        // The node may be missing in the operator's list for as long as such a list is reused.
+        let there = node.is_some_and(|n| n.listed && n.since < seen.since - LAG - 10_000);
+        if force && configured && there {
+            self.fail("removal is the fence", format!("{path} is force-deleted, its node is there"));
+        }
+        if configured && goes(&before.objects, &pvc, seen) {
+            self.fail("no pod goes that would take needed data along", path.to_owned());
+        }
+        let Some(member) = member.filter(|m| before.healthy.contains(m)) else { return };
+        if configured && !force && (evicts || has_crashing_application(pod)) {
+            self.check_return(world, seen, path, volume);
+        }
+        let ready = crate::api::is_ready(pod) && since(pod) < seen.since - LAG;
+        // Kubernetes itself deletes the pods of a node whose object is gone.
+        if !evicts && ready && configured && (there || !force) {
+            self.fail("a healthy voter is restarted by eviction only", path.to_owned());
+        }
+        if before.leader == Some(member) && before.voters.len() > 1 && evicts {
+            self.fail("the leader hands over before it restarts", path.to_owned());
+        }
+        let revision = pod["metadata"]["labels"]["controller-revision-hash"].as_str();
+        let grows = before
+            .objects
+            .get(pvc.as_str())
+            .is_some_and(|c| c["status"]["conditions"][0]["status"] == "True");
+        let set = before.objects.get(SET).map(|s| s.revision());
+        let own = revision.is_some() && revision == self.revision.as_deref();
+        if evicts && own && !grows && (set == revision || seen.stale.is_none()) {
+            let restarted = before.objects.get(SET).is_some_and(|s| {
+                s["spec"]["template"]["metadata"]["annotations"]["kubectl.kubernetes.io/restartedAt"]
+                    .is_string()
+            });
+            if !restarted {
+                self.fail("a pod that is as it should be is not restarted", path.to_owned());
+            }
+        }
+    }
+
+    /// Checks a completed call to a member.
+    pub fn ask(&mut self, world: &World, seen: &Seen, before: &Before, ask: &MemberRequest) {
+        if *ask == MemberRequest::Status {
+            return;
+        }
+        self.writes += 1;
+        if self.specs_since(seen.since).all(|s| s["paused"] == true) {
+            self.fail("a paused cluster is left alone", format!("{ask:?}"));
+        }
+        match ask {
+            MemberRequest::Remove(change) => {
+                if before.leader == Some(change.member) {
+                    self.fail("a leader hands over before it leaves", format!("{}", change.member));
+                }
+                if before.configured.contains(&change.member) {
+                    self.given_up(world, seen, before, change.member);
+                }
+            }
+            MemberRequest::Renew(member, _) if before.configured.contains(member) => {
+                self.fail("a configured disk is not renewed", format!("{member}"));
+            }
+            _ => {}
+        }
+        let what = format!("{ask:?}");
+        self.quorum(world, seen, before, what.get(..60).unwrap_or(&what));
+    }
+
+    /// Checks that a removed member had to go: its ordinal is removed, its disk is gone, or a person said so.
+    fn given_up(&mut self, world: &World, seen: &Seen, before: &Before, member: MemberId) {
+        let (least, _) = self.replicas_since(seen.since);
+        let members = &world.members;
+        let volume = members.disks.iter().find(|(_, d)| d.member == member).map(|(v, _)| v.clone());
+        let name = before
+            .log
+            .and_then(|id| members.logs.get(&id))
+            .and_then(|l| l.configs.iter().rev().find_map(|c| c.config.get(member)))
+            .map_or(0, |m| ordinal(&m.name));
+        let pvcs = before.objects.iter().filter(|(p, _)| p.starts_with(PVCS));
+        let pvc = pvcs
+            .filter(|(_, c)| volume.is_some() && c["spec"]["volumeName"].as_str() == volume.as_deref())
+            .map(|(p, c)| (ordinal(p), !c["metadata"]["deletionTimestamp"].is_null()))
+            .next();
+        let home = pvc.map_or(name, |(home, _)| home);
+        let leaves = home >= least || name >= least;
+        let whole = members.is_whole(member);
+        let going = pvc.is_some_and(|(_, going)| going);
+        let node = volume.as_ref().and_then(|volume| world.node_of_volume(volume));
+        let after = replace_after(world.spec());
+        // It can have come back after the operator's reads.
+        let away = |n: &Node| !n.listed || n.listed_since > seen.since - LAG;
+        let lost = node.is_some_and(|n| away(n) && world.now - n.absent_since >= after - 1_000);
+        // A person has moved the volume to a claim for which there is no pod.
+        let size = before.objects.get(SET).and_then(|s| s["spec"]["replicas"].as_u64()).unwrap_or(0);
+        let outside = name < size && home >= size;
+        if !leaves && !outside && whole && !going && !lost && !self.declared.contains(&member) {
+            self.fail("a member with a whole disk stays", format!("{member} at {home} was taken out"));
+        }
+    }
+
+    /// Checks that Ready and Available were true shortly before the operator's reads if it
+    /// reports them as true.
+    fn status(&mut self, world: &World, seen: &Seen, status: &Value) {
+        let generation = world.server.get(CLUSTER).map(|c| c["metadata"]["generation"].clone());
+        let current = generation.as_ref() == Some(&status["observedGeneration"]);
+        let forming = status["bootstrap"].is_object() && status["bootstrap"]["done"] != true;
+        let lost = |c: &Value| c["type"] == "Available" && c["reason"] == "QuorumLost";
+        if forming && status["conditions"].as_array().into_iter().flatten().any(lost) {
+            self.fail("a log that is formed has lost nothing", "QuorumLost is told".to_owned());
+        }
+        let is_reported_ready = status["conditions"][0]["status"] == "True";
+        self.check_why(world, seen, is_reported_ready);
+        // This status may be the one that lists the leftover PVCs.
+        self.note(world);
+        for kind in ["Ready", "Available"] {
+            let conditions = status["conditions"].as_array().into_iter().flatten();
+            let told = conditions.filter(|c| c["type"] == kind && c["status"] == "True").count() > 0;
+            let last = self.true_at.get(kind).copied().unwrap_or(0);
+            if told && current && last < seen.since - LAG {
+                let why = match kind {
+                    "Ready" => is_ready(world).err().unwrap_or_default(),
+                    _ => "nobody leads with a quorum".to_owned(),
+                };
+                let ago = (world.now - last) / 1000;
+                let rule = if kind == "Ready" { "Ready is true" } else { "Available is true" };
+                self.fail(
+                    rule,
+                    format!("not for {}: {why}", if last == 0 { "ever".into() } else { format!("{ago} s") }),
+                );
+            }
+        }
+    }
+}
+
+/// Whether a claim was already being deleted when the operator read it.
+fn goes(objects: &Objects, pvc: &str, seen: &Seen) -> bool {
+    let at = objects.get(pvc).map(|c| c["metadata"]["deletionTimestamp"].clone()).unwrap_or_default();
+    let at = at.as_str().and_then(|at| at.parse::<k8s_openapi::jiff::Timestamp>().ok());
+    at.is_some_and(|at| at.as_millisecond() < seen.since - 1_000)
+}
+
+fn since(pod: &Value) -> i64 {
+    let at = pod["status"]["conditions"][0]["lastTransitionTime"].as_str().unwrap_or_default();
+    at.parse::<k8s_openapi::jiff::Timestamp>().map_or(0, |t| t.as_millisecond())
+}
+
+/// `replaceLost.after` in milliseconds. The runs always write it in seconds.
+fn replace_after(spec: &Value) -> i64 {
+    let text = spec["storage"]["replaceLost"]["after"].as_str().unwrap_or("300s");
+    text.trim_end_matches('s').parse::<i64>().map_or(300_000, |s| s * 1000)
+}

@@ -1,0 +1,310 @@
+//! The answers of members, by the rules of the core.
+
+use synod_operator::members::{MemberError, MemberRequest, MemberResponse};
+use synod_operator::model::names::{ClusterId, MemberId};
+use synod_operator::model::observed::{
+    Ballot, Config, ConfigMember, DiskSpace, MemberState, Peer, Removed, Report, Trust,
+};
+use synod_operator::model::settings::InForce;
+use synod_operator::plan::Change;
+use synod_proto::admin::v1::PlanRecoveryResponse;
+use tonic::Code;
+
+use super::{Chosen, Disk, Genesis, Gone, Log, Members, Process, known_config};
+
+impl Members {
+    /// The answer of the member at an address.
+    ///
+    /// # Errors
+    /// If it cannot be reached, or refuses.
+    pub fn ask(
+        &mut self,
+        now: i64,
+        pod: &str,
+        ip: &str,
+        ask: &MemberRequest,
+    ) -> Result<MemberResponse, MemberError> {
+        let found = self.processes.iter().find(|(_, p)| p.ip == ip).map(|(uid, _)| uid.clone());
+        let Some(uid) = found.filter(|uid| !self.unheard.contains(uid)) else {
+            let why = "connection refused".to_owned();
+            return Err(MemberError::Unreachable { address: pod.to_owned(), why });
+        };
+        match ask {
+            MemberRequest::Status => return Ok(MemberResponse::Report(Box::new(self.report(now, &uid)))),
+            MemberRequest::Initialize { cluster, members, settings } => {
+                let genesis = Genesis { cluster: *cluster, members: members.clone(), settings: *settings };
+                self.initialize(&uid, genesis)?;
+            }
+            MemberRequest::Join { cluster, .. } => self.join(&uid, *cluster)?,
+            MemberRequest::AddLearner(change, name) => {
+                self.change(now, &uid, "AddLearner", change, |log| add(log, change.member, name))?;
+            }
+            MemberRequest::Promote(change) => {
+                let (_, volume) = self.follower(change.member)?;
+                let end = self.logs.get(&change.cluster).map_or(0, |l| l.end);
+                let behind = self.disks.get(&volume).is_none_or(|d| end - d.position.min(end) > 3);
+                let cut = !self.serves(change.member);
+                if behind || cut {
+                    return Err(rejected("Promote", Code::FailedPrecondition, "it has not caught up"));
+                }
+                self.change(now, &uid, "Promote", change, |log| promote(log, change.member))?;
+            }
+            MemberRequest::Remove(change) => {
+                self.change(now, &uid, "RemoveMember", change, |log| remove(log, change.member, now))?;
+            }
+            MemberRequest::ChangeSettings { cluster, version, settings } => {
+                self.leader_only(&uid, *cluster, "ChangeSettings")?;
+                let Some(log) = self.logs.get_mut(cluster) else { return Ok(MemberResponse::Done) };
+                if log.settings.version != *version {
+                    return Err(rejected("ChangeSettings", Code::FailedPrecondition, "the version moved"));
+                }
+                log.settings = InForce { version: version + 1, values: *settings };
+            }
+            MemberRequest::Transfer { cluster, to } => self.transfer(&uid, *cluster, *to)?,
+            MemberRequest::Renew(member, left) => self.renew(now, &uid, *member, *left)?,
+            MemberRequest::PlanRecovery { cluster, survivors } => {
+                return Ok(self.plan_recovery(*cluster, survivors));
+            }
+            MemberRequest::Recover { new, .. } => self.recover(now, &uid, *new),
+        }
+        Ok(MemberResponse::Done)
+    }
+
+    fn plan_recovery(&self, cluster: ClusterId, survivors: &[MemberId]) -> MemberResponse {
+        let voters = self.logs.get(&cluster).map(Log::voters).unwrap_or_default();
+        MemberResponse::Recovery(Box::new(PlanRecoveryResponse {
+            digest: "00c0ffee00c0ffee".into(),
+            must_be_destroyed: voters.iter().filter(|m| !survivors.contains(m)).map(|m| m.0).collect(),
+            ..PlanRecoveryResponse::default()
+        }))
+    }
+
+    /// Makes a survivor the only member of a new log, under a new id. Only scenarios recover; seeds do not.
+    fn recover(&mut self, now: i64, uid: &str, cluster: ClusterId) {
+        let Some(Process { pod, ip, volume, .. }) = self.processes.get(uid).cloned() else { return };
+        let Some(old) = self.disks.remove(&volume).and_then(|disk| disk.genesis) else { return };
+        self.start(now, uid, &pod, &ip, &volume);
+        let members = vec![(pod, self.processes[uid].member)];
+        let _ = self.initialize(uid, Genesis { cluster, members, settings: old.settings });
+    }
+
+    fn follower(&self, member: MemberId) -> Result<(String, String), MemberError> {
+        let found = self.process_of(member).map(|(uid, p)| (uid.clone(), p.volume.clone()));
+        found.ok_or_else(|| rejected("Promote", Code::FailedPrecondition, "it is not connected"))
+    }
+
+    fn leader_only(&self, uid: &str, cluster: ClusterId, call: &'static str) -> Result<(), MemberError> {
+        match self.leading(cluster) {
+            Some((leader, _)) if leader == uid => Ok(()),
+            Some(_) => Err(rejected(call, Code::FailedPrecondition, "another member leads")),
+            None => Err(rejected(call, Code::Unavailable, "nobody leads")),
+        }
+    }
+
+    fn initialize(&mut self, uid: &str, genesis: Genesis) -> Result<(), MemberError> {
+        let Some(process) = self.processes.get_mut(uid) else { return Ok(()) };
+        let Some(disk) = self.disks.get_mut(&process.volume) else { return Ok(()) };
+        if let Some(held) = &disk.genesis {
+            return match *held == genesis {
+                true => Ok(()),
+                false => Err(rejected("Initialize", Code::FailedPrecondition, "it holds another genesis")),
+            };
+        }
+        let listed = genesis.members.iter().any(|(_, m)| *m == disk.member);
+        if !listed || disk.joined.is_some_and(|j| j != genesis.cluster) {
+            return Err(rejected("Initialize", Code::FailedPrecondition, "it is not listed"));
+        }
+        (disk.genesis, process.state) = (Some(genesis), MemberState::Joining);
+        Ok(())
+    }
+
+    fn join(&mut self, uid: &str, cluster: ClusterId) -> Result<(), MemberError> {
+        let Some(process) = self.processes.get_mut(uid) else { return Ok(()) };
+        let Some(disk) = self.disks.get_mut(&process.volume) else { return Ok(()) };
+        match disk.log() {
+            Some(held) if held == cluster => Ok(()),
+            Some(_) => Err(rejected("Join", Code::FailedPrecondition, "it belongs to another log")),
+            None => {
+                (disk.joined, process.state) = (Some(cluster), MemberState::Joining);
+                Ok(())
+            }
+        }
+    }
+
+    fn change(
+        &mut self,
+        now: i64,
+        uid: &str,
+        call: &'static str,
+        change: &Change,
+        apply: impl FnOnce(&mut Log) -> Result<(), String>,
+    ) -> Result<(), MemberError> {
+        if self.logs.get(&change.cluster).is_some_and(|l| l.operations.contains(&change.operation)) {
+            return Ok(());
+        }
+        self.leader_only(uid, change.cluster, call)?;
+        let force = self.takes_force;
+        let Some(log) = self.logs.get_mut(&change.cluster) else { return Ok(()) };
+        if log.config().version != change.version || now < log.pending_until {
+            return Err(rejected(
+                call,
+                Code::FailedPrecondition,
+                "the version moved, or a change is pending",
+            ));
+        }
+        apply(log).map_err(|why| rejected(call, Code::FailedPrecondition, why))?;
+        log.operations.insert(change.operation);
+        log.pending_until = now + force;
+        let (end, voters) = (log.end, log.voters());
+        let acks: Vec<MemberId> = voters.into_iter().filter(|m| self.acks(uid, *m)).collect();
+        for disk in self.disks.values_mut().filter(|d| acks.contains(&d.member)) {
+            disk.position = end;
+        }
+        Ok(())
+    }
+
+    fn transfer(&mut self, uid: &str, cluster: ClusterId, to: MemberId) -> Result<(), MemberError> {
+        // A member that shall lead itself asks its leader for it.
+        let wants = self.processes.get(uid).is_some_and(|p| p.member == to);
+        let leader = self.leading(cluster).map(|(leader, _)| leader.clone());
+        let uid = &leader.filter(|leader| wants && self.talk(uid, leader)).unwrap_or_else(|| uid.to_owned());
+        self.leader_only(uid, cluster, "TransferLeader")?;
+        let voter = self.logs.get(&cluster).is_some_and(|l| l.voters().contains(&to));
+        let target = self.process_of(to).filter(|_| voter && self.acks(uid, to)).map(|(u, _)| u.clone());
+        let Some(target) = target else {
+            return Err(rejected("TransferLeader", Code::Aborted, "nobody took it"));
+        };
+        self.step_down(uid);
+        self.take_over(cluster, &target, to);
+        Ok(())
+    }
+
+    fn renew(
+        &mut self,
+        now: i64,
+        uid: &str,
+        member: MemberId,
+        left: Option<ClusterId>,
+    ) -> Result<(), MemberError> {
+        let Some(process) = self.processes.get(uid) else { return Ok(()) };
+        let may =
+            matches!(process.state, MemberState::Removed | MemberState::Uninitialized | MemberState::Joining);
+        let is_of_former_log = left.is_some() && self.disk_of(member).and_then(Disk::log) == left;
+        if process.member != member || !(may || is_of_former_log) {
+            return Err(rejected("Renew", Code::FailedPrecondition, "it takes part in its cluster"));
+        }
+        let (pod, ip, volume) = (process.pod.clone(), process.ip.clone(), process.volume.clone());
+        self.disks.remove(&volume);
+        self.start(now, uid, &pod, &ip, &volume);
+        Ok(())
+    }
+
+    fn report(&self, now: i64, uid: &str) -> Report {
+        let process = &self.processes[uid];
+        let disk = &self.disks[&process.volume];
+        let log = disk.log().and_then(|id| self.logs.get(&id));
+        let leads = process.leads.is_some() && process.state == MemberState::Active;
+        let is_participating = matches!(
+            process.state,
+            MemberState::Active | MemberState::Recovering | MemberState::Fenced(_) | MemberState::Removed
+        );
+        let log = log.filter(|_| is_participating && disk.genesis.is_some());
+        let config = log.map(|log| match leads && process.leads == Some(log.ballot) {
+            true => log.config().clone(),
+            false => known_config(log, disk.position).clone(),
+        });
+        // A founder that waits for the others knows the list with which it was initialized.
+        let waits = disk.genesis.as_ref().filter(|_| process.state == MemberState::Joining);
+        let config = config.or(waits.map(Genesis::config));
+        let ballot = if leads { process.leads } else { log.map(|l| l.ballot) };
+        let followed =
+            disk.log().and_then(|id| self.leading(id)).filter(|(leader, _)| self.talk(uid, leader));
+        let leader = if leads { Some(process.member) } else { followed.map(|(_, p)| p.member) };
+        let peers = config.iter().filter(|_| leads).flat_map(|c| &c.members).map(|m| self.peer(uid, m, log));
+        let ready = process.state == MemberState::Active && process.caught_up_once;
+        Report {
+            member: process.member,
+            incarnation: disk.incarnation,
+            state: process.state.clone(),
+            cluster: disk.log(),
+            genesis_digest: if config.is_some() { vec![1] } else { Vec::new() },
+            leads,
+            leader: leader.filter(|_| log.is_some()),
+            ballot: Ballot { round: ballot.unwrap_or(0), member: leader.unwrap_or(process.member) },
+            chosen_through: disk.position,
+            last_index: disk.position,
+            in_force: !leads || log.is_none_or(|l| now >= l.pending_until),
+            peers: peers.collect(),
+            removed: log.map(|l| self.removed(l, disk, leads)).unwrap_or_default(),
+            settings: log.map(|l| l.settings).or(waits.map(Genesis::settings)),
+            config,
+            ready,
+            reason: if ready { String::new() } else { "it has not caught up since it started".into() },
+            version: "0.1.0".into(),
+            room: if disk.full { DiskSpace::Full } else { DiskSpace::Plenty },
+            free_bytes: 9 << 30,
+            disk_bytes: 10 << 30,
+            disk_hangs: self.hung.contains(uid),
+            trust: Trust::Newest,
+        }
+    }
+
+    fn peer(&self, uid: &str, member: &ConfigMember, log: Option<&Log>) -> Peer {
+        let there = self.process_of(member.member).filter(|(other, p)| {
+            let of = self.disks.get(&p.volume).and_then(Disk::log);
+            let own = self.processes.get(uid).and_then(|p| self.disks.get(&p.volume)).and_then(Disk::log);
+            self.talk(uid, other) && of == own && p.state != MemberState::Uninitialized
+        });
+        let end = log.map_or(0, |l| l.end);
+        let caught_up = there.is_some_and(|(other, p)| {
+            let position = self.disks.get(&p.volume).map_or(0, |d| d.position);
+            end - position.min(end) <= 3 && !self.hung.contains(other) && p.state == MemberState::Active
+        });
+        Peer { member: member.member, connected: there.is_some(), caught_up }
+    }
+
+    fn removed(&self, log: &Log, disk: &Disk, leads: bool) -> Vec<Removed> {
+        let known = log.removed.iter().filter(|r| r.at <= disk.position);
+        known.map(|r| Removed { member: r.member, version: r.version, retired: leads && r.retired }).collect()
+    }
+}
+
+fn rejected(call: &'static str, code: Code, message: impl Into<String>) -> MemberError {
+    MemberError::Refused { call, code, message: message.into() }
+}
+
+fn next(log: &mut Log, change: impl FnOnce(&mut Config)) {
+    let mut config = log.config().clone();
+    config.version += 1;
+    change(&mut config);
+    log.end += 1;
+    log.configs.push(Chosen { config, at: log.end });
+}
+
+fn add(log: &mut Log, member: MemberId, name: &str) -> Result<(), String> {
+    if log.config().get(member).is_some() || log.removed.iter().any(|r| r.member == member) {
+        return Err(format!("{member} was a member already"));
+    }
+    let added = ConfigMember { member, name: name.to_owned(), voter: false };
+    next(log, |c| c.members.push(added));
+    Ok(())
+}
+
+fn promote(log: &mut Log, member: MemberId) -> Result<(), String> {
+    if log.config().get(member).is_none_or(|m| m.voter) {
+        return Err(format!("{member} is no learner"));
+    }
+    next(log, |c| c.members.iter_mut().filter(|m| m.member == member).for_each(|m| m.voter = true));
+    Ok(())
+}
+
+fn remove(log: &mut Log, member: MemberId, now: i64) -> Result<(), String> {
+    let rest = log.config().voters().filter(|m| m.member != member).count();
+    if log.config().get(member).is_none() || rest == 0 {
+        return Err(format!("{member} cannot be removed"));
+    }
+    next(log, |c| c.members.retain(|m| m.member != member));
+    let (version, at) = (log.config().version, log.end);
+    log.removed.push(Gone { member, version, at, since: now, retired: false });
+    Ok(())
+}

@@ -1,0 +1,475 @@
+//! Chooses faults and user actions by the seed, and ends all of them at the end of a run.
+
+mod advice;
+mod disks;
+mod profile;
+
+use serde_json::{Value, json};
+
+use synod_operator::model::names::MemberId;
+
+use crate::api::patch::merge_patch;
+use crate::api::{CLUSTER, CONFIG_MAP, PODS, SET};
+use crate::faults::Fault;
+use crate::invariants::Rules;
+use crate::world::{World, uid};
+
+pub use advice::follow_advice;
+pub use disks::declare;
+use disks::{going, members_on};
+use profile::template;
+pub use profile::{Profile, first_spec, manners};
+
+/// A kind of event: it changes the world, and describes the change.
+type Kind = fn(&mut Director, &mut World, &mut Rules) -> Option<String>;
+
+/// A kind of request that is refused for a while.
+#[derive(Clone, Debug)]
+pub struct Rejection {
+    /// The method.
+    pub method: &'static str,
+    /// A part of the path.
+    pub path: &'static str,
+    /// The status.
+    pub code: u16,
+    /// End of the refusals, in milliseconds.
+    pub until: i64,
+    /// The fault that is counted when a request meets it.
+    pub fault: Fault,
+}
+
+/// The current faults and user actions.
+#[derive(Debug)]
+pub struct Director {
+    /// The characteristics of the seed.
+    pub profile: Profile,
+    /// The requests that are refused.
+    pub rejections: Vec<Rejection>,
+    /// Nodes that will return, and when.
+    back: Vec<(i64, String)>,
+    /// Nodes that will be uncordoned, and when.
+    cordons: Vec<(i64, String)>,
+    ends: Vec<(i64, String)>,
+    images: u64,
+    lost_unformed: bool,
+    edited: i64,
+}
+
+impl Director {
+    /// The state before the first event.
+    pub fn new(profile: Profile) -> Director {
+        Director {
+            profile,
+            rejections: match profile.stubborn {
+                true => vec![Rejection {
+                    method: "PATCH",
+                    path: "/services/demo",
+                    code: 422,
+                    until: i64::MAX,
+                    fault: Fault::ServiceDenied,
+                }],
+                false => Vec::new(),
+            },
+            back: Vec::new(),
+            cordons: Vec::new(),
+            ends: Vec::new(),
+            images: 1,
+            lost_unformed: false,
+            edited: 0,
+        }
+    }
+
+    /// Descriptions of the events in this second; usually there are none.
+    pub fn tick(&mut self, world: &mut World, rules: &mut Rules) -> Vec<String> {
+        let mut said = self.pending(world, false);
+        said.extend(self.drain(world, rules));
+        if !world.random.chance(1_000 / self.profile.pace) {
+            return said;
+        }
+        let p = self.profile;
+        let mut kinds: Vec<Kind> = Vec::new();
+        if p.members {
+            kinds.extend([Self::member as Kind; 2]);
+        }
+        if p.nodes {
+            kinds.push(Self::node);
+        }
+        if p.disks {
+            kinds.push(Self::disk);
+        }
+        if p.edits {
+            kinds.extend([Self::edit as Kind; 2]);
+        }
+        if p.hands {
+            kinds.push(Self::hand);
+        }
+        if p.drains {
+            kinds.push(Self::begin_drain);
+        }
+        if p.rejections {
+            kinds.push(Self::reject);
+        }
+        if let Some(kind) = world.random.pick(&kinds).copied() {
+            said.extend(kind(self, world, rules));
+        }
+        said
+    }
+
+    /// Continues earlier events: nodes return, faults end.
+    fn pending(&mut self, world: &mut World, all: bool) -> Vec<String> {
+        let (now, mut said) = (world.now, Vec::new());
+        let due: Vec<String> =
+            self.back.iter().filter(|(at, _)| all || *at <= now).map(|(_, name)| name.clone()).collect();
+        self.back.retain(|(at, _)| !all && *at > now);
+        for name in due {
+            if let Some(node) = world.nodes.get_mut(&name) {
+                (node.up, node.since) = (true, now);
+            }
+            world.list_node(&name);
+            said.push(format!("node {name} is back"));
+        }
+        for (_, name) in self.cordons.extract_if(.., |(at, _)| all || *at <= now) {
+            world.cordon(&name, false);
+            said.push(format!("node {name} is uncordoned"));
+        }
+        let over: Vec<String> =
+            self.ends.iter().filter(|(at, _)| all || *at <= now).map(|(_, pod)| pod.clone()).collect();
+        self.ends.retain(|(at, _)| !all && *at > now);
+        for pod in over {
+            world.members.cut.remove(&pod);
+            world.members.hung.remove(&pod);
+            world.members.unheard.remove(&pod);
+            if let Some(volume) = world.members.processes.get(&pod).map(|p| p.volume.clone())
+                && let Some(disk) = world.members.disks.get_mut(&volume)
+            {
+                disk.full = false;
+            }
+        }
+        self.rejections.retain(|r| (!all && r.until > now) || r.until == i64::MAX);
+        said
+    }
+
+    fn for_a_while(world: &mut World, most: u64) -> i64 {
+        world.now + 2_000 + i64::try_from(world.random.below(most * 1_000)).unwrap_or(0)
+    }
+
+    fn any_process(world: &mut World) -> Option<String> {
+        let all: Vec<String> = world.members.processes.keys().cloned().collect();
+        world.random.pick(&all).cloned()
+    }
+
+    fn member(&mut self, world: &mut World, _: &mut Rules) -> Option<String> {
+        let pod = Self::any_process(world)?;
+        let process = world.members.processes.get(&pod)?.clone();
+        let until = Self::for_a_while(world, 120);
+        let serves = world.members.serves(process.member);
+        let what = match world.random.below(7) {
+            0 | 1 => {
+                world.members.stop(&pod);
+                world.faults.count(Fault::MemberCrashed);
+                "crashes"
+            }
+            2 => {
+                let is_new = world.members.cut.insert(pod.clone());
+                world.faults.count_if(serves && is_new, Fault::MemberPartitioned);
+                "is cut off from its peers"
+            }
+            3 => {
+                world.members.unheard.insert(pod.clone());
+                "does not hear the operator"
+            }
+            4 if process.leads.is_none() => {
+                let is_new = world.members.hung.insert(pod.clone());
+                world.faults.count_if(serves && is_new, Fault::DiskHung);
+                "has a disk that hangs"
+            }
+            5 => {
+                let was_full =
+                    std::mem::replace(&mut world.members.disks.get_mut(&process.volume)?.full, true);
+                world.faults.count_if(serves && !was_full, Fault::DiskFull);
+                "has a full disk"
+            }
+            _ => {
+                let path = format!("{PODS}/{}", process.pod);
+                world.inject(Fault::PodDeleted, |server| drop(server.delete(&path, &Value::Null)));
+                "is deleted"
+            }
+        };
+        self.ends.push((until, pod));
+        Some(format!("{} {what} until {}", process.pod, until / 1000 % 100_000))
+    }
+
+    fn node(&mut self, world: &mut World, _: &mut Rules) -> Option<String> {
+        let up: Vec<String> =
+            world.nodes.iter().filter(|(_, n)| n.up && n.listed).map(|(n, _)| n.clone()).collect();
+        let name = world.random.pick(&up)?.clone();
+        let until = Self::for_a_while(world, 150);
+        let in_use = world.runs_a_member(&name);
+        match world.random.below(4) {
+            0 | 1 => {
+                world.stop_node(&name, false);
+                self.back.push((until, name.clone()));
+                world.faults.count_if(in_use, Fault::NodeStopped);
+                Some(format!("node {name} stops for a while"))
+            }
+            2 => {
+                world.unlist_node(&name);
+                world.stop_node(&name, false);
+                self.back.push((until, name.clone()));
+                world.faults.count_if(in_use, Fault::NodeObjectDeleted);
+                Some(format!("the Node object of {name} goes for a while"))
+            }
+            _ => {
+                let hit: Vec<MemberId> = match world.manners.local {
+                    true => members_on(world, &world.volumes_on(&name)),
+                    false => Vec::new(),
+                };
+                if !self.may_lose(world, &hit) {
+                    return None;
+                }
+                world.stop_node(&name, true);
+                world.unlist_node(&name);
+                world.add_node();
+                world.faults.count_if(in_use, Fault::NodeDestroyed);
+                Some(format!("node {name} is gone for good"))
+            }
+        }
+    }
+
+    fn edit(&mut self, world: &mut World, rules: &mut Rules) -> Option<String> {
+        let spec = world.spec().clone();
+        if spec.is_null() {
+            return None;
+        }
+        self.edited = world.now;
+        let (fault, patch) = match world.random.below(16) {
+            0..=4 => {
+                let replicas =
+                    [0, 1, 2, 3, 3, 4, 5, 5, 6, 7][usize::try_from(world.random.below(10)).unwrap_or(0)];
+                (
+                    if replicas == 0 { Fault::Hibernated } else { Fault::Scaled },
+                    json!({ "replicas": replicas }),
+                )
+            }
+            5 => {
+                self.images += 1;
+                match world.random.chance(300) {
+                    true => (Fault::ImageMissing, json!({ "image": "sidecar:bad" })),
+                    false => (Fault::ImageChanged, json!({ "image": format!("sidecar:{}", self.images) })),
+                }
+            }
+            6 => match world.random.below(4) {
+                0 => (Fault::TemplateInvalid, json!({ "template": { "spec": { "hostNetwork": true } } })),
+                1 => (Fault::TemplateCrashing, json!({ "template": template("app:crash") })),
+                _ => {
+                    self.images += 1;
+                    (Fault::TemplateChanged, json!({ "template": template(&format!("app:{}", self.images)) }))
+                }
+            },
+            7 => {
+                let policy = if spec["storage"]["whenScaled"] == "Retain" { "Delete" } else { "Retain" };
+                (Fault::WhenScaledChanged, json!({ "storage": { "whenScaled": policy } }))
+            }
+            8 => {
+                let policy = if spec["storage"]["whenDeleted"] == "Delete" { "Retain" } else { "Delete" };
+                (Fault::WhenDeletedChanged, json!({ "storage": { "whenDeleted": policy } }))
+            }
+            9 => {
+                let size = if spec["storage"]["size"] == "1Gi" { "2Gi" } else { "3Gi" };
+                (Fault::VolumesResized, json!({ "storage": { "size": size } }))
+            }
+            10 => (Fault::PauseToggled, json!({ "paused": spec["paused"] != true })),
+            11 => (Fault::LeasesToggled, json!({ "reads": { "leases": spec["reads"]["leases"] != true } })),
+            12 => (
+                Fault::MaxVotersRaised,
+                json!({ "maxVoters": spec["maxVoters"].as_u64().unwrap_or(3).max(5) }),
+            ),
+            13 => return self.delete_cluster(world, rules),
+            14 => (Fault::ServiceChanged, json!({ "service": { "ports": [{ "port": 81 }] } })),
+            _ => (Fault::Scaled, json!({ "replicas": 3 })),
+        };
+        world.inject(fault, |server| server.edit(CLUSTER, &json!({ "spec": patch })));
+        Some(format!("a person edits: {patch}"))
+    }
+
+    fn delete_cluster(&mut self, world: &mut World, rules: &mut Rules) -> Option<String> {
+        if world.reborn.is_some() || world.random.chance(500) {
+            return None;
+        }
+        rules.deletes_cluster(world);
+        rules.declared.clear();
+        let span = i64::try_from(world.random.below(60_000)).unwrap_or(0);
+        if world.server.get(SET).is_some() && world.random.chance(400) {
+            orphan_objects(world, span);
+            return Some("the PaxosCluster is deleted, and its objects stay".into());
+        }
+        let spec = world.spec().clone();
+        world.inject(Fault::ClusterDeleted, |server| drop(server.delete(CLUSTER, &Value::Null)));
+        world.reborn = Some((world.now + span, spec));
+        Some("the PaxosCluster is deleted".into())
+    }
+
+    fn hand(&mut self, world: &mut World, _: &mut Rules) -> Option<String> {
+        let api = "/api/v1/namespaces/ns";
+        Some(match world.random.below(10) {
+            7.. => return disks::create_unlabelled_pvc(world),
+            0 => {
+                let n = world.random.below(7);
+                let patch = json!({ "spec": { "replicas": n } });
+                world.inject(Fault::StatefulSetScaled, |server| server.edit(SET, &patch));
+                format!("a person scales the set to {n}")
+            }
+            1 => {
+                let spec = json!({ "terminationGracePeriodSeconds": 100 + world.random.below(9) });
+                let patch = json!({ "spec": { "template": { "spec": spec } } });
+                world.inject(Fault::StatefulSetEdited, |server| server.edit(SET, &patch));
+                "a person edits the set's template".into()
+            }
+            2 => {
+                let at = json!({ "kubectl.kubernetes.io/restartedAt": world.now.to_string() });
+                let metadata = json!({ "annotations": at });
+                let patch = json!({ "spec": { "template": { "metadata": metadata } } });
+                world.inject(Fault::RolloutRestarted, |server| server.edit(SET, &patch));
+                "kubectl rollout restart".into()
+            }
+            3 if world.random.chance(300) => {
+                world.inject(Fault::StatefulSetDeleted, |server| server.remove(SET));
+                "a person deletes the set".into()
+            }
+            3 | 4 => {
+                world.inject(Fault::BudgetDeleted, |server| server.remove(crate::api::BUDGET));
+                "a person deletes the budget".into()
+            }
+            5 => {
+                world.inject(Fault::ConfigMapDeleted, |server| server.remove(CONFIG_MAP));
+                "a person deletes the ConfigMap".into()
+            }
+            _ => {
+                world.inject(Fault::ServiceDeleted, |server| {
+                    server.remove(&format!("{api}/services/demo-peers"))
+                });
+                "a person deletes the Service".into()
+            }
+        })
+    }
+
+    fn reject(&mut self, world: &mut World, _: &mut Rules) -> Option<String> {
+        let paths = [
+            ("PATCH", "/services/"),
+            ("PATCH", "/configmaps/"),
+            ("PATCH", "/poddisruptionbudgets/"),
+            ("PATCH", "/statefulsets/"),
+            ("PATCH", "/persistentvolumeclaims/"),
+            ("DELETE", "/persistentvolumeclaims/"),
+            ("PATCH", "/pods/"),
+            ("DELETE", "/pods/"),
+            ("POST", "/eviction"),
+            ("PUT", "/status"),
+            ("GET", "/nodes"),
+            ("GET", "/pods"),
+        ];
+        let (method, path) = *world.random.pick(&paths)?;
+        let code = *world.random.pick(&[403, 422, 500, 409, 429, 503])?;
+        let until = Self::for_a_while(world, 90);
+        self.rejections.push(Rejection { method, path, code, until, fault: Fault::RequestRejected });
+        Some(format!("{method} {path} is refused with {code}"))
+    }
+
+    fn begin_drain(&mut self, world: &mut World, _: &mut Rules) -> Option<String> {
+        let open: Vec<String> = world
+            .nodes
+            .iter()
+            .filter(|(_, n)| n.up && n.cordoned_since.is_none())
+            .map(|(n, _)| n.clone())
+            .collect();
+        if open.len() < 3 || world.drains.len() > 1 {
+            return None;
+        }
+        let name = world.random.pick(&open)?.clone();
+        world.cordon(&name, true);
+        if world.random.chance(400) {
+            self.cordons.push((Self::for_a_while(world, 200), name.clone()));
+            world.faults.count_if(world.runs_a_member(&name), Fault::NodeCordoned);
+            return Some(format!("node {name} is cordoned"));
+        }
+        world.drains.insert(name.clone());
+        Some(format!("node {name} is drained"))
+    }
+
+    /// Requests evictions until the nodes are empty or the drains are given up. A pod whose claim is being
+    /// deleted is left alone, because its eviction would destroy its disk.
+    fn drain(&mut self, world: &mut World, rules: &mut Rules) -> Vec<String> {
+        let mut said = Vec::new();
+        for node in world.drains.clone() {
+            let pods = world.server.under(PODS);
+            for (path, pod) in pods.into_iter().filter(|(_, p)| p["spec"]["nodeName"] == node.as_str()) {
+                let pvc = path.replace("pods/", "persistentvolumeclaims/data-");
+                let goes =
+                    world.server.get(&pvc).is_some_and(|c| !c["metadata"]["deletionTimestamp"].is_null());
+                if goes || !pod["metadata"]["deletionTimestamp"].is_null() {
+                    continue;
+                }
+                let before = rules.before(world);
+                let eviction = world.server.evict(&path, &Value::Null);
+                world.faults.count_if(matches!(eviction, Err((429, _))), Fault::DrainBlocked);
+                if eviction.is_ok() {
+                    world.faults.count(Fault::DrainEvicted);
+                    rules.note(world);
+                    rules.drained(world, &before, &path);
+                    said.push(format!("{path} is evicted by a drain"));
+                }
+            }
+            if world.random.chance(30) {
+                world.drains.remove(&node);
+                world.cordon(&node, false);
+            }
+        }
+        said
+    }
+
+    /// Repairs everything that can be repaired, and changes the spec to one that is possible.
+    pub fn make_peace(&mut self, world: &mut World) -> Vec<String> {
+        let mut said = self.pending(world, true);
+        for node in std::mem::take(&mut world.drains) {
+            world.cordon(&node, false);
+        }
+        for faults in [&mut world.members.cut, &mut world.members.hung, &mut world.members.unheard] {
+            faults.clear();
+        }
+        world.members.disks.values_mut().for_each(|d| d.full = false);
+        let spec = world.reborn.as_ref().map_or(world.spec(), |(_, spec)| spec).clone();
+        let (replicas, going) = (spec["replicas"].as_u64().unwrap_or(3), going(world));
+        let stays_asleep = replicas == 0 && going.is_empty() && world.random.chance(300);
+        let small = replicas < 3 && !going.is_empty();
+        let wanted = if (replicas == 0 && !stays_asleep) || small { 3 } else { replicas };
+        let mut patch = json!({ "paused": false, "replicas": wanted });
+        if spec["image"] == "sidecar:bad" {
+            patch["image"] = "sidecar:9".into();
+        }
+        let template_spec = &spec["template"]["spec"];
+        if template_spec["hostNetwork"] == true || template_spec["containers"][0]["image"] == "app:crash" {
+            patch["template"] = json!({ "spec": { "hostNetwork": null, "containers": [{ "name": "app", "image": "app:9" }] } });
+        }
+        said.push(format!("peace: {patch}"));
+        match &mut world.reborn {
+            Some((at, spec)) => {
+                *at = world.now;
+                merge_patch(spec, &patch);
+            }
+            None => world.server.edit(CLUSTER, &json!({ "spec": patch })),
+        }
+        said
+    }
+}
+
+/// Deletes the PaxosCluster as `kubectl delete --cascade=orphan` does, and creates it again after `span` milliseconds.
+pub fn orphan_objects(world: &mut World, span: i64) {
+    let (Some(cluster), spec) = (world.server.get(CLUSTER).map(uid), world.spec().clone()) else { return };
+    let owned =
+        world.server.all().filter(|(_, o)| o["metadata"]["ownerReferences"][0]["uid"] == cluster.as_str());
+    for path in owned.map(|(path, _)| path.clone()).collect::<Vec<_>>() {
+        world.server.edit(&path, &json!({ "metadata": { "ownerReferences": null } }));
+    }
+    world.inject(Fault::ObjectsOrphaned, |server| drop(server.delete(CLUSTER, &Value::Null)));
+    world.reborn = Some((world.now + span, spec));
+}

@@ -1,0 +1,143 @@
+//! Disks that are lost, rolled back or swapped.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+use synod_operator::model::names::{ANNOTATION_MEMBER, ANNOTATION_REPLACE, MemberId};
+
+use super::Director;
+use crate::api::{CLUSTER, PODS, PVCS};
+use crate::faults::Fault;
+use crate::invariants::Rules;
+use crate::members::majority;
+use crate::world::{BY_HAND, World};
+
+impl Director {
+    /// Whether the log can continue without these disks and those that are already lost or being deleted.
+    pub(super) fn may_lose(&mut self, world: &World, hit: &[MemberId]) -> bool {
+        if hit.is_empty() || self.profile.ruthless {
+            return true;
+        }
+        let Some(log) = world.log().and_then(|id| world.members.logs.get(&id)) else {
+            return !std::mem::replace(&mut self.lost_unformed, true);
+        };
+        let voters = log.voters();
+        let going = going(world);
+        let safe = |m: &&MemberId| world.members.is_whole(**m) && !hit.contains(m) && !going.contains(m);
+        // A joining member may be the replacement of a lost one, so two must not be lost at the same time.
+        voters.iter().filter(safe).count() >= majority(voters.len() + 1).max(majority(voters.len()))
+    }
+
+    pub(super) fn disk(&mut self, world: &mut World, rules: &mut Rules) -> Option<String> {
+        let pod = Self::any_process(world)?;
+        let process = world.members.processes.get(&pod)?.clone();
+        match world.random.below(5) {
+            0 if self.may_lose(world, &[process.member]) => {
+                world.members.stop(&pod);
+                world.members.empty(&process.volume);
+                world.faults.count(Fault::DiskEmptied);
+                Some(format!("the disk of {} is emptied", process.pod))
+            }
+            1 if self.may_lose(world, &[process.member]) => {
+                let pvc = format!("{PVCS}/data-{}", process.pod);
+                world.inject(Fault::PvcDeleted, |server| drop(server.delete(&pvc, &Value::Null)));
+                Some(format!("the claim of {} is deleted", process.pod))
+            }
+            2 if self.may_lose(world, &[process.member]) => {
+                let disk = world.members.disks.get_mut(&process.volume)?;
+                if disk.genesis.is_none() || !disk.confirmed {
+                    return None;
+                }
+                world.faults.count_if(!disk.fenced, Fault::DiskRolledBack);
+                disk.fenced = true;
+                world.members.stop(&pod);
+                Some(format!("the disk of {} is rolled back", process.pod))
+            }
+            3 if !world.manners.local => {
+                let other = Self::any_process(world).filter(|o| *o != pod)?;
+                let second = world.members.processes.get(&other)?.pod.clone();
+                swap_volumes(world, &process.pod, &second)?;
+                world.members.stop(&pod);
+                world.members.stop(&other);
+                world.faults.count(Fault::DisksSwapped);
+                Some(format!("the disks of {} and {second} are swapped", process.pod))
+            }
+            4 if self.may_lose(world, &[process.member]) => {
+                let log = world.log().and_then(|id| world.members.logs.get(&id))?;
+                log.config().get(process.member)?;
+                rules.declared.insert(process.member);
+                let was_declared = world.declared().contains(&process.member);
+                declare(world, process.member);
+                let is_declared = world.declared().contains(&process.member);
+                world.faults.count_if(is_declared && !was_declared, Fault::MemberDeclaredLost);
+                Some(format!("a person declares {} at {} lost", process.member, process.pod))
+            }
+            _ => None,
+        }
+    }
+}
+
+/// Swaps the volumes of two pods as a user has to: a bound claim cannot get another volume, so both claims are
+/// deleted and recreated while no pod uses them. Some users copy the metadata of the old claims.
+fn swap_volumes(world: &mut World, first: &str, second: &str) -> Option<()> {
+    let path = |pod: &str| format!("{PVCS}/data-{pod}");
+    let pvcs = [world.server.get(&path(first))?.clone(), world.server.get(&path(second))?.clone()];
+    if pvcs.iter().any(|c| !c["metadata"]["deletionTimestamp"].is_null()) {
+        return None;
+    }
+    let copies = world.random.chance(500);
+    for (pod, own, other) in [(first, &pvcs[0], &pvcs[1]), (second, &pvcs[1], &pvcs[0])] {
+        world.server.remove(&format!("{PODS}/{pod}"));
+        world.server.remove(&path(pod));
+        let mut metadata = own["metadata"].clone();
+        if let (Some(fields), false) = (metadata.as_object_mut(), copies) {
+            fields.remove("annotations");
+            fields.remove("ownerReferences");
+            fields.remove("labels");
+        }
+        // The marks were not copied, or the operator had not written any yet (seed 3370).
+        if metadata["annotations"][ANNOTATION_MEMBER].is_null() {
+            metadata["annotations"][BY_HAND] = "yes".into();
+        }
+        let pvc = json!({ "metadata": metadata, "spec": other["spec"], "status": other["status"] });
+        world.server.make(&path(pod), pvc);
+    }
+    Some(())
+}
+
+/// A user creates the PVC of an ordinal in advance, without labels.
+pub(super) fn create_unlabelled_pvc(world: &mut World) -> Option<String> {
+    let name = format!("data-demo-{}", world.random.below(7));
+    let (path, size) = (format!("{PVCS}/{name}"), world.spec()["storage"]["size"].clone());
+    if world.server.get(&path).is_some() || size.is_null() {
+        return None;
+    }
+    let metadata = json!({ "name": name, "namespace": "ns", "annotations": { BY_HAND: "yes" } });
+    let spec = json!({ "resources": { "requests": { "storage": size } } });
+    world.server.make(&path, json!({ "metadata": metadata, "spec": spec }));
+    Some(format!("a person creates {name} without labels"))
+}
+
+/// The members on these volumes.
+pub(super) fn members_on(world: &World, volumes: &[String]) -> Vec<MemberId> {
+    volumes.iter().filter_map(|v| world.members.disks.get(v)).map(|d| d.member).collect()
+}
+
+/// Members whose disks are deleted with their pods, or that were declared lost.
+pub(super) fn going(world: &World) -> BTreeSet<MemberId> {
+    let pvcs = world.server.under(PVCS);
+    let going = pvcs.iter().filter(|(_, c)| !c["metadata"]["deletionTimestamp"].is_null());
+    let volumes = going.filter_map(|(_, c)| c["spec"]["volumeName"].as_str().map(str::to_owned));
+    let mut members: BTreeSet<MemberId> =
+        members_on(world, &volumes.collect::<Vec<_>>()).into_iter().collect();
+    members.extend(world.declared());
+    members
+}
+
+/// A person asks for the replacement of a member, as `kubectl synod replace` does: earlier requests stay.
+pub fn declare(world: &mut World, member: MemberId) {
+    let declared = world.declared().into_iter().chain([member]);
+    let listed: Vec<String> = declared.map(|m| m.to_string()).collect();
+    let annotation = json!({ ANNOTATION_REPLACE: listed.join(",") });
+    world.server.edit(CLUSTER, &json!({ "metadata": { "annotations": annotation } }));
+}
